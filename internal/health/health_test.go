@@ -134,3 +134,42 @@ func TestProbation(t *testing.T) {
 		}
 	}
 }
+
+func TestObserverRemembersAnIdleDisk(t *testing.T) {
+	var o Observer
+	o.Observe(Sample{Slept: MaxBeat, Sync: 155 * ms})
+	if b, _ := o.Observe(Sample{Slept: MaxBeat}); b.Usual != 150*ms {
+		t.Errorf("%+v", b)
+	}
+}
+
+func TestObserverTellsAnOutageFromARestart(t *testing.T) {
+	up := func(run string) LinkSample { return LinkSample{Up: true, Beats: true, Run: run} }
+	for name, c := range map[string]struct {
+		down      time.Duration
+		third     LinkSample // meanwhile
+		returning string
+		want      bool
+	}{
+		"outage":              {time.Second, up("c"), "b", true},
+		"reconnect":           {MaxBeat, up("c"), "b", false},
+		"restart":             {time.Second, up("c"), "later", false},
+		"outage of this node": {time.Second, LinkSample{}, "b", false},
+	} {
+		var o Observer
+		observe := func(second, third LinkSample, lasts time.Duration) (b Beat) {
+			for range lasts / MaxBeat {
+				b, _ = o.Observe(Sample{Slept: MaxBeat, Links: map[uint64]LinkSample{2: second, 3: third}})
+			}
+			return b
+		}
+		observe(up("b"), up("c"), time.Second)
+		observe(LinkSample{}, c.third, c.down)
+		if b := observe(up(c.returning), up("c"), time.Second); b.Links[2].Broke != c.want {
+			t.Errorf("%s: %+v", name, b)
+		}
+		if b := observe(up(c.returning), up("c"), brokeFor); !b.IsZero() {
+			t.Errorf("later after the %s: %+v", name, b)
+		}
+	}
+}

@@ -19,7 +19,8 @@ const (
 
 // Verdict is what Judge says about a node. A node is sick only if a majority of the cluster is far better off.
 type Verdict struct {
-	Works bool    // it reports, and its disk does not hang
+	Works bool    // it reports, its disk does not hang, and most nodes that report do not lose far less time
+	Broke bool    // its links were down a moment ago, while it ran
 	Hangs Cause   // Silent, DiskHung or empty
 	Loses Cause   // Pausing, DiskStalls, Dropouts or empty
 	Share float64 // of the time that it loses
@@ -63,28 +64,34 @@ const (
 // Judge returns the verdict on one node of a cluster with that many nodes. reports lacks the nodes that do not answer.
 func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
 	own, answers := reports[node]
-	v.Works = answers && own.DiskHangs == 0
-	majority := func(agrees func(other Report) bool) bool {
-		count := 0
+	count := func(agrees func(other Report) bool) (count int) {
 		for id, other := range reports {
 			if id != node && agrees(other) {
 				count++
 			}
 		}
-		return count > nodes/2
+		return count
 	}
+	majority := func(agrees func(other Report) bool) bool { return count(agrees) > nodes/2 }
+	pausesLess := func(r Report) bool { return losesMore(own.Paused, r.Paused) }
+	stallsLess := func(r Report) bool {
+		return losesMore(own.Stalled, r.Stalled) && own.Longest >= max(2*r.Longest, FarWorse*r.Usual)
+	}
+	v.Works = answers && own.DiskHangs == 0 && 2*max(count(pausesLess), count(stallsLess)) < len(reports)
 
 	switch {
 	case majority(func(r Report) bool { return r.Links[node].Silent }):
 		v.Hangs = Silent
-	case own.DiskHangs > 0 && majority(func(r Report) bool { return r.DiskHangs == 0 && own.DiskHangs >= FarWorse*r.Longest }):
+	case own.DiskHangs > 0 && majority(func(r Report) bool { return r.DiskHangs == 0 && own.DiskHangs >= FarWorse*max(r.Longest, r.Usual) }):
 		v.Hangs = DiskHung
+	case majority(func(r Report) bool { return r.Links[node].Silent || r.Links[node].Broke }):
+		v.Broke = true
 	}
 
 	switch silent, othersSilent := silences(node, reports); {
-	case majority(func(r Report) bool { return losesMore(own.Paused, r.Paused) }):
+	case majority(pausesLess):
 		v.Loses, v.Share = Pausing, own.Paused
-	case majority(func(r Report) bool { return losesMore(own.Stalled, r.Stalled) && own.Longest >= 2*r.Longest }):
+	case majority(stallsLess):
 		v.Loses, v.Share = DiskStalls, own.Stalled
 	case answers && losesMore(silent, own.Paused) && majority(func(r Report) bool { return losesMore(r.Links[node].Lost, othersSilent) }):
 		v.Loses, v.Share = Dropouts, silent

@@ -24,6 +24,8 @@ const (
 
 	// A silence is unusual after silentAfter, and a stall after hungAfter, or later on a slow link or disk.
 	silentAfter, hungAfter = 600 * time.Millisecond, time.Second
+	// brokeFor is how long a node reports Link.Broke. The other nodes may connect later.
+	brokeFor = 2 * time.Second
 	// unusual is how many times the usual delay of a link or a disk is far outside it.
 	unusual = 10
 )
@@ -38,6 +40,16 @@ type Sample struct {
 	Sync    time.Duration // Report.Sync
 
 	Links map[uint64]LinkSample // by the other node
+}
+
+func (s Sample) reachesMajority() bool {
+	reached := 1
+	for _, l := range s.Links {
+		if l.Up {
+			reached++
+		}
+	}
+	return reached > (len(s.Links)+1)/2
 }
 
 // StallLoss returns how much of a stall counts as lost time.
@@ -57,6 +69,7 @@ func DiskHangs(wait, usualSync time.Duration) bool { return wait >= max(hungAfte
 type LinkSample struct {
 	Up        bool
 	Beats     bool          // the node has sent a beat since the link came up; older builds send none
+	Run       string        // names the start of the node that has sent it
 	Silence   time.Duration // since its last bytes
 	RoundTrip time.Duration // the mean
 }
@@ -65,6 +78,7 @@ type LinkSample struct {
 type Observer struct {
 	paused, stalled float64
 	stall, longest  time.Duration
+	sync            time.Duration // Beat.Usual; it stays while the disk is idle
 	stalledBefore   time.Duration // Sample.Stalled
 	links           map[uint64]linkState
 
@@ -76,6 +90,10 @@ type linkState struct {
 	Link
 	silence time.Duration // without the observer's own pauses
 	usual   float64       // the mean of the time by which a beat is overdue, in nanoseconds
+
+	run   string        // LinkSample.Run, when the link was last up
+	down  time.Duration // for how long it has been down since then
+	broke time.Duration // for how much longer Broke is true
 }
 
 type lateSample struct{ at, slept, late time.Duration }
@@ -95,22 +113,28 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 	lost := max(s.Stalled-o.stalledBefore-pause, 0)
 	o.stalled, o.stalledBefore = addLoss(o.stalled, lost, step), s.Stalled
 	o.stall = min(s.Stall, o.stall+s.Slept)
-	o.longest = max(time.Duration(float64(o.longest)*(1-weight(step, shareWindow))), lost, min(o.stall, 2*MaxLoss))
+	o.longest = max(faded(o.longest, step), lost, min(o.stall, 2*MaxLoss))
+	if s.Sync > 0 { // it fades as the stalls of other nodes do, with which Judge compares it
+		o.sync = max(faded(o.sync, step), s.Sync)
+	}
 
 	if s.Excused {
 		o.paused, o.stalled, o.stall = 0, 0, 0
 	}
-	b = Beat{Paused: rounded(o.paused), Stalled: rounded(o.stalled), Longest: max(o.longest, s.Sync).Truncate(MinStall)}
+	b = Beat{Paused: rounded(o.paused), Stalled: rounded(o.stalled), Longest: o.longest.Truncate(MinStall), Usual: o.sync.Truncate(slowerSync)}
 	if DiskHangs(o.stall, s.Sync) {
 		b.DiskHangs = o.stall
 	}
 	hurry = b.DiskHangs == 0 && DiskHangs(o.stall+MaxBeat, s.Sync)
 
-	links := make(map[uint64]linkState, len(s.Links))
+	links, connected := make(map[uint64]linkState, len(s.Links)), s.reachesMajority()
 	for node, sample := range s.Links {
 		l := o.links[node].after(sample, s.Slept, pause)
+		if !connected { // the fault may be that of this node
+			l.down = 0
+		}
 		links[node], hurry = l, hurry || l.silence >= minSilence && !l.Silent
-		if told := (Link{l.Silent, rounded(l.Lost)}); told != (Link{}) {
+		if told := (Link{l.Silent, l.Broke, rounded(l.Lost)}); told != (Link{}) {
 			if b.Links == nil {
 				b.Links = make(map[uint64]Link)
 			}
@@ -124,8 +148,13 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 // after returns the state after a sample.
 func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 	if !s.Up || !s.Beats { // a node that stops or crashes closes its links before it is silent
-		return linkState{Link: Link{Silent: l.Silent && !s.Up}}
+		return linkState{Link: Link{Silent: l.Silent && !s.Up}, run: l.run, down: l.down + slept}
 	}
+	if l.broke -= slept; s.Run == l.run && l.down >= silentAfter {
+		l.broke = brokeFor
+	}
+	l.Broke, l.run, l.down = l.broke > 0, s.Run, 0
+
 	before := l.silence
 	l.silence = min(s.Silence, before+slept)
 	l.Lost = addLoss(l.Lost, max(loss(l.silence, minSilence)-loss(before, minSilence)-pause, 0), slept)
@@ -140,6 +169,10 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 // weight returns how much a step counts in a moving average.
 func weight(step, window time.Duration) float64 {
 	return -math.Expm1(-step.Seconds() / window.Seconds())
+}
+
+func faded(d, step time.Duration) time.Duration {
+	return time.Duration(float64(d) * (1 - weight(step, shareWindow)))
 }
 
 func addLoss(share float64, lost, step time.Duration) float64 {

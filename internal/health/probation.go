@@ -1,6 +1,9 @@
 package health
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Probation is what the catalog remembers of a node that was sick.
 type Probation struct {
@@ -45,9 +48,9 @@ func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 		h.probation, h.unchanged, h.relapsed = stored, 0, h.relapsed && !stored.Active()
 	}
 	switch {
-	case v.Sick() != "":
+	case v.Sick() != "" || v.Broke:
 		h.relapsed = h.relapsed || !h.ill
-		h.ill, h.healthy, h.lastCause = true, 0, v.Sick()
+		h.ill, h.healthy, h.lastCause = true, 0, cmp.Or(v.Sick(), Silent)
 	case v.Works:
 		h.ill, h.healthy = false, h.healthy+step
 		if h.healthy >= firstTerm {

@@ -16,18 +16,20 @@ type Beat struct {
 	Paused    float64         `json:"paused,omitempty"`     // the share in which its process did not run
 	Stalled   float64         `json:"stalled,omitempty"`    // the share in which writes waited, and its disk completed no sync
 	Longest   time.Duration   `json:"longest,omitempty"`    // of its recent stalls
+	Usual     time.Duration   `json:"usual,omitempty"`      // the time of a sync when it last had work, unless that is negligible
 	DiskHangs time.Duration   `json:"disk_hangs,omitempty"` // the current stall, if that is far longer than usual
 	Links     map[uint64]Link `json:"links,omitempty"`      // by the other node
 }
 
 // IsZero reports whether the node has nothing to report.
 func (b Beat) IsZero() bool {
-	return b.Paused == 0 && b.Stalled == 0 && b.Longest == 0 && b.DiskHangs == 0 && len(b.Links) == 0
+	return b.Paused == 0 && b.Stalled == 0 && b.Longest == 0 && b.Usual == 0 && b.DiskHangs == 0 && len(b.Links) == 0
 }
 
 // Link is what a node says about the silences of another one.
 type Link struct {
 	Silent bool    `json:"silent,omitempty"` // the current one is far longer than usual
+	Broke  bool    `json:"broke,omitempty"`  // the link has just come back after a while, and the node has not restarted
 	Lost   float64 `json:"lost,omitempty"`   // their share
 }
 

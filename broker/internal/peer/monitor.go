@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -102,7 +103,7 @@ func (m *Monitor) hear(from raft.ServerID, encoded []byte) {
 	}
 }
 
-// forget drops the beat of a server whose link has ended.
+// forget drops the beat of a server whose link has changed.
 func (m *Monitor) forget(server raft.ServerID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -141,7 +142,7 @@ func (m *Monitor) beat(s health.Sample) (next time.Duration) {
 	for _, l := range links {
 		silence, roundTrip := ps.Mux.Silence(l.To)
 		_, beats := m.beatOf(l.To)
-		s.Links[env.NumberIn(l.To)] = health.LinkSample{Up: l.Up, Beats: beats, Silence: silence, RoundTrip: roundTrip}
+		s.Links[env.NumberIn(l.To)] = health.LinkSample{Up: l.Up, Beats: beats, Run: ps.runOf(l.To), Silence: silence, RoundTrip: roundTrip}
 	}
 	m.mu.Lock()
 	own, hurry := m.observer.Observe(s)
@@ -171,13 +172,14 @@ func (m *Monitor) beatOf(server raft.ServerID) (b health.Beat, known bool) {
 	return b, known
 }
 
-// reports returns the beats of this node, and of those that it hears.
+// reports returns the beats of this node, and of those that it hears. The last beat of a node may arrive after its link has ended.
 func (m *Monitor) reports() map[uint64]health.Report {
+	linked := m.peers.LinkedServers()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	reports := map[uint64]health.Report{m.peers.Identity.Node: {Beat: m.own}}
 	for server, b := range m.beats {
-		if node := env.NumberIn(server); !m.own.Links[node].Silent {
+		if node := env.NumberIn(server); slices.Contains(linked, server) && !m.own.Links[node].Silent {
 			reports[node] = health.Report{Beat: b}
 		}
 	}

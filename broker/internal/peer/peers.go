@@ -197,8 +197,8 @@ func (ps *Peers) linked(l raft.Link) {
 	if !l.Up && !l.Refused && !l.Heard.IsZero() { // the other changes are failed attempts to connect
 		ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)}})
 	}
+	ps.Monitor.forget(l.To)
 	if !l.Up {
-		ps.Monitor.forget(l.To)
 		ps.OnLost(ps.AddressOfServer(l.To))
 	}
 }
@@ -393,6 +393,16 @@ func (ps *Peers) disconnected(server raft.ServerID) {
 			delete(ps.runs, server)
 		}
 	}
+}
+
+// runOf returns the name of the start of a server that has connections here, or "".
+func (ps *Peers) runOf(server raft.ServerID) string {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if r := ps.runs[server]; r != nil {
+		return r.name
+	}
+	return ""
 }
 
 // MayBePeer reports whether a connection may come from another node: one has been at the same IP address.

@@ -127,6 +127,7 @@ func TestSickNodeLeadsIfNoOtherCan(t *testing.T) {
 func TestNothingMovesIfAllAreSlow(t *testing.T) {
 	for name, harm := range map[string]func(*machine){
 		"slow disks":     func(m *machine) { m.disk.SyncTime = 400 * time.Millisecond },
+		"almost as slow": func(m *machine) { m.disk.SyncTime = 70*time.Millisecond + 40*time.Millisecond*time.Duration(m.id/3) },
 		"stalling disks": func(m *machine) { m.stutter(3*time.Second, m.hangDisk) },
 		"pauses":         func(m *machine) { m.stutter(2*time.Second, m.pause) },
 		"jitter":         func(m *machine) { m.setRoutes(Link{50 * time.Millisecond, 80 * time.Millisecond, LAN.BytesPerSecond}) },
@@ -144,6 +145,48 @@ func TestNothingMovesIfAllAreSlow(t *testing.T) {
 				t.Errorf("the terms have risen from %d to %d", before, l.terms())
 			}
 		})
+	}
+}
+
+// Its links end at once, so no node finds it silent.
+func TestBrokenLinksEarnProbation(t *testing.T) {
+	w, _ := busyCluster(t)
+	m := pick(w.machines...)
+	for range 2 {
+		m.leadsAfter(0)
+		time.Sleep(2 * time.Second)
+		m.isolate()
+		m.run.host.Reset()
+		time.Sleep(3 * time.Second)
+		w.heal()
+		time.Sleep(5 * time.Second)
+	}
+	m.leadsAfter(56 * time.Second)
+}
+
+// The probation neither ends nor grows, because the stopped node is no witness.
+func TestProbationOutlastsTheOutageOfAnotherNode(t *testing.T) {
+	w, _ := busyCluster(t)
+	m := pick(w.machines...)
+	m.stutter(time.Second, m.pause)
+	w.until("the probation", func() bool { return m.probation().Strikes > 1 && m.leads() == 0 })
+	m.next().next().stop()
+	if time.Sleep(3 * time.Minute); m.probation() != (health.Probation{Cause: health.Pausing, Strikes: 2}) || m.leads() > 0 {
+		t.Errorf("the node leads %d groups, and has %+v", m.leads(), m.probation())
+	}
+}
+
+func TestSickNodeGivesNothingToAFullOne(t *testing.T) {
+	l, full := newCluster(t, 3).startLoad(12)
+	l.fill(full)
+	l.until("the handover", func() bool { return full.leads() == 0 })
+	m := l.leader("a")
+	m.stutter(time.Second, m.pause)
+	l.until("the probation", func() bool { return m.probation().Strikes > 1 })
+	m.repair()
+	time.Sleep(3 * time.Second)
+	if longest := l.measure(10*time.Second, 1)["ack"]; longest > time.Second || m.leads()+full.leads() > 0 {
+		t.Errorf("an ack took %v; the sick node leads %d groups, and the full one %d", longest, m.leads(), full.leads())
 	}
 }
 
