@@ -102,6 +102,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 		applied: func() storage.Index { return storage.Index(g.fsm.applied.Load()) },
 		failed:  g.Failed, fail: g.fail, logger: g.logger, single: g.single.Load, damaged: g.damaged,
 	}
+	g.logs.yield.gate = cfg.Bulk
 	if !cfg.Join {
 		g.logs.first = configurationOf(cfg.Voters)
 	} else {

@@ -10,6 +10,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/internal/bulk"
 	"github.com/tidewire/tidewire/raft/internal/ballots"
 	"github.com/tidewire/tidewire/raft/internal/hclogger"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
@@ -61,6 +62,8 @@ type GroupConfig struct {
 	Damaged func(*storage.CorruptError)
 	// Learners limits how fast this replica sends entries to learners while it leads. Default: no limit.
 	Learners *Throttle
+	// Bulk makes large writes yield to the small ones of all groups that share it. Default: they do not.
+	Bulk *bulk.Gate
 	// Forwarded handles the requests that replicas send with Forward, while this replica leads. Default: the group refuses them.
 	Forwarded func(ctx context.Context, request []byte) error
 	// Compact makes the group trim its log with every snapshot. Only the entries after the previous snapshot stay. It is for state machines

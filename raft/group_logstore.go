@@ -52,6 +52,7 @@ type logStore struct {
 	scratch []storage.Entry
 	seals   uint64 // Bounds.Seals of the log at the last call of StoreLogs
 
+	yield   yielding
 	writes  *writeTimes  // nil if there is no observer
 	written atomic.Int64 // bytes of payload that StoreLogs has written in this run of the process
 }
@@ -240,7 +241,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		s.scratch = append(s.scratch, e)
 	}
-	s.written.Add(int64(rpc.PayloadBytes(logs)))
+	bytes := rpc.PayloadBytes(logs)
+	s.written.Add(int64(bytes))
 	if s.beforeWrite != nil {
 		s.beforeWrite(logs)
 	}
@@ -248,7 +250,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	if s.writes != nil {
 		began = time.Now()
 	}
-	if err := s.log.Append(s.scratch, s.commit()); err != nil {
+	if err := s.yield.write(s.log, s.scratch, bytes, s.commit()); err != nil {
 		return s.refuse(fmt.Errorf("raft: appending index %d: %w", logs[0].Index, err))
 	}
 	// A change of members must never pass for a torn write: the replica would not know whom to ask for it.

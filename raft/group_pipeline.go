@@ -129,6 +129,7 @@ func (g *Group) wrote(logs []*hraft.Log) {
 	var roundTrip time.Duration
 	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader {
 		r.led.note(logs[len(logs)-1])
+		g.logs.yield.caughtUp()
 		if far := r.trans.fill(nil, logs[len(logs)-1].Index); far {
 			roundTrip = r.trans.quorumRoundTrip()
 		}

@@ -83,6 +83,7 @@ func (g *Group) Deliver(request any) (any, error) {
 			return nil, err
 		}
 		run.trans.followers.witness.note(ServerID(r.ID), r.Term, r.LeaderCommitIndex)
+		g.logs.yield.noteAppend(r)
 		if g.needsCopy(r) {
 			return g.copyAppend(run, r)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/internal/bulk"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -40,8 +41,9 @@ type PartitionConfig struct {
 	// Lost reports whether no replica has a good copy of a record, so that its id can be published again. It must not
 	// block, and may be nil.
 	Lost func(storage.Offset) bool
-	// Learners is as in GroupConfig.
+	// Learners and Bulk are as in GroupConfig.
 	Learners *Throttle
+	Bulk     *bulk.Gate
 	// ReadersWait is as in GroupConfig.
 	ReadersWait func() bool
 
@@ -242,6 +244,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		Holders:          cfg.Holders,
 		GoodCopy:         cfg.GoodCopy,
 		Learners:         cfg.Learners,
+		Bulk:             cfg.Bulk,
 		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,
 		Observer:         cfg.Observer,

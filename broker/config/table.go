@@ -123,6 +123,9 @@ var table = finish([]Setting{
 	{Key: "probation.off", Kind: Bool, field: func(c *Config) any { return &c.ProbationOff },
 		Doc: "let a node that hangs or stalls keep leading. It then loses its partitions only when its connections or writes time out. Give all nodes the same value"},
 
+	{Key: "yield.off", Kind: Bool, field: func(c *Config) any { return &c.YieldOff },
+		Doc: "let bulk work run at full speed, even if it delays small writes. That is large batches, copies of replicas, compaction, and the creation and deletion of partitions"},
+
 	{Key: "node.zone", Kind: Text, None: true, field: func(c *Config) any { return &c.Zone },
 		Doc: "`NAME` of the zone or rack in which the node runs. The replicas of a partition go to different zones. Without it, the node counts as a zone of its own"},
 

@@ -92,6 +92,7 @@ var (
 	walSyncs       = define("tidewire_wal_syncs_total", counter, "syncs", "Syncs of the write-ahead log that acks waited for. One covers the small entries of any number of partitions.")
 	walCheckpoints = define("tidewire_wal_checkpoints_total", counter, "checkpoints", "Checkpoints of the write-ahead log. Each syncs the segment of every partition that has new entries.")
 	walOverflows   = define("tidewire_wal_overflows_total", counter, "writes", "Writes that synced their own segment because the write-ahead log was full. If this keeps rising, the disk is too slow for the checkpoints.")
+	bulkWait       = define("tidewire_bulk_wait_seconds_total", counter, "seconds", "Time for which large batches, copies and other bulk work have waited so that small writes go first. Waits at the same time add up.")
 	fsyncSeconds   = define("tidewire_fsync_seconds", histogram, "seconds", "How long fdatasync of appended entries took, including the wait for its turn. A shared sync counts once for each partition. The catalog's entries count too.")
 	writtenBytes   = define("tidewire_storage_written_bytes_total", counter, "bytes", "Bytes appended to logs and synced, including the catalog's and the frames around entries.")
 	writtenItems   = define("tidewire_storage_written_entries_total", counter, "entries", "Raft entries appended to logs and synced, including the catalog's.")

@@ -50,6 +50,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.collectState(emit, &s)
 	c.collectQuotas(emit)
 	c.collectWAL(emit)
+	c.collectBulkWait(emit)
 	if c.cfg.Failures != nil {
 		for f, total := range c.cfg.Failures() {
 			emit(failures, float64(total), f.Kind, f.Reason, f.Protocol, f.Consumer)
@@ -241,6 +242,14 @@ func (c *collector) collectWAL(emit emitter) {
 	emit(walSyncs, float64(s.Syncs))
 	emit(walCheckpoints, float64(s.Checkpoints))
 	emit(walOverflows, float64(s.Overflows))
+}
+
+func (c *collector) collectBulkWait(emit emitter) {
+	var waited time.Duration
+	if c.cfg.BulkWait != nil {
+		waited = c.cfg.BulkWait()
+	}
+	emit(bulkWait, waited.Seconds())
 }
 
 func (c *collector) collectQuotas(emit emitter) {

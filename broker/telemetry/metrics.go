@@ -28,6 +28,8 @@ type Config struct {
 	Quotas func() []Quota
 	// WAL returns the figures of the write-ahead log, in the same way. nil: it is off.
 	WAL func() storage.WALStats
+	// BulkWait returns for how long bulk work has yielded to small writes, in the same way. nil: not at all.
+	BulkWait func() time.Duration
 	// PartitionLags returns the largest consumer lags by partition, in the same way. nil: there are none.
 	PartitionLags func() []PartitionLag
 	// Failures returns the counts of failures, in the same way. nil: there are none.

@@ -72,11 +72,15 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 	return l, nil
 }
 
+// LogWork is the size of the bulk step that creates or removes a log. So at least three of them run at once.
+const LogWork = 1 << 20 / 3
+
 // RemoveLog deletes the files of a log. If its directory does not exist, it was removed before.
 func (dk *Disk) RemoveLog(dir string, group uint64) error {
 	if !dk.Data.Exists(dir) {
 		return dk.Stable.Forget(group) // the node may have been killed between the two steps
 	}
+	defer dk.Bulk.Step(LogWork)()
 	l, err := storage.Open(storage.Config{FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool, WAL: dk.WAL})
 	if err == nil {
 		err = l.Remove()

@@ -57,7 +57,7 @@ func (en *Engine) FindStrayKeys() {
 // searchStrays reads a partition from an offset on. After a failure, the result says where to try again.
 func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
 	upgraded := en.Catalog.State().AllRead(cluster.FormatKafka) == nil
-	st, pause := p.Stream(), en.HalfTime()
+	st := p.Stream()
 	reader := p.Survey(max(from, p.Start()), true)
 	defer reader.Close()
 	for high := p.High(); reader.Position() < high; {
@@ -72,7 +72,7 @@ func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
 			cancel()
 			return straySearch{at, err == nil}
 		}
-		if err != nil || pause(0) != nil {
+		if err != nil || en.Yield(0) != nil {
 			return straySearch{next: at}
 		}
 	}

@@ -102,6 +102,8 @@ type Config struct {
 	MaxFormat int
 	// ProbationOff lets a sick node lead until its links or its writes time out. Give all nodes the same value. Default: false.
 	ProbationOff bool
+	// YieldOff lets large batches, copies and other bulk work run at full speed, even if they delay small writes. Default: false.
+	YieldOff bool
 	// Zone names the place that may fail as a whole and in which the node runs, such as a rack or an availability zone. The replicas of a
 	// partition go to different zones. At most 63 letters, digits, '.', '_' and '-'. Default: none; then the node counts as a zone of its own.
 	Zone string

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/bulk"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -34,6 +35,7 @@ type Env struct {
 	Tracer   *telemetry.Tracer // nil: nothing is traced
 
 	Failures failures.Book
+	Bulk     bulk.Gate
 
 	// Who the node is.
 	Identity  Identity
@@ -84,7 +86,10 @@ func New(ctx context.Context, host sys.Host, cfg Config, built string) *Env {
 func (env *Env) Config() *Config { return env.settings.Load() }
 
 // Configure replaces the settings. cfg has its defaults.
-func (env *Env) Configure(cfg Config) { env.settings.Store(&cfg) }
+func (env *Env) Configure(cfg Config) {
+	env.settings.Store(&cfg)
+	env.Bulk.SetOff(cfg.YieldOff)
+}
 
 // Failed is closed when the node can serve no more and its process should end; Err says why.
 func (env *Env) Failed() <-chan struct{} { return env.failureCh }

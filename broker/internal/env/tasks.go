@@ -93,15 +93,11 @@ func (env *Env) Every(interval time.Duration) func(yield func() bool) {
 	}
 }
 
-// HalfTime returns a function for work in the background that reads and writes much. The work calls it from time to time. It waits so that the
-// work goes on half of the time, however fast the disk is. The rest is for publishers.
-func (env *Env) HalfTime() (pause func(int64) error) {
-	began := time.Now()
-	return func(int64) error {
-		env.Pause(min(time.Since(began), time.Second))
-		began = time.Now()
-		return env.Ctx.Err()
-	}
+// Yield lets small writes go first. Background work that reads and writes much calls it after about each MiB. It returns an
+// error when the node stops.
+func (env *Env) Yield(int64) error {
+	env.Bulk.Step(1 << 20)()
+	return env.Ctx.Err()
 }
 
 // Pace returns a function that waits until bytes may be read or written, at a number of bytes per second. It returns an error when the node

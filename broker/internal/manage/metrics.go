@@ -28,6 +28,7 @@ func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry
 		State:    func() telemetry.State { return manager().Measure() },
 		Quotas:   func() []telemetry.Quota { return measureQuotas(&nodeEnv.Usage) },
 		WAL:      func() storage.WALStats { return manager().disk.WAL.Stats() },
+		BulkWait: nodeEnv.Bulk.Waited,
 		Failures: func() map[telemetry.Failure]uint64 { return manager().measureFailures() },
 		PartitionLags: func() []telemetry.PartitionLag {
 			return *cmp.Or(manager().consumers.PartitionLags.Load(), new([]telemetry.PartitionLag))

@@ -32,6 +32,7 @@ var reloadable = map[string]bool{
 	"ClockSettle":         true,
 	"MinFree":             true,
 	"ProbationOff":        true,
+	"YieldOff":            true,
 	"MoveRate":            true,
 	"AutopilotDownAfter":  true,
 	"AutopilotSlowAfter":  true,

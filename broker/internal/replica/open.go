@@ -91,10 +91,13 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 			fresh = nil
 		}
 		newLogs += len(fresh)
-		for _, i := range append(numbers, fresh...) {
+		for n, i := range append(numbers, fresh...) {
 			key, meta := Key{st.ID, uint32(i)}, st.Partitions[i]
 			g.Go(func() error {
 				return rs.Partitions.slot(gctx, func() error {
+					if n >= len(numbers) { // clients may wait for a log that exists
+						defer rs.Bulk.Step(disk.LogWork)()
+					}
 					p, err := rs.startPartition(gctx, st, key.Number, &meta)
 					if errors.Is(err, errNotCaughtUp) {
 						return nil // StartMissing follows when the catalog is known
@@ -173,7 +176,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	cfg := raft.PartitionConfig{
 		ID: group, Server: rs.Self, Log: data, Stable: stable, Logger: log,
 		Fatal: rs.Fatal, Committed: rs.Hooks.Committed, Lost: p.knownLost,
-		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Clock: rs.Config().Clock,
+		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Bulk: &rs.Bulk, Clock: rs.Config().Clock,
 		Observer: publishObserver{rs.Metrics.Partition(p.Count), &p.Traffic}, Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {
 			if leads {
@@ -343,7 +346,7 @@ const latestMemory = 32 << 20
 
 // newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
 func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
-	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.HalfTime(),
+	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.Yield,
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
 		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
 		LongerGrace: func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },

@@ -73,7 +73,7 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	}
 	e.expired = now
 	if e.expiry == nil {
-		e.expiry = erase.NewExpiry(p.Raft, p.Latest, rs.HalfTime())
+		e.expiry = erase.NewExpiry(p.Raft, p.Latest, rs.Yield)
 	}
 	err := rs.expireBefore(p, now)
 	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {

@@ -60,7 +60,7 @@ func (p *Partition) IndexTimestamps() (err error) {
 		defer cancel()
 		high := p.High()
 		complete := high >= uint64(p.Raft.Log().Bounds().End) // a replica that starts may not know yet what is committed
-		_, err = t.index.Cover(ctx, measurer{part: p, pause: rs.HalfTime()}, uint64(p.Raft.LocalStart()), high)
+		_, err = t.index.Cover(ctx, measurer{part: p, pause: rs.Yield}, uint64(p.Raft.LocalStart()), high)
 		if err == nil && complete {
 			t.due = written + timeindex.SpanBytes
 		}

@@ -19,6 +19,8 @@ type Disk struct {
 	SyncTime time.Duration
 	// IOPS is the most syncs a second. With 0 there is no limit.
 	IOPS int
+	// BytesPerSecond is how fast the disk stores writes. A sync waits for all earlier ones. With 0 there is no limit.
+	BytesPerSecond int
 	// Hung keeps syncs from returning.
 	Hung bool
 	// OnStep is called before each change, unless it is nil. It may crash the machine. An error makes the change

@@ -48,13 +48,14 @@ var faults = map[string]func(*trial, *machine){
 	"resetone":   func(r *trial, m *machine) { r.net.resetOne(m.ip) },
 
 	// Disks.
-	"slowdisk": func(_ *trial, m *machine) { m.disk.SyncTime = pick(200*time.Millisecond, 800*time.Millisecond) },
-	"fewiops":  func(_ *trial, m *machine) { m.disk.IOPS = 20 },
-	"hungdisk": func(_ *trial, m *machine) { m.disk.Hung = true },
-	"stalls":   func(_ *trial, m *machine) { m.stutter(somePeriod(), m.hangDisk) },
-	"fulldisk": func(_ *trial, m *machine) { m.disk.Fill(minFree * 3 / 4) },
-	"nospace":  func(_ *trial, m *machine) { m.disk.Fill(0) },
-	"eio":      func(_ *trial, m *machine) { m.disk.OnStep = func(crashfs.Op, string) error { return syscall.EIO } },
+	"slowdisk":   func(_ *trial, m *machine) { m.disk.SyncTime = pick(200*time.Millisecond, 800*time.Millisecond) },
+	"fewiops":    func(_ *trial, m *machine) { m.disk.IOPS = 20 },
+	"narrowdisk": func(_ *trial, m *machine) { m.disk.BytesPerSecond = 2 << 20 },
+	"hungdisk":   func(_ *trial, m *machine) { m.disk.Hung = true },
+	"stalls":     func(_ *trial, m *machine) { m.stutter(somePeriod(), m.hangDisk) },
+	"fulldisk":   func(_ *trial, m *machine) { m.disk.Fill(minFree * 3 / 4) },
+	"nospace":    func(_ *trial, m *machine) { m.disk.Fill(0) },
+	"eio":        func(_ *trial, m *machine) { m.disk.OnStep = func(crashfs.Op, string) error { return syscall.EIO } },
 
 	// The loss of synced data. It hits only the victim, because the promises allow one bad disk.
 	"wipe":    (*trial).wipeVictim,

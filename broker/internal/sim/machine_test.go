@@ -90,6 +90,7 @@ func (m *machine) now() time.Time {
 // repair ends the faults of the process, the disk and the clock.
 func (m *machine) repair() {
 	m.disk.SyncTime, m.disk.IOPS, m.disk.Hung, m.disk.OnStep, m.jump = m.w.syncTime, 3000, false, nil, 0
+	m.disk.BytesPerSecond = 0
 	m.disk.Unfill()
 	m.pause(false)
 	m.repairs++

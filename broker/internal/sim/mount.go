@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/storage"
 	"github.com/tidewire/tidewire/storage/crashfs"
@@ -132,6 +133,9 @@ func (f *file) WriteVAt(buffers [][]byte, pos int64) (n int, err error) {
 	end := pos
 	for _, b := range buffers {
 		end += int64(len(b))
+	}
+	if d := f.mount.disk; d.BytesPerSecond > 0 {
+		d.device.take(time.Duration(end-pos) * time.Second / time.Duration(d.BytesPerSecond))
 	}
 	err = f.mount.change(crashfs.OpWrite, f.name, end-size, func() (err error) {
 		n, err = f.File.WriteVAt(buffers, pos)

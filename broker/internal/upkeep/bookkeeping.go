@@ -38,7 +38,7 @@ func (jb *Jobs) boundBookkeeping(p *replica.Partition) error {
 	}
 	return p.Raft.DropBookkeeping(func(s storage.SettledSegment) bool {
 		return jb.disk.Space.RoomToRewrite(s.Bytes) && !p.Damage.Touches(s.Base, s.End)
-	}, jb.HalfTime())
+	}, jb.Yield)
 }
 
 // allowedBookkeeping returns how many bytes of bookkeeping the sealed segments of a replica may have. To remove it, the

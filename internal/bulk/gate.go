@@ -1,0 +1,209 @@
+// Package bulk makes the bulk work of a node yield to its small writes, which somebody waits for.
+//
+// Bulk work passes a Gate in steps, such as one large write. Without small writes, the gate is open. With them, it has
+// two rules:
+//
+//   - A window limits the bytes of the steps in flight. It halves when a small write is late beside bulk work, and grows
+//     when one is in time.
+//   - While a small write is overdue, no step begins. That may take 30% of the time.
+//
+// The time of a small write includes its waits for a processor, so the rules also work if that is what bulk work uses up.
+package bulk
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// minWindow is one full entry. Smaller writes cost more throughput than they save latency.
+	minWindow, maxWindow = 1 << 20, 64 << 20
+	// growth makes the window settle where about one small write in twelve is late.
+	growth = 16
+
+	// A small write is late after lateFactor times the usual time, plus lateMargin.
+	lateFactor, lateMargin = 3, time.Millisecond
+	// quietAfter is the time after the last small write, or the last step, at which that kind of work counts as ended.
+	quietAfter = time.Second
+
+	// Overdue writes may hold the steps for holdPercent of the time, and for longestHold at once.
+	holdPercent               = 30
+	shortestHold, longestHold = time.Millisecond, 50 * time.Millisecond
+
+	// A step begins in any case if the queue has not moved for stuckAfter. If the disk hangs, each leader must begin a
+	// write to notice that.
+	stuckAfter = 250 * time.Millisecond
+)
+
+// Gate admits the steps of bulk work in the order of their arrival. The zero value is ready, and a nil Gate is always
+// open. It is safe for concurrent use.
+type Gate struct {
+	mu  sync.Mutex // guards all fields; its holder takes no other lock
+	off bool
+
+	queue    []*step
+	inFlight int
+	window   int       // see limitLocked
+	lastStep time.Time // when the last one ended
+	moved    time.Time // when a step last left a queue that was not stuck
+	timer    *time.Timer
+	waited   time.Duration
+
+	small     []time.Time   // when each running small write began, oldest first
+	lastSmall time.Time     // when the last one ended
+	usual     time.Duration // the time of a small write without bulk work; 0: not known
+
+	holding bool          // the queue waits for an overdue write
+	credit  time.Duration // for how long it may do that
+	counted time.Time     // when credit was updated
+}
+
+type step struct {
+	bytes    int
+	arrived  time.Time
+	admitted chan struct{}
+}
+
+// SetOff opens the gate until it is called again with false.
+func (g *Gate) SetOff(off bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.off = off
+	g.admitLocked()
+}
+
+// Waited returns the sum of the waits of all steps.
+func (g *Gate) Waited() time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.waited
+}
+
+// Step waits until a step may begin that is as much work as a write of that many bytes. The caller must call end once.
+func (g *Gate) Step(bytes int) (end func()) { return g.step(bytes, false) }
+
+// UrgentStep is Step without the wait. Other steps wait in its place.
+func (g *Gate) UrgentStep(bytes int) (end func()) { return g.step(bytes, true) }
+
+func (g *Gate) step(bytes int, urgent bool) (end func()) {
+	if g == nil {
+		return func() {}
+	}
+	g.mu.Lock()
+	s := &step{bytes: bytes, arrived: time.Now(), admitted: make(chan struct{})}
+	if urgent {
+		g.beginLocked(s, s.arrived)
+	} else {
+		g.queue = append(g.queue, s)
+		g.admitLocked()
+	}
+	g.mu.Unlock()
+	<-s.admitted
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.inFlight, g.lastStep = g.inFlight-bytes, time.Now()
+		g.admitLocked()
+	}
+}
+
+// BeginSmall notes the start of a small write. The caller must pass the result to EndSmall. Neither call blocks.
+func (g *Gate) BeginSmall() (began time.Time) {
+	if g == nil {
+		return began
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	began = time.Now()
+	g.small = append(g.small, began)
+	return began
+}
+
+// EndSmall notes the end of a small write.
+func (g *Gate) EndSmall(began time.Time) {
+	if g == nil {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	i := slices.Index(g.small, began)
+	g.small, g.lastSmall = slices.Delete(g.small, i, i+1), time.Now()
+	// Between two steps, bulk work still uses the processors and the network.
+	took, besideBulk := g.lastSmall.Sub(began), g.inFlight > 0 || began.Sub(g.lastStep) < quietAfter
+	switch {
+	case g.usual == 0:
+		g.usual = took
+	case !besideBulk || took < g.usual: // a delay that bulk work causes must never become usual
+		g.usual += (min(took, g.lateLocked()) - g.usual) / 16
+	}
+	switch limit := g.limitLocked(); {
+	case besideBulk && took > g.lateLocked():
+		g.window = limit / 2
+	case len(g.queue) > 0: // a window that nobody fills proves nothing
+		g.window = min(limit+limit/growth, maxWindow)
+	}
+	g.admitLocked()
+}
+
+func (g *Gate) limitLocked() int          { return max(g.window, minWindow) }
+func (g *Gate) lateLocked() time.Duration { return lateFactor*g.usual + lateMargin }
+
+// admitLocked begins the steps that may begin, and sets the timer for the next one.
+func (g *Gate) admitLocked() {
+	if len(g.queue) == 0 {
+		return
+	}
+	now := time.Now()
+	passed := min(now.Sub(g.counted), time.Hour)
+	if g.credit += passed * holdPercent / 100; g.holding {
+		g.credit -= passed
+	}
+	g.credit, g.counted, g.holding = min(g.credit, longestHold), now, false
+
+	for len(g.queue) > 0 {
+		s := g.queue[0]
+		if untilStuck := stuckAfter - min(now.Sub(s.arrived), now.Sub(g.moved)); untilStuck > 0 {
+			if wait := g.waitLocked(s, now); wait > 0 {
+				g.admitAfterLocked(min(wait, untilStuck))
+				return
+			}
+			g.moved = now
+		}
+		g.queue = slices.Delete(g.queue, 0, 1)
+		g.beginLocked(s, now)
+	}
+}
+
+func (g *Gate) beginLocked(s *step, now time.Time) {
+	g.inFlight, g.waited = g.inFlight+s.bytes, g.waited+now.Sub(s.arrived)
+	close(s.admitted)
+}
+
+// waitLocked returns how long the first step of the queue waits if no write or step ends.
+func (g *Gate) waitLocked(s *step, now time.Time) time.Duration {
+	quiet := len(g.small) == 0 && now.Sub(g.lastSmall) >= quietAfter
+	overdue := len(g.small) > 0 && now.Sub(g.small[0]) > g.lateLocked()
+	switch {
+	case g.off || quiet:
+		return 0
+	case g.inFlight > 0 && g.inFlight+s.bytes > g.limitLocked():
+		return stuckAfter
+	case overdue && g.credit >= shortestHold:
+		g.holding = true
+		return g.credit
+	}
+	return 0
+}
+
+func (g *Gate) admitAfterLocked(wait time.Duration) {
+	if g.timer != nil {
+		g.timer.Reset(wait)
+		return
+	}
+	g.timer = time.AfterFunc(wait, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.admitLocked()
+	})
+}
