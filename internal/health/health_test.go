@@ -113,6 +113,8 @@ func TestProbation(t *testing.T) {
 		{hung, time.Hour, Probation{Silent, 1}},
 		{down, time.Hour, Probation{Silent, 1}},
 		{hung, time.Second, Probation{Silent, 1}}, // it was not healthy in between
+		{healthy, time.Second, Probation{Silent, 1}},
+		{Verdict{Works: true, Broke: true}, time.Second, Probation{Silent, 1}}, // still the same outage
 		{healthy, 4 * time.Second, Probation{Strikes: 1}},
 		{hung, time.Second, Probation{Silent, 2}},
 		{healthy, 50 * time.Second, Probation{Silent, 2}},

@@ -38,7 +38,7 @@ type History struct {
 	unchanged time.Duration // for how long probation has been in the catalog
 	healthy   time.Duration // for how long the node has been healthy
 	lastCause Cause
-	ill       bool // the node has not been healthy since it was sick
+	ill       bool // the node has hardly been healthy since it was sick
 	relapsed  bool // it has become sick since probation was stored
 }
 
@@ -52,7 +52,8 @@ func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 		h.relapsed = h.relapsed || !h.ill
 		h.ill, h.healthy, h.lastCause = true, 0, cmp.Or(v.Sick(), Silent)
 	case v.Works:
-		h.ill, h.healthy = false, h.healthy+step
+		h.healthy += step
+		h.ill = h.ill && h.healthy < brokeFor // the reports about one outage do not all end together
 		if h.healthy >= firstTerm {
 			h.relapsed, h.lastCause = false, ""
 		}
