@@ -27,9 +27,9 @@ const (
 
 // illnesses has the words for each cause: while it lasts, after it, and what to do.
 var illnesses = map[health.Cause]struct{ is, was, remedy string }{
-	health.Silent: {"it does not answer", "it has stopped answering",
+	health.Silent: {"it does not answer", "it did not answer for a while",
 		"Look for a frozen process, swapping, power cuts and network outages, in its log and in dmesg."},
-	health.DiskHung:   {"its disk hangs", "its disk has hung", lookAtDisk},
+	health.DiskHung:   {"its disk hangs", "its disk hung for a while", lookAtDisk},
 	health.Pausing:    {"its process stands still", "its process kept pausing", lookAtPauses},
 	health.DiskStalls: {"its disk stands still", "its disk kept stalling", lookAtDisk},
 	health.Dropouts:   {"its network stands still", "its network kept dropping out", lookAtNetwork},

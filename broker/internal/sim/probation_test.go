@@ -5,6 +5,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -76,7 +77,7 @@ func TestProbationGrowsWithRelapses(t *testing.T) {
 	m.hangAndRestart()
 	m.leadsAfter(0)
 	m.hangAndRestart()
-	w.awaitSick(m, "on probation: it has stopped answering")
+	w.awaitSick(m, "on probation: it did not answer for a while")
 	m.leadsAfter(57 * time.Second)
 
 	m.hangAndRestart()
@@ -145,6 +146,20 @@ func TestNothingMovesIfAllAreSlow(t *testing.T) {
 				t.Errorf("the terms have risen from %d to %d", before, l.terms())
 			}
 		})
+	}
+}
+
+// The others first find it silent, then close its links, and then see it return.
+func TestOneFreezeEarnsAShortProbation(t *testing.T) {
+	w, _ := busyCluster(t)
+	m := pick(w.machines...)
+	time.Sleep(2 * time.Second)
+	m.pause(true)
+	time.Sleep(2500*time.Millisecond + rand.N(3*time.Second))
+	m.pause(false)
+	time.Sleep(2 * time.Second)
+	if m.leadsAfter(0); m.probation() != (health.Probation{Strikes: 1}) {
+		t.Errorf("the node has %+v", m.probation())
 	}
 }
 

@@ -214,10 +214,11 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 			state += ", leaving"
 		case n.Drained:
 			state += ", drained"
-		case n.Probation != "" && n.Reachable:
-			state += ", on probation"
 		case n.Slow:
 			state += ", slow"
+		}
+		if n.Probation != "" && n.Reachable {
+			state += ", on probation"
 		}
 		if n.Disk != nil {
 			free = prose.Size(n.Disk.Free)

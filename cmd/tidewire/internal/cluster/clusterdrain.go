@@ -125,7 +125,7 @@ func clusterUndrainCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "undrain NODE", Short: "Use a drained node again",
+		Use: "undrain NODE", Short: "End the drain or the probation of a node",
 		Long: `End the drain of a node. The node takes back the leaderships that it should have, and gets
 new replicas again.
 
