@@ -137,6 +137,18 @@ func TestProbation(t *testing.T) {
 	}
 }
 
+// A node that was cut off gets its probation from the catalog, and then the reports about the same outage.
+func TestLateReportIsNoRelapse(t *testing.T) {
+	var h History
+	h.Note(time.Minute, Verdict{Works: true}, Probation{})
+	stored := Probation{Silent, 1}
+	for _, v := range []Verdict{{Works: true}, {Works: true, Broke: true}, {Works: true}} {
+		if h.Note(MaxBeat, v, stored); h.Review() != stored {
+			t.Fatalf("after %+v: %+v", v, h.Review())
+		}
+	}
+}
+
 func TestObserverRemembersAnIdleDisk(t *testing.T) {
 	var o Observer
 	o.Observe(Sample{Slept: MaxBeat, Sync: 155 * ms})

@@ -44,6 +44,9 @@ type History struct {
 
 // Note adds the time since the last call. stored is from the catalog.
 func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
+	if stored.Strikes > h.probation.Strikes { // this node may see that illness only later, for example if it was cut off itself
+		h.ill, h.healthy = true, 0
+	}
 	if h.verdict, h.unchanged = v, h.unchanged+step; stored != h.probation {
 		h.probation, h.unchanged, h.relapsed = stored, 0, h.relapsed && !stored.Active()
 	}
