@@ -2,6 +2,7 @@ package placement
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,36 +12,59 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
 // If only the link between two nodes is broken, each has a majority, and Raft changes nothing. But neither gets the records of the groups
-// that the other leads. A third node that reaches both is a bridge, and the two let it lead.
+// that the other leads. A third node that reaches both is a bridge, and the two let it lead. They do so also if it is sick: late
+// records are better than none.
 
 // bridges holds, for each server that this node does not reach, the servers that do.
 type bridges map[raft.ServerID][]raft.ServerID
+
+// reach holds, for each server that has answered, the servers that it reaches.
+type reach map[raft.ServerID][]raft.ServerID
+
+// to returns the servers that reach a server.
+func (r reach) to(server raft.ServerID) (from []raft.ServerID) {
+	for other, reached := range r {
+		if slices.Contains(reached, server) {
+			from = append(from, other)
+		}
+	}
+	return from
+}
 
 // KeepBridged gives this node's leaderships to bridges, until the node stops.
 func (pl *Placer) KeepBridged() {
 	var due map[raft.ServerID]time.Time // by lost server: from when on a bridge to it counts
 	for range pl.Every(peer.WatchEvery) {
 		links, found, still := pl.peers.Links(), make(bridges), make(map[raft.ServerID]time.Time)
-		reaching := sync.OnceValue(pl.askLinks)
+		reached := sync.OnceValue(pl.askLinks)
 		for _, l := range links {
 			if l.Up {
 				continue
 			}
 			switch from, known := due[l.To]; {
-			case len(reaching()[l.To]) == 0, !known && (l.Refused || l.Heard.IsZero()):
+			case len(reached().to(l.To)) == 0, !known && (l.Refused || l.Heard.IsZero()):
 				still[l.To] = time.Now().Add(peer.LinkTime)
 			case known && time.Now().After(from):
-				still[l.To], found[l.To] = from, reaching()[l.To]
+				still[l.To], found[l.To] = from, reached().to(l.To)
 			default: // a link that has just broken may be back at the next look
 				still[l.To] = from
 			}
 		}
 		due = still
 		pl.bridges.Store(&found)
+		var others reach
+		if !pl.fit(pl.Catalog.State(), pl.Identity.Node) {
+			others = reached()
+		}
+		if before := pl.othersReach.Swap(&others); !maps.EqualFunc(*before, others, slices.Equal) {
+			pl.Wake()
+		}
 		if len(found) > 0 {
 			pl.handToBridges()
 		}
@@ -48,13 +72,13 @@ func (pl *Placer) KeepBridged() {
 }
 
 // askLinks asks the nodes to which this one has a link whom they reach. Nodes of older versions do not answer.
-func (pl *Placer) askLinks() bridges {
+func (pl *Placer) askLinks() reach {
 	ctx, cancel := context.WithTimeout(pl.Ctx, peer.HeardWithin)
 	defer cancel()
-	all := make(bridges)
+	all := make(reach)
 	for r := range peer.AskAll[[]raft.ServerID](ctx, pl.peers, pl.peers.LinkedServers(), peer.AskReached, nil) {
-		for _, server := range r.Reply {
-			all[server] = append(all[server], r.From)
+		if r.Err == nil {
+			all[r.From] = r.Reply
 		}
 	}
 	return all
@@ -78,11 +102,27 @@ func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
 	return ""
 }
 
-// wouldKeep reports whether a server would keep the leadership of a group. It hands it back at once if it is not fit, or if its replica
-// moves away.
+// apart is the fitness of a node that needs a bridge. A bridge keeps the leadership unless its own is worse.
+const apart = health.Losing
+
+// fitnessIn returns how well another server would lead a group with these members.
+func (pl *Placer) fitnessIn(state *cluster.State, server raft.ServerID, members []raft.Member) health.Fitness {
+	f, others := pl.peers.Monitor.Fitness(state, pl.NodeOf(server)), *pl.othersReach.Load()
+	reached, known := others[server]
+	lost := func(m raft.Member) bool {
+		_, answers := others[m.Server]
+		return answers && m.Server != server && !slices.Contains(reached, m.Server)
+	}
+	if known && slices.ContainsFunc(members, lost) {
+		return max(f, apart)
+	}
+	return f
+}
+
+// wouldKeep reports whether a bridge would keep the leadership of a group. It does not if it may not lead, or if its replica moves away.
 func (pl *Placer) wouldKeep(server raft.ServerID, g *raft.Group) bool {
 	state, node := pl.Catalog.State(), pl.MemberOf(server)
-	if node == nil || !pl.fit(state, node.ID) {
+	if node == nil || pl.peers.Monitor.Fitness(state, node.ID) > apart {
 		return false
 	}
 	p := pl.replicas.Partitions.Group(g.ID())

@@ -180,8 +180,8 @@ const heirLag = 64
 
 // heir returns the other voter that would lead the group best, or "" if none can take over now.
 func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
-	up, applied := pl.peers.LinkedServers(), g.Applied()
-	able := slices.DeleteFunc(g.Members(), func(m raft.Member) bool {
+	up, applied, members := pl.peers.LinkedServers(), g.Applied(), g.Members()
+	able := slices.DeleteFunc(slices.Clone(members), func(m raft.Member) bool {
 		node := pl.NodeOf(m.Server)
 		connected := state.Nodes[node] != nil && slices.Contains(up, m.Server)
 		return !m.Voter || !connected || !pl.peers.HasRoom(node) || m.Matched+heirLag < applied
@@ -189,7 +189,7 @@ func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) (r
 	if len(able) == 0 {
 		return "", 0
 	}
-	fitness := func(m raft.Member) health.Fitness { return pl.peers.Monitor.Fitness(state, pl.NodeOf(m.Server)) }
+	fitness := func(m raft.Member) health.Fitness { return pl.fitnessIn(state, m.Server, members) }
 	rank := func(m raft.Member) int {
 		if pl.NodeOf(m.Server) == preferred {
 			return 0

@@ -24,6 +24,7 @@ type Placer struct {
 
 	behind         atomic.Int64            // replicas that have not caught up since the start; -1: not known yet, see AwaitReplicas
 	bridges        atomic.Pointer[bridges] // see KeepBridged; nil before its first look
+	othersReach    atomic.Pointer[reach]   // never nil; empty while this node is fit to lead
 	membersChanged chan struct{}           // wakes KeepMembers
 	planChanged    chan struct{}           // wakes KeepPlan
 	changes        chan struct{}           // holds one item for each partition whose members are being changed
@@ -40,6 +41,7 @@ type Placer struct {
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas) *Placer {
 	pl := &Placer{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs}
 	pl.behind.Store(-1)
+	pl.othersReach.Store(new(reach))
 	pl.observed.Store(new(observed))
 	pl.removed.Store(new(time.Time))
 	pl.membersChanged, pl.planChanged = make(chan struct{}, 1), make(chan struct{}, 1)

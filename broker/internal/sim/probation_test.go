@@ -167,16 +167,16 @@ func TestOneFreezeEarnsAShortProbation(t *testing.T) {
 func TestBrokenLinksEarnProbation(t *testing.T) {
 	w, _ := busyCluster(t)
 	m := pick(w.machines...)
-	for range 2 {
-		m.leadsAfter(0)
+	for strikes := 1; strikes <= 2; strikes++ {
+		w.until("its leadership", func() bool { return m.leads() > 0 && !m.probation().Active() })
 		time.Sleep(2 * time.Second)
 		m.isolate()
 		m.run.host.Reset()
 		time.Sleep(3 * time.Second)
 		w.heal()
-		time.Sleep(5 * time.Second)
+		w.until("the probation", func() bool { return m.probation().Strikes == strikes })
 	}
-	m.leadsAfter(56 * time.Second)
+	m.leadsAfter(time.Minute)
 }
 
 // The probation neither ends nor grows, because the stopped node is no witness.
@@ -199,10 +199,30 @@ func TestSickNodeGivesNothingToAFullOne(t *testing.T) {
 	m.stutter(time.Second, m.pause)
 	l.until("the probation", func() bool { return m.probation().Strikes > 1 })
 	m.repair()
-	time.Sleep(3 * time.Second)
+	l.catch("handover", 3*time.Second, 100*time.Millisecond, func() bool { return m.leads() == 0 })
+	l.measure(time.Second, 1) // clients find the new leaders
 	if longest := l.measure(10*time.Second, 1)["ack"]; longest > time.Second || m.leads()+full.leads() > 0 {
 		t.Errorf("an ack took %v; the sick node leads %d groups, and the full one %d", longest, m.leads(), full.leads())
 	}
+}
+
+// Only the sick node reaches both others. Their readers get no records unless it leads.
+func TestSickNodeLeadsAsABridge(t *testing.T) {
+	l, m := newCluster(t, 3).startLoad(3)
+	m.stutter(time.Second, m.pause)
+	l.until("the probation", func() bool { return m.probation().Strikes > 1 && m.leads() == 0 })
+	m.repair()
+	a, b := m.next(), m.next().next()
+	l.net.Cut(a.ip, b.ip)
+	l.net.Cut(b.ip, a.ip)
+	l.catch("bridge", 8*time.Second, 100*time.Millisecond, func() bool { return m.leads() == len(m.node().Replicas.Groups()) })
+	l.measure(time.Second, 1) // the last transfers end
+	before := l.terms()
+	if l.measure(10*time.Second, 1); l.terms() != before {
+		t.Errorf("the terms have risen from %d to %d", before, l.terms())
+	}
+	l.heal()
+	l.catch("handover", 5*time.Second, 100*time.Millisecond, func() bool { return m.leads() == 0 })
 }
 
 func TestProbationOff(t *testing.T) {
