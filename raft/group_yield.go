@@ -16,7 +16,7 @@ const (
 	// the last batches of a burst are not.
 	smallWrite, bulkWrite = turnBytes, 64 << 10
 
-	// A replica that is more than nearEntries behind the commit index must gain one entry for every entriesPerGain that it stores.
+	// A replica lags if it lacks more than nearEntries. It must then gain one entry for every entriesPerGain that it stores.
 	nearEntries, entriesPerGain = 8, 8
 )
 
@@ -28,7 +28,7 @@ type yielding struct {
 	usualWrite int // a moving average; only raft's main goroutine uses it
 
 	goal    atomic.Uint64 // the index by which the replica must have caught up; 0 while it is near
-	hurries atomic.Bool   // it is behind that schedule
+	hurries atomic.Bool   // it would miss that goal
 }
 
 // noteAppend takes an append from the leader.

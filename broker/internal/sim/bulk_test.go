@@ -70,6 +70,20 @@ func TestBatchesYieldToSmallWrites(t *testing.T) {
 	}
 }
 
+func TestSmallAppendsOvertakeOnAFullLink(t *testing.T) {
+	w := newBulkCluster(t)
+	w.create(&adminv1.Stream{Name: "bulk", Partitions: 3})
+	l, _ := w.startLoad(3)
+	for _, m := range w.machines {
+		m.setRoutes(Link{LAN.Delay, LAN.Jitter, 100e6 / 8})
+	}
+	acks := w.flood(w.ctx)
+	w.until("a full link", func() bool { return *acks > 100 })
+	if p50 := l.measure(time.Second, 0.5)["ack"]; p50 > 25*time.Millisecond {
+		t.Errorf("the p50 is %v; a full entry takes 84 ms, and each connection has the link for %v", p50, turnTime)
+	}
+}
+
 // One follower yields as much as it may, and its disk is only a little faster than the others.
 func TestYieldingReplicaCatchesUp(t *testing.T) {
 	w := newBulkCluster(t)

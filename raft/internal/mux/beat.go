@@ -25,7 +25,8 @@ func (m *Mux) Silence(of rpc.ServerID) (silence, roundTrip time.Duration) {
 	if s.peer.clock.since(s.peer.heard.Load()) > PingAfter {
 		s.noteCongestion()
 		if data := s.data.Load(); data != nil {
-			data.noteCongestion()
+			data.small.noteCongestion()
+			data.bulk.noteCongestion()
 		}
 	}
 	return s.peer.clock.since(max(s.peer.heard.Load(), s.peer.slow.Load())), time.Duration(s.trips.mean.Load())

@@ -4,56 +4,89 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// A link has two connections. The data connection carries the entries and records of partitions. The control connection
-// carries everything else, so heartbeats, votes and the catalog never wait in a socket that is full of records. The link
-// is up as soon as it has the control connection, and it ends when either one ends. An older build gets only one.
+// A link has a control connection and two data connections. These carry the entries and records of partitions: one the
+// small appends, and one all that is large. So heartbeats, votes and the catalog never wait in a socket that is full of
+// records, and neither does a small append. The link is up as soon as it has the control connection, and it ends when
+// any of the three ends. An older build gets only one.
 
-// runData adds the data connection to a control connection, and returns when either one has ended.
+// dataConns are the data connections of a link.
+type dataConns struct{ small, bulk *session }
+
+// runData adds the data connections to a control connection, and returns when one of them has ended.
 func (l *link) runData(ctx context.Context, control *session) error {
 	role, _ := rpc.EncodeRequest(0, &rpc.RoleRequest{}, nil) // fails only for other requests
 	if _, err := control.exchange(ctx, role, rpc.SendNow); errors.Is(err, rpc.ErrRefused) {
-		control.setData(control)
+		control.setData(dataConns{control, control})
 		<-ctx.Done()
 		return nil
 	} else if err != nil {
 		return err
 	}
 	control.measure()
+	both, ctx := errgroup.WithContext(ctx)
+	var first atomic.Pointer[session]
+	opened := func(s *session) { // records could crowd out a handshake, so they wait for both
+		if !first.CompareAndSwap(nil, s) {
+			control.setData(dataConns{first.Load(), s})
+		}
+	}
+	for range 2 {
+		both.Go(func() error { return l.runOneData(ctx, control, opened) })
+	}
+	return both.Wait()
+}
+
+// runOneData opens a data connection, passes it to opened, and returns why it has ended.
+func (l *link) runOneData(ctx context.Context, control *session, opened func(*session)) error {
 	conn, err := l.dial(ctx, dataLostAfter)
 	if err != nil {
-		return fmt.Errorf("opening the data connection: %w", err)
+		return fmt.Errorf("opening a data connection: %w", err)
 	}
 	s := newSession(ctx, conn, l.to, control.peer)
 	defer s.end()
 	s.isData.Store(true)
-	role, _ = rpc.EncodeRequest(0, &rpc.RoleRequest{Data: true}, nil)
+	role, _ := rpc.EncodeRequest(0, &rpc.RoleRequest{Data: true}, nil)
 	_ = s.send(role, NoAnswer, rpc.SendNow) // run notices a failure
-	control.setData(s)
+	opened(s)
 	return s.run()
 }
 
-func (s *session) setData(data *session) {
-	s.data.Store(data)
+func (s *session) setData(data dataConns) {
+	s.data.Store(&data)
 	close(s.hasData)
 }
 
-// forEntries returns the connection of this link that carries the entries of a group; nil if it is not open yet.
-func (s *session) forEntries(group uint64) *session {
+// forEntries returns the connections of this link that carry the entries of a group. Both are nil if they are not open yet.
+func (s *session) forEntries(group uint64) dataConns {
 	if rpc.IsCatalog(group) {
-		return s
+		return dataConns{s, s}
 	}
-	return s.data.Load()
+	if data := s.data.Load(); data != nil {
+		return *data
+	}
+	return dataConns{}
 }
 
-// awaitData returns the data connection of this link, or nil if the link ends first.
-func (s *session) awaitData(ctx context.Context) (*session, error) {
+// forMessage returns the connection for a request that keeps no order.
+func (d dataConns) forMessage(m rpc.Message) *session {
+	if m.Kind == rpc.KindAppend && m.Size <= BulkBytes {
+		return d.small
+	}
+	return d.bulk
+}
+
+// awaitData returns the data connection of this link for a request, or nil if the link ends first.
+func (s *session) awaitData(ctx context.Context, m rpc.Message) (*session, error) {
 	select {
 	case <-s.hasData:
-		return s.data.Load(), nil
+		return s.data.Load().forMessage(m), nil
 	case <-s.ended:
 		return nil, nil
 	case <-ctx.Done():

@@ -2,7 +2,7 @@
 // rpc.Replica, and groups know it only as an rpc.Transport. Users get it as raft.Mux.
 //
 //	link.go      dials another node, and dials again after a loss
-//	data.go      gives records a connection of their own
+//	data.go      gives small appends and bulk frames a connection each
 //	conn.go      reads and writes frames, at either end
 //	session.go   the end that sends requests
 //	serve.go     the end that answers them

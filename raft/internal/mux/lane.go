@@ -11,49 +11,77 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// lane is the rpc.Lane of a Mux. It ends with its connection.
+// lane is the rpc.Lane of a Mux. It ends with its link.
+//
+// Only one connection keeps an order. So a lane changes to the other one only when its last append is answered. A bulk
+// frame waits for that, and a small append follows the bulk frames instead.
 type lane struct {
-	group         uint64
-	control, conn *session
+	group   uint64
+	control *session
+	conns   dataConns
+	last    call
 }
 
 // lane implements rpc.Transport.
 func (m *Mux) lane(group uint64, to rpc.ServerID) rpc.Lane {
 	if control := m.connected(to); control != nil {
-		if conn := control.forEntries(group); conn != nil {
-			return lane{group, control, conn}
+		if conns := control.forEntries(group); conns.small != nil {
+			return &lane{group: group, control: control, conns: conns}
 		}
 	}
 	return nil
 }
 
+// connFor returns the connection for the next append. If after is not nil, the append must wait until that is closed.
+func (l *lane) connFor(m rpc.Message) (conn *session, after <-chan struct{}) {
+	conn = l.conns.forMessage(m)
+	if l.last.session == nil || l.last.session == conn {
+		return conn, nil
+	}
+	if after = l.last.end(); after != nil && conn == l.conns.small {
+		return l.conns.bulk, nil
+	}
+	return conn, after
+}
+
 // TrySend does not send bulk frames, because they may have to wait, and their checksum takes long.
-func (l lane) TrySend(req *hraft.AppendEntriesRequest) rpc.AwaitAnswer {
+func (l *lane) TrySend(req *hraft.AppendEntriesRequest) rpc.AwaitAnswer {
 	msg, err := rpc.EncodeRequest(l.group, req, nil)
 	if err != nil || msg.Size > BulkBytes {
 		return nil
 	}
-	c, err := l.conn.begin(msg, rpc.SendWithoutBlocking)
+	conn, _ := l.connFor(msg)
+	c, err := conn.begin(msg, rpc.SendWithoutBlocking)
 	if err != nil {
 		return nil
 	}
+	l.last = c
 	return c.awaitAppend
 }
 
 // Send waits until the frame is being written. So the groups that catch up take turns, and each queues one frame.
-func (l lane) Send(ctx context.Context, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
+func (l *lane) Send(ctx context.Context, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
 	msg, err := rpc.EncodeRequest(l.group, req, nil)
 	if err != nil {
 		return nil, err
 	}
+	conn, after := l.connFor(msg)
+	if after != nil {
+		select {
+		case <-after:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 	msg.Taken = make(chan struct{})
-	c, err := l.conn.start(ctx, msg, rpc.SendWithoutBlocking)
+	c, err := conn.start(ctx, msg, rpc.SendWithoutBlocking)
 	if err != nil {
 		return nil, err
 	}
+	l.last = c
 	select {
 	case <-msg.Taken:
-	case <-l.conn.ended:
+	case <-conn.ended:
 	case <-ctx.Done():
 		c.abandon()
 		return nil, ctx.Err()
@@ -61,14 +89,16 @@ func (l lane) Send(ctx context.Context, req *hraft.AppendEntriesRequest) (rpc.Aw
 	return c.awaitAppend, nil
 }
 
-func (l lane) RoundTrip() time.Duration {
-	if l.control.data.Load() == l.control { // an older build serves appends in any order
+func (l *lane) RoundTrip() time.Duration {
+	if data := l.control.data.Load(); data != nil && data.small == l.control { // an older build serves appends in any order
 		return 0
 	}
 	return l.control.trips.shortest()
 }
 
-func (l lane) Crowded() bool { return l.conn.smallBytes.Load() > unansweredBytes }
+func (l *lane) Crowded() bool {
+	return max(l.conns.small.smallBytes.Load(), l.conns.bulk.smallBytes.Load()) > unansweredBytes
+}
 
 func (c call) awaitAppend(ctx context.Context, resp *hraft.AppendEntriesResponse) error {
 	answer, err := c.wait(ctx)

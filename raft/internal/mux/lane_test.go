@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,15 +44,54 @@ func TestJoinAppends(t *testing.T) {
 	}
 }
 
-// A firewall drops the packets of the data connection only.
+// slowReplica takes longest for its first appends, so that later ones could overtake them.
+type slowReplica struct {
+	rpc.Replica
+	served chan uint64 // the index of each entry
+}
+
+func (r slowReplica) Serve(_ context.Context, request any, _ []byte) (any, error) {
+	for _, e := range request.(*hraft.AppendEntriesRequest).Entries {
+		<-time.After(time.Second >> e.Index)
+		r.served <- e.Index
+	}
+	return &hraft.AppendEntriesResponse{Success: true}, nil
+}
+
+func TestLaneKeepsTheOrderOfSmallAndLargeAppends(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sizes := []int{1, 2 * BulkBytes, 1, 2 * BulkBytes, 1}
+		n, r := newMuxNet(t, true), slowReplica{served: make(chan uint64, len(sizes))}
+		n.add("2.1", func(c *Config) { c.Group = func(uint64) rpc.Replica { return r } })
+		a := n.add("1.1")
+		a.Connect("2.1")
+		pass(time.Second)
+		l := a.lane(1, "2.1").(*lane)
+		for i, size := range sizes {
+			_, err := l.Send(t.Context(), oneEntry(uint64(i+1), size))
+			must(t, err)
+		}
+		for i := range sizes {
+			if got := <-r.served; got != uint64(i+1) {
+				t.Errorf("entry %d was served in place %d", got, i+1)
+			}
+		}
+		pass(time.Second)
+		if l.TrySend(oneEntry(6, 1)) == nil || l.last.session != l.conns.small || <-r.served != 6 {
+			t.Error("a small append still follows the bulk frames after their answers")
+		}
+	})
+}
+
+// A firewall drops the packets of one data connection only.
 func TestASilentDataConnectionIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, dials := newMuxNet(t, true), 0
+		n, dials := newMuxNet(t, true), new(atomic.Int32)
 		n.add("2.1")
 		a := n.add("1.1", func(c *Config) {
 			dial := c.Dial
 			c.Dial = func(ctx context.Context, to rpc.ServerID) (net.Conn, error) {
-				if dials++; dials != 2 {
+				if dials.Add(1) != 2 {
 					return dial(ctx, to)
 				}
 				ours, theirs := net.Pipe()
@@ -61,8 +101,8 @@ func TestASilentDataConnectionIsReplaced(t *testing.T) {
 		})
 		a.Connect("2.1")
 		for _, d := range []time.Duration{dataLostAfter + 2*dataPingAfter, time.Minute} {
-			if pass(d); dials != 4 || a.lane(1, "2.1") == nil {
-				t.Fatalf("after %v, there were %d dials and the links are %+v; want one new pair", d, dials, a.Links())
+			if pass(d); dials.Load() != 6 || a.lane(1, "2.1") == nil {
+				t.Fatalf("after %v, there were %d dials and the links are %+v; want one new link", d, dials.Load(), a.Links())
 			}
 		}
 	})

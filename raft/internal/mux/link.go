@@ -96,7 +96,7 @@ func (l *link) dial(ctx context.Context, timeout time.Duration) (net.Conn, error
 	return conn, err
 }
 
-// serve runs both connections of the link until one of them is lost, and returns why.
+// serve runs the connections of the link until one of them is lost, and returns why.
 func (l *link) serve(control *session) error {
 	ctx, lost := context.WithCancelCause(l.ctx)
 	control.background.Go(func() {

@@ -152,7 +152,7 @@ func modeOf(request any) rpc.SendMode {
 func (m *Mux) tell(group uint64, to rpc.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
 	s := m.connected(to)
 	if s != nil && !rpc.IsHeartbeat(req) {
-		s = cmp.Or(s.forEntries(group), s) // there it can share a write with entries
+		s = cmp.Or(s.forEntries(group).small, s) // there it can share a write with entries
 	}
 	msg, err := rpc.EncodeRequest(group, req, nil)
 	return s != nil && err == nil && s.send(msg, NoAnswer, mode) == nil
@@ -194,7 +194,7 @@ func (m *Mux) exchange(ctx context.Context, to rpc.ServerID, msg rpc.Message, wa
 	}
 	s, err := l.session(ctx, wait)
 	if s != nil && msg.Data {
-		s, err = s.awaitData(ctx)
+		s, err = s.awaitData(ctx, msg)
 		mode = rpc.SendWithoutBlocking // its socket may stay full for longer than ctx allows
 	}
 	if err != nil {

@@ -19,7 +19,7 @@ type session struct {
 	smallBytes atomic.Int64        // payload of the other frames that wait for an answer
 
 	// Only a control connection has these.
-	data    atomic.Pointer[session]
+	data    atomic.Pointer[dataConns]
 	hasData chan struct{} // closed when data is set
 
 	callsMu sync.Mutex      // guards the fields below
@@ -68,6 +68,9 @@ func (s *session) take(corr uint32) chan incomingAnswer {
 
 // release undoes what start and begin have counted for a call.
 func (s *session) release(c call) {
+	if c.ended != nil {
+		close(c.ended)
+	}
 	if c.entries {
 		s.appends.Add(-1)
 	}
@@ -122,6 +125,20 @@ type call struct {
 	size    int64               // it counts in unanswered or smallBytes
 	entries bool                // it counts in muxConn.appends
 	answer  chan incomingAnswer // has one place; closed if the connection ends first
+	ended   chan struct{}       // see end; only in session.calls
+}
+
+// end returns a channel that is closed when the call has its answer or has failed. It returns nil if that is so already.
+func (c call) end() <-chan struct{} {
+	s := c.session
+	s.callsMu.Lock()
+	defer s.callsMu.Unlock()
+	stored, runs := s.calls[c.corr]
+	if runs && stored.ended == nil {
+		stored.ended = make(chan struct{})
+		s.calls[c.corr] = stored
+	}
+	return stored.ended
 }
 
 // begin sends a request; only start may give it a bulk frame. The session forgets the call when the answer arrives, also

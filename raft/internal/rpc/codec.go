@@ -56,7 +56,7 @@ type Message struct {
 	Body  [][]byte
 	Size  int // of body, in bytes
 
-	Data    bool          // it belongs on the data connection
+	Data    bool          // it belongs on a data connection
 	Entries bool          // it is an append with entries, so it must not overtake another one of its group
 	Corr    uint32        // set when it is queued
 	Taken   chan struct{} // if not nil, closed when its write begins

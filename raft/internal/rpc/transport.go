@@ -50,6 +50,7 @@ func AnswerWith(answer *hraft.AppendEntriesResponse, err error) AwaitAnswer {
 }
 
 // Lane carries the appends of one pipeline in order. The functions that wait for the answers need not be called.
+// One goroutine at a time may send.
 type Lane interface {
 	// TrySend sends req without blocking. It returns nil if it has not sent req.
 	TrySend(req *hraft.AppendEntriesRequest) AwaitAnswer
