@@ -426,6 +426,18 @@ func TestNotANode(t *testing.T) {
 			t.Errorf("words of the protocol about %s: %s", x.address, r.err)
 		}
 	}
+	killed, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer killed.Close()
+	greeting.Go(func() {
+		if c, err := killed.Accept(); err == nil {
+			killed.Close()
+			c.Close()
+		}
+	})
+	c.fails(problem.ExitError, []string{"stream", "ls", "--server", killed.Addr().String(), "--timeout", "1s"}, "TW-5001")
 	c.fails(problem.ExitUsage, []string{"stream", "ls", "--server", "x:y:z"}, "TW-5009")
 	c.fails(problem.ExitUsage, []string{"stream", "ls", "--server", "ftp://x"}, "TW-5009", "leave out ftp://")
 	// It is not waited for until the end.

@@ -327,7 +327,7 @@ func (cn *Connection) notConnected(err error) error {
 		} else {
 			p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience))
 		}
-	case otherProtocol(err):
+	case otherProtocol(err) && !allRefuse(HostPorts(cn.Address()), patience): // a node that is killed resets its connections too
 		p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
 		if cn.Proof == nil && speaksTLS(address, patience) {
 			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("the server there requires TLS"), adviseProof()
@@ -350,6 +350,17 @@ func otherProtocol(err error) bool {
 	_, said := errors.AsType[*client.Error](err)
 	_, unreached := errors.AsType[*net.OpError](err)
 	return !said && !unreached && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
+}
+
+// allRefuse reports whether nothing listens at any of the addresses.
+func allRefuse(addresses []string, patience time.Duration) bool {
+	return !slices.ContainsFunc(addresses, func(address string) bool {
+		c, err := net.DialTimeout("tcp", address, patience)
+		if err == nil {
+			c.Close()
+		}
+		return !errors.Is(err, syscall.ECONNREFUSED)
+	})
 }
 
 // httpOf is the first line that an HTTP server says that is no node; otherwise empty. Such a one says nothing to a client: it waits
