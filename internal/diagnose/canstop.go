@@ -53,6 +53,9 @@ func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
 	if len(groups) > 0 {
 		s.explainNeeded(&v.Findings, n, needed, groups)
 	}
+	if v.OK {
+		s.explainSickOthers(&v.Findings, n)
+	}
 	v.Findings = v.Findings.sorted(n.About())
 	return v
 }
@@ -134,6 +137,18 @@ func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes,
 	}
 	if !allowed {
 		f.do("If that outage is acceptable:", "cluster", "can-stop", n.Id, "--allow-few-replicas")
+	}
+}
+
+// explainSickOthers warns of the other nodes that are sick. They still commit, so they do not keep n from stopping.
+func (s *Snapshot) explainSickOthers(found *Findings, n *Node) {
+	for _, other := range s.Nodes {
+		if other == n || !other.Reachable {
+			continue
+		}
+		if f := s.examineSickness(found, other); f != nil {
+			f.because("While node %d is stopped, acks may have to wait for it.", n.Id)
+		}
 	}
 }
 

@@ -116,7 +116,7 @@ func ask(s *diagnose.Snapshot, words []string) (answer string, shown diagnose.Fi
 	case "can-stop":
 		id, _ := strconv.ParseUint(words[1], 10, 64)
 		v := s.CanStop(s.Node(id), len(words) > 2)
-		shown = slices.DeleteFunc(v.Findings, func(f diagnose.Finding) bool { return f.Kind != "node-needed" && f.Kind != "few-replicas" })
+		shown = slices.DeleteFunc(v.Findings, func(f diagnose.Finding) bool { return !v.OK && f.Kind != "node-needed" && f.Kind != "few-replicas" })
 		return map[[2]bool]string{{true, false}: "yes", {false, false}: "no", {false, true}: "never"}[[2]bool{v.OK, v.Lasting}], shown
 	}
 	var target diagnose.Target

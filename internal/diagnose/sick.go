@@ -35,13 +35,12 @@ var illnesses = map[health.Cause]struct{ is, was, remedy string }{
 	health.Dropouts:   {"its network stands still", "its network kept dropping out", lookAtNetwork},
 }
 
-// examineSickness finds a node that is sick or on probation.
-func (s *Snapshot) examineSickness(found *Findings, n *Node) {
+// examineSickness finds a node that is sick or on probation. It returns the finding, or nil.
+func (s *Snapshot) examineSickness(found *Findings, n *Node) (f *Finding) {
 	v, p := s.verdict(n.Id), n.Probation
-	var f *Finding
 	switch {
 	case n.DiskHangs: // examineSpeed reports it
-		return
+		return nil
 	case v.Sick() != "":
 		words, share := illnesses[v.Sick()], ""
 		if v.Loses != "" {
@@ -56,13 +55,14 @@ func (s *Snapshot) examineSickness(found *Findings, n *Node) {
 			f.do("If you have fixed the cause, end the probation now:", "cluster", "undrain", n.Id)
 		}
 	default:
-		return
+		return nil
 	}
 	if p != nil {
 		f.because("Until it has been healthy for %s, it leads only what no other node can lead.", prose.Roughly(p.Term.AsDuration()))
 	} else if n.Leads > 0 && n.mayLead() && s.othersCanLead(n) {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}
+	return f
 }
 
 // mayLead reports whether nothing in the catalog keeps the node from leading.

@@ -144,7 +144,7 @@ This also ends the probation of a node that was sick. A node that is still sick 
 				return err
 			}
 			return v.Print(undrainJSON{id}, func() {
-				fmt.Fprintf(a.Out, "node %d is in use again, and takes back its leaderships\n", id)
+				fmt.Fprintf(a.Out, "node %d is in use again, and takes back its leaderships unless it is sick\n", id)
 			})
 		},
 	}
