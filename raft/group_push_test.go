@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
+
 	"github.com/tidewire/tidewire/raft/internal/mux"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -99,7 +101,9 @@ func TestAPushWithoutReadersJoinsTheNextWrite(t *testing.T) {
 		_, release := w.replicas["1.1"].node.fs.holdSync()
 		time.AfterFunc(time.Millisecond, release) // when the writes of the entry have ended
 		w.publish("1.1")
-		_ = w.net.muxes["1.1"].Call(1, "2.1", &EntriesRequest{}, new(EntriesResponse), nil) // only the write matters
+		stale := oneEntry(1, 1)
+		stale.Term = 0
+		_ = w.net.muxes["1.1"].Call(1, "2.1", stale, new(hraft.AppendEntriesResponse), nil) // only the write matters
 		synctest.Wait()
 		if asked, other := w.replicas["2.1"].HighWatermark(), w.replicas["3.1"].HighWatermark(); asked != 1 || other != 0 {
 			t.Fatalf("the high watermarks are %d and %d, want 1 and 0", asked, other)

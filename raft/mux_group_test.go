@@ -80,7 +80,8 @@ func TestRequestsReachAGroup(t *testing.T) {
 	must(t, <-stuck)
 }
 
-// Empty, small and bulk frames have different queues, and the follower's disk is busy while they arrive.
+// Empty, small and bulk frames have different queues, and the follower's disk is busy while they arrive. They all follow
+// the first one on the bulk connection.
 func TestALaneKeepsTheOrder(t *testing.T) {
 	n, node := newMuxNet(t, true), newNode(t)
 	a := n.add("1.1")
@@ -93,7 +94,7 @@ func TestALaneKeepsTheOrder(t *testing.T) {
 	_, release := node.fs.holdSync()
 	release = sync.OnceFunc(release)
 	defer release()
-	lane, sizes := a.transport().Lane(1, "2.1"), []int{1, 0, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, 0, 4 * mux.BulkBytes}
+	lane, sizes := a.transport().Lane(1, "2.1"), []int{4 * mux.BulkBytes, 1, 0, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, 0}
 	var answers []rpc.AwaitAnswer
 	for i := range 10 * len(sizes) {
 		req := oneEntry(uint64(3+i), sizes[i%len(sizes)])
