@@ -433,11 +433,12 @@ func TestNotANode(t *testing.T) {
 	defer killed.Close()
 	greeting.Go(func() {
 		if c, err := killed.Accept(); err == nil {
+			_, _ = c.Read(make([]byte, 1)) // the unread rest makes the close a reset
 			killed.Close()
 			c.Close()
 		}
 	})
-	c.fails(problem.ExitError, []string{"stream", "ls", "--server", killed.Addr().String(), "--timeout", "1s"}, "TW-5001")
+	c.fails(problem.ExitError, []string{"stream", "ls", "--server", killed.Addr().String(), "--timeout", "1s"}, "TW-5008", "connection reset")
 	c.fails(problem.ExitUsage, []string{"stream", "ls", "--server", "x:y:z"}, "TW-5009")
 	c.fails(problem.ExitUsage, []string{"stream", "ls", "--server", "ftp://x"}, "TW-5009", "leave out ftp://")
 	// It is not waited for until the end.
