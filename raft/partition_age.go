@@ -125,11 +125,17 @@ func (p *Partition) MarkAge(now time.Time, allowed func() bool) {
 
 // dueMark returns the mark that the leader has to propose, or nil.
 func (p *Partition) dueMark(now time.Time) *proposedMark {
+	ahead := func() bool { return p.state.time > now.Add(aheadAfter).UnixMilli() }
+	p.mu.Lock()
+	needsNone := p.term == 0 || !ahead() && p.state.ages.last().End == 0
+	if p.mu.Unlock(); needsNone { // nearly all partitions, and LogStart costs more than the rest
+		return nil
+	}
 	start := p.LogStart()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := p.state.ages.last()
-	unmarked := p.state.end > max(last.End, start) && p.state.time > now.Add(aheadAfter).UnixMilli()
+	unmarked := p.state.end > max(last.End, start) && ahead()
 	if p.term == 0 || !unmarked && last.End <= start {
 		return nil
 	}

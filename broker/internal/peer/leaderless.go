@@ -19,9 +19,13 @@ const (
 // WatchElections looks for groups that stay without a leader, for example after a start of all nodes, or after an election that no replica won. This
 // node's replicas then stand for election. Raft's own timers would take up to six seconds. It returns when the node stops.
 func (ps *Peers) WatchElections() {
-	ps, d := ps, ps.detector
+	d := ps.detector
 	since := make(map[*raft.Group]time.Time) // when a group was first seen without a leader
 	for range ps.Every(WatchEvery) {
+		if ps.AllLed.Load() { // a second look at all groups would be a twentieth of an idle node's work
+			clear(since)
+			continue
+		}
 		now, up, still := time.Now(), d.peers.ConnectedServers(), make(map[*raft.Group]time.Time)
 		for _, g := range d.peers.Groups.Groups() {
 			if g.Leader() != "" {

@@ -44,6 +44,7 @@ type Peers struct {
 	listens  atomic.Bool  // other nodes can be told this node's address: before that, it connects to none
 	Open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
+	AllLed   atomic.Bool // each group had a leader at the last look of replica.Replicas.WatchContact
 	detector *detector
 	Monitor  *Monitor
 	gossip   *gossip

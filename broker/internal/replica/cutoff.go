@@ -80,11 +80,12 @@ func (rs *Replicas) WatchContact() {
 	var upBefore []raft.ServerID
 	for range rs.Every(peer.WatchEvery) {
 		now, up, was := time.Now(), rs.peers.ConnectedServers(), rs.CutOff()
-		still, end := make(map[*raft.Group]lostContact), false
+		still, end, allLed := make(map[*raft.Group]lostContact), false, true
 		sameLinks := slices.Equal(up, upBefore)
 		upBefore = up
 		for _, g := range rs.Groups() {
 			l, leader := lost[g], g.Leader()
+			allLed = allLed && leader != ""
 			// A leader keeps its majority while no link changes. Listing the members of each group would be most of an idle node's garbage.
 			if steady := sameLinks && leader == rs.Self && l.contact == contactLeader; !steady {
 				if c := contactOf(rs.Self, leader, g.Members, up); c != l.contact {
@@ -104,6 +105,7 @@ func (rs *Replicas) WatchContact() {
 			g.SetCutOff(is)
 		}
 		lost = still
+		rs.peers.AllLed.Store(allLed)
 		if rs.CutOff() != was {
 			rs.tellCutOff(!was)
 		}
