@@ -175,6 +175,14 @@ func (s *Snapshot) cutFrom(n *Node) []*Node {
 	return slices.DeleteFunc(slices.Clone(s.Nodes), func(other *Node) bool { return other == n || !other.Reachable || linked(n, other) })
 }
 
+// isPartitioned reports whether a node runs, and has no link to another one that does.
+func (s *Snapshot) isPartitioned(n *Node) bool {
+	if !n.Reachable {
+		return s.reacherOf(n) != nil
+	}
+	return len(s.cutFrom(n)) > 0
+}
+
 // examineLag finds a node whose replicas lack records, unless another trouble of the node explains that.
 func (s *Snapshot) examineLag(found *Findings, n *Node) {
 	held, copying, behind := 0, 0, 0
@@ -273,6 +281,9 @@ func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	if n.Drained && !n.Removing && len(n.MustLead) == 0 {
 		found.add(levelNote, "node-drained", n.About(), "Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
 			do("When its maintenance is over:", "cluster", "undrain", n.Id)
+	}
+	if slices.ContainsFunc(s.Nodes, s.isPartitioned) { // the nodes with all links lead more on purpose
+		return
 	}
 	leads, leaders := 0, 0
 	for _, other := range s.Nodes {
