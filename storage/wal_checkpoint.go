@@ -68,9 +68,13 @@ func (w *WAL) Erase() error {
 
 // forget makes sure that no record names the partition. So a replay knows that a log which it cannot find is lost.
 func (w *WAL) forget(partition uint64) error {
-	return w.empty(func(f *walFile) bool {
+	err := w.empty(func(f *walFile) bool {
 		return slices.ContainsFunc(f.segments, func(s *segment) bool { return s.id.partition == partition })
 	}, false)
+	if err != nil || !w.running() {
+		return err
+	}
+	return w.syncNote()
 }
 
 // empty makes checkpoints until both files have had one, or neither needs one.

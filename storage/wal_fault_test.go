@@ -226,6 +226,21 @@ func TestErasedWALIsNoOldCopy(t *testing.T) {
 }
 
 // An unreadable block that has no records costs none, even if the operator accepts a loss.
+// Without its first block, a file seems to be in its earlier lap, whose records name a log that is gone.
+func TestWALLosesALapAfterARemoval(t *testing.T) {
+	for _, checkpointed := range []bool{false, true} {
+		n := newWALNode(t, 2, 32<<10)
+		if noError(t, n.together(100, 0, 1)); checkpointed {
+			noError(t, n.wal.Checkpoint())
+		}
+		noError(t, n.logs[1].Remove(), n.fs.SyncDir("partitions"))
+		n.logs, n.acked = n.logs[:1], n.acked[:1]
+		for _, name := range []string{"wal/0", "wal/1"} {
+			n.restart(t, changed(n.fs.Image(0), name, func(b []byte) []byte { clear(b[:4096]); return b }))
+		}
+	}
+}
+
 func TestWALUnreadable(t *testing.T) {
 	n := busyWAL(t)
 	n.fs.ReadFault = func(name string, pos int64, size int) error {

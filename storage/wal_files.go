@@ -162,8 +162,8 @@ func (w *WAL) start() (err error) {
 	return nil
 }
 
-// noteEnd notes how far the earlier of the two laps is durable. The note needs no sync: with an older one, a replay
-// only notices less. The caller holds checkpointing.
+// noteEnd notes how far the earlier of the two laps is durable. It does not sync the note: with an older one, a replay
+// notices less, and may repeat a lap that is in the segments. The caller holds checkpointing.
 func (w *WAL) noteEnd() error {
 	w.writing.Lock()
 	f := w.active
@@ -174,6 +174,19 @@ func (w *WAL) noteEnd() error {
 	w.writing.Unlock()
 	_, err := w.note.WriteAt(note.encode(), 0)
 	return err
+}
+
+// syncNote makes sure that no replay repeats a lap that is over, even if the first block of its file is lost.
+func (w *WAL) syncNote() error {
+	w.checkpointing.Lock()
+	defer w.checkpointing.Unlock()
+	if !w.running() {
+		return nil
+	}
+	if err := w.note.Sync(); err != nil {
+		return w.fail("sync of "+WALNote, err)
+	}
+	return nil
 }
 
 // Missing returns the name of a file that was deleted while the WAL runs, or "". Close then still saves all records.
