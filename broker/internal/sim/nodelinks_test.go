@@ -88,6 +88,37 @@ func TestFarReplicasCommitInOneRoundTrip(t *testing.T) {
 	}
 }
 
+// A large append changes to the other connection, so it waits for the answers to the small ones.
+func TestFarReplicasWithMixedSizes(t *testing.T) {
+	const small, large, rate = 100, 100 << 10, 30
+	w := newCopyCluster(t, 0, &adminv1.Stream{})
+	var clients []*client.Client
+	for i := range 10 {
+		clients = append(clients, w.connect())
+		must(clients[i].Publish(w.ctx, sized(small)))
+	}
+	w.spreadNodes(zoneLink(LAN.BytesPerSecond))
+	trips := make(map[int][]float64)
+	var all sync.WaitGroup
+	for i := range 10 * rate {
+		time.Sleep(rand.N(2 * time.Second / rate))
+		size := small
+		if i%20 == 0 {
+			size = large
+		}
+		all.Go(func() {
+			sent := time.Now()
+			must(clients[i%len(clients)].Publish(w.ctx, sized(size)))
+			trips[size] = append(trips[size], float64(time.Since(sent))/float64(zoneTrip))
+		})
+	}
+	all.Wait()
+	slices.Sort(trips[small])
+	if p90, worst := trips[small][len(trips[small])*9/10], slices.Max(trips[large]); p90 > 1.15 || worst > 2.3 {
+		t.Errorf("small records take %.2f round trips at p90, and large ones up to %.2f; want at most 1.15 and 2.3", p90, worst)
+	}
+}
+
 // A reader on a follower learns of a commit while later entries are in flight.
 func TestFarFollowerLearnsEachCommit(t *testing.T) {
 	w := newCopyCluster(t, 0, &adminv1.Stream{})
