@@ -103,6 +103,10 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 			placed[st.Partitions[i].Group] = &st.Partitions[i]
 		}
 	}
+	leads := make(map[uint64]int) // by node
+	for _, on := range placement.ReplicasOf(statuses) {
+		leads[mg.leaderOf(on)]++
+	}
 	heard := make(map[raft.ServerID]time.Time)
 	for _, l := range mg.peers.Links() {
 		heard[l.To] = l.Heard
@@ -117,14 +121,11 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		one := admin.Member{ID: id, Incarnation: m.Incarnation, Address: mg.AddressOf(m.Server()), Role: mg.roleOf(mg.Catalog.Group(), m.Server()),
 			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
 			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow,
-			External: mg.ExternalOf(m.Server()), Probation: m.Probation}
+			External: mg.ExternalOf(m.Server()), Probation: m.Probation, Leads: leads[id]}
 		if one.NewestFormat = m.Knows(); id == mg.Identity.Node {
 			one.Heard, one.NewestFormat = time.Now(), cluster.NewestFormat
 		}
 		for _, r := range s.Replicas {
-			if r.Leader == m.Server() {
-				one.Leads++
-			}
 			p := placed[r.Group]
 			if p == nil || !slices.Contains(p.Nodes, id) || slices.Contains(p.Joining, id) {
 				continue // the replica comes or goes
