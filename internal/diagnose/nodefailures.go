@@ -130,6 +130,9 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 			if other == nil || !other.Reachable {
 				continue
 			}
+			if s.verdict(n.Id).Starved || s.verdict(other.Id).Starved { // examineDelays names the cause
+				continue
+			}
 			if len(other.Restarts) > 0 { // that explains the earlier losses
 				t.Counts = t.Counts[:min(len(t.Counts), int(other.Restarts[0].Ago/FailureStep))]
 			}
@@ -148,7 +151,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 	}
 	var ids []uint64
 	for _, n := range nodes {
-		if most > 0 && len(peers[n.Id]) == most && !s.verdict(n.Id).Starved {
+		if most > 0 && len(peers[n.Id]) == most {
 			ids = append(ids, n.Id)
 		}
 	}
