@@ -79,6 +79,17 @@ func Await[S ~string](ctx context.Context, leader S, again func(error) bool, cur
 	return err
 }
 
+// Successor is the result of current in Await, if a server was asked about several groups that have these leaders now. Its
+// answer is of use while it leads any of them, or may do so.
+func Successor[K comparable, S ~string](asked S, leaders map[K]S) (next S) {
+	for _, leader := range leaders {
+		if next = leader; leader == asked || leader == "" {
+			break
+		}
+	}
+	return next
+}
+
 // sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {

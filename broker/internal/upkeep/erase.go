@@ -3,7 +3,6 @@ package upkeep
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -220,21 +218,6 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 	return out
 }
 
-// everywhere asks all nodes, each for the partitions that it leads. The error says what went wrong on some; the answers of the others are
-// valid.
-func (jb *Jobs) everywhere(ctx context.Context, request eraseRequest) (all eraseAnswer, err error) {
-	for r := range peer.AskAll[eraseAnswer](ctx, jb.peers, jb.peers.Everyone(jb.Catalog.State()), peer.AskErase, request) {
-		all.Led, all.Erasures = append(all.Led, r.Reply.Led...), append(all.Erasures, r.Reply.Erasures...)
-		if r.Err == nil && r.Reply.Refused != nil {
-			r.Err = r.Reply.Refused
-		}
-		if r.Err != nil && !errors.Is(r.Err, raft.ErrNoPeer) { // a node that is down leads nothing
-			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
-		}
-	}
-	return all, err
-}
-
 // Erase does the work of engine.Caller.Erase.
 func (jb *Jobs) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	if e.ID == "" {
@@ -252,8 +235,7 @@ func (jb *Jobs) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	if e.Partition == nil && !e.Check {
 		jb.prepare(ctx, e)
 	}
-	all, err := jb.everywhere(ctx, request)
-	return all.Erasures, err
+	return jb.eraseEverywhere(ctx, request)
 }
 
 // sparesOlder reports whether an erasure can take a record of a key and leave an older one.
@@ -284,7 +266,7 @@ func (jb *Jobs) prepare(ctx context.Context, e api.Erase) {
 		ctx, cancel := context.WithTimeout(ctx, countTime)
 		defer cancel()
 		e.Check = true
-		_, _ = jb.everywhere(ctx, eraseRequest{Stream: e.Stream, Begin: &e, Prepare: true})
+		_, _ = jb.eraseEverywhere(ctx, eraseRequest{Stream: e.Stream, Begin: &e, Prepare: true})
 	}
 }
 
@@ -305,7 +287,8 @@ func (jb *Jobs) Removals(ctx context.Context, st *cluster.Stream) (uint64, error
 func (jb *Jobs) Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, 2*peer.StatusTime) // a leader waits up to StatusTime for the other replicas
 	defer cancel()
-	all, _ := jb.everywhere(ctx, eraseRequest{Stream: st.ID})
+	request := eraseRequest{Stream: st.ID}
+	all, _ := jb.atLeaders(ctx, jb.concerned(request), request)
 	for i := range st.Partitions {
 		if !slices.Contains(all.Led, uint32(i)) {
 			unknown = append(unknown, uint32(i))

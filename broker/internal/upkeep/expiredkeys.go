@@ -1,7 +1,6 @@
 package upkeep
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 )
 
 // endsExpiry reports whether an update would show values of scattered keys that only their age hides. Retention may
@@ -32,10 +30,9 @@ func (jb *Jobs) purgeExpired(ctx context.Context, st *cluster.Stream) error {
 	}
 	before := wire.Start{From: wire.FromTime, Value: uint64(max(now.Add(-st.Retention.MaxAge).UnixMilli(), 0))}
 	e := api.Erase{ID: unwatched + rand.Text(), Stream: st.ID, Before: &before}
-	if all, err := jb.everywhere(ctx, eraseRequest{Stream: st.ID, Begin: &e}); len(all.Led) < len(st.Partitions) {
+	if _, err := jb.eraseEverywhere(ctx, eraseRequest{Stream: st.ID, Begin: &e}); err != nil {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
-			"the stream was not changed, because its expired values would return, and cannot be deleted now: %v; try again",
-			cmp.Or(err, raft.ErrNotLeader))}
+			"the stream was not changed, because its expired values would return, and cannot be deleted now: %v; try again", err)}
 	}
 	return nil
 }

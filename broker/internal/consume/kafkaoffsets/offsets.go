@@ -198,12 +198,8 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 		if to == s.Self {
 			return s.consumers.OffsetsHere(ctx, request)
 		}
-		current := func(ctx context.Context) raft.ServerID { // the answer is of use while the server leads any of the partitions
-			now := s.byLeader(ctx, led[to])
-			if now[to] != nil {
-				return to
-			}
-			return slices.Min(slices.Collect(maps.Keys(now)))
+		current := func(ctx context.Context) raft.ServerID {
+			return atleader.Successor(to, s.replicas.Leaders(ctx, keysOf(led[to])...))
 		}
 		err = atleader.Await(ctx, to, atleader.NotTaken, current, func(ctx context.Context) error {
 			return s.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
@@ -225,15 +221,20 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 
 // byLeader groups offsets by the leaders of their partitions. "" has those without a known leader.
 func (s *Store) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
-	keys := make([]replica.Key, len(open))
-	for i, o := range open {
-		keys[i] = replica.Key{Stream: o.Stream.ID, Number: o.Partition}
-	}
+	keys := keysOf(open)
 	leaders, led := s.replicas.Leaders(ctx, keys...), make(map[raft.ServerID][]*openOffset)
 	for i, o := range open {
 		led[leaders[keys[i]]] = append(led[leaders[keys[i]]], o)
 	}
 	return led
+}
+
+func keysOf(open []*openOffset) []replica.Key {
+	keys := make([]replica.Key, len(open))
+	for i, o := range open {
+		keys[i] = replica.Key{Stream: o.Stream.ID, Number: o.Partition}
+	}
+	return keys
 }
 
 // NoLeader returns the retriable error for a partition whose offsets are not known.

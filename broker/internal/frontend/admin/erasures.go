@@ -20,8 +20,7 @@ import (
 
 // Erasures removes single records of streams from all replicas. Its methods are safe for concurrent use.
 type Erasures interface {
-	// Erase begins an erasure in each partition that it concerns. err can also say that some partitions have no leader. The result has the
-	// others.
+	// Erase begins an erasure in each partition that it concerns. Otherwise it returns an error, and the partitions in which it has.
 	Erase(ctx context.Context, e api.Erase) (begun []api.Erasure, err error)
 	// Erasures returns the erasures of a stream that are not finished. unknown is the partitions that have no leader at present.
 	Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32)
@@ -88,11 +87,8 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 // eraseAll calls Erase for this number of partitions.
 func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
 	begun, err := all.Erase(ctx, e)
-	switch {
-	case len(begun) >= partitions: // a node that does not answer leads none of them
+	if err == nil {
 		return begun, nil
-	case err == nil:
-		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has no leader right now"}
 	}
 	if e.Check {
 		return nil, fmt.Errorf("nothing was erased: %w", err)

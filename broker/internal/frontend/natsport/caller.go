@@ -50,14 +50,8 @@ func (a natsCaller) Erase(stream uint64, filter string, below uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(a.np.Ctx, env.RequestTimeout)
 	defer cancel()
-	begun, err := a.Caller.Erase(ctx, api.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
+	_, err = a.Caller.Erase(ctx, api.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
 		Before: &wire.Start{From: wire.FromOffset, Value: below}})
-	switch {
-	case len(begun) > 0: // a node that does not answer is not the leader
-		return nil
-	case err == nil:
-		return p.NotLeader()
-	}
 	return err
 }
 

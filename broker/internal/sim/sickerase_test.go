@@ -1,0 +1,72 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// newPeople returns the leader of the stream "people", which has one record with the key 0.
+func newPeople(t *testing.T) (*world, *machine) {
+	w := newCluster(t, 3)
+	w.create(&adminv1.Stream{Name: "people"})
+	must(w.connect().Publish(w.ctx, client.Message{Subject: "people", Key: []byte("0")}))
+	return w, w.leader("people")
+}
+
+func TestErasureFollowsTheLeader(t *testing.T) {
+	for _, fault := range []string{"hungdisk", "freeze"} {
+		t.Run(fault, func(t *testing.T) {
+			w, m := newPeople(t)
+			faults[fault](nil, m)
+			began := time.Now()
+			w.ok(w.admin(m.next(), eraseKey), "erase")
+			if took := time.Since(began); took > 5*time.Second {
+				t.Errorf("the call took %v", took)
+			}
+			if got := must(w.connectOnlyTo(m.next()).Fetch(w.ctx, "people", 0, client.FromFirst())); len(got.Records) > 0 {
+				t.Error("the record is still readable")
+			}
+		})
+	}
+}
+
+// A node whose disk hangs in a write still takes itself for the leader.
+func TestDeposedLeaderDoesNotCount(t *testing.T) {
+	w, m := newPeople(t)
+	m.disk.Hung = true
+	w.succeeds("publish", 3*time.Second, publishOne(w.connect(), "people"))
+	asked := m.next()
+	w.ok(w.admin(asked, func(ctx context.Context, c *grpc.ClientConn) error {
+		counted := must(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{Name: "people", Key: []byte("0"), ValidateOnly: true}))
+		if len(counted.Erasures) != 1 {
+			t.Errorf("the dry run has %v", counted.Erasures)
+		}
+		leads := uint32(0)
+		for _, n := range must(adminv1.NewClusterServiceClient(c).GetCluster(ctx, &adminv1.GetClusterRequest{})).Cluster.Nodes {
+			leads += n.Leads
+		}
+		if leads != 1 {
+			t.Errorf("one partition has %d leaders", leads)
+		}
+		return nil
+	}), "look")
+
+	w.ok(w.admin(asked, eraseKey), "erase")
+	asked.next().stop()
+	asked.stop()
+	asked.start()
+	for range 20 {
+		if w.admin(asked, erasuresEnded) == nil {
+			t.Fatal("the erasure counts as finished, but the hung disk has the record")
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
