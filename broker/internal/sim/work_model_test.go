@@ -38,19 +38,22 @@ type team struct {
 	calm             bool     // the faults have ended, so each change takes effect at once
 }
 
-// modelWork has two teams, so that one can continue while a call of the other waits.
+// modelWork has two teams, so that one can continue while a call of the other waits. In a careful trial they wait
+// until the end, because `why` warns of a consumer without members.
 func (r *trial) modelWork() {
 	teams := []*team{r.newTeam("red"), r.newTeam("blue")}
 	if r.upgraded { // the model describes format 21, which takes over the consumers that exist
-		teams[0].beforeUpgrade = true
-		teams[0].createConsumer()
-		teams[0].beforeUpgrade = false
+		if !r.careful {
+			teams[0].beforeUpgrade = true
+			teams[0].createConsumer()
+			teams[0].beforeUpgrade = false
+		}
 		r.await("upgrade", patience, func() error { return r.admin(r.machines[0], upgradeCluster) })
 		time.Sleep(3 * time.Second)
 	}
 	for _, t := range teams {
 		r.goWriter("team "+t.name, func() {
-			for !r.careful && r.pause(time.Second) && !r.t.Failed() { // `why` warns of a consumer without members
+			for !r.careful && r.pause(time.Second) && !r.t.Failed() {
 				t.step()
 			}
 		})
