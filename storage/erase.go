@@ -18,11 +18,7 @@ func (p *Pool) Erase() error {
 	p.moving.Lock()
 	p.mu.Lock()
 	p.erasing = true
-	files := append(p.excess, p.used...)
-	for _, f := range p.used {
-		p.bytes -= f.size
-	}
-	p.excess, p.used = nil, nil
+	p.excess, p.used, p.bytes = append(p.excess, p.used...), nil, 0
 	logs := slices.Collect(maps.Keys(p.logs))
 	p.mu.Unlock()
 	p.moving.Unlock()
@@ -32,6 +28,24 @@ func (p *Pool) Erase() error {
 		p.mu.Unlock()
 	}()
 
+	_ = p.deleteExcess() // cutting may need the space; a failure repeats below
+	var errs []error
+	for _, l := range logs {
+		errs = append(errs, l.cutOldBytes())
+	}
+	errs = append(errs, p.deleteExcess(), p.fs.SyncDir(p.dir)) // with the segments that were dropped before their turn
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("storage: erase recycled files: %w", err)
+	}
+	return nil
+}
+
+// deleteExcess deletes the files that are marked for it. Those that remain stay marked.
+func (p *Pool) deleteExcess() error {
+	p.mu.Lock()
+	files := p.excess
+	p.excess = nil
+	p.mu.Unlock()
 	var errs []error
 	for _, f := range files {
 		if err := p.fs.Remove(f.name); err != nil && !isMissing(err) {
@@ -41,14 +55,7 @@ func (p *Pool) Erase() error {
 			p.mu.Unlock()
 		}
 	}
-	for _, l := range logs {
-		errs = append(errs, l.cutOldBytes())
-	}
-	errs = append(errs, p.fs.SyncDir(p.dir))
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("storage: erase recycled files: %w", err)
-	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // EraseClosed does what Pool.Erase does to open logs, for a log that is closed. Nobody may open it meanwhile. cfg.FS is required.

@@ -3,6 +3,8 @@ package storage_test
 import (
 	"bytes"
 	"errors"
+	"path"
+	"syscall"
 	"testing"
 
 	"github.com/tidewire/tidewire/storage"
@@ -88,6 +90,66 @@ func TestEraseLeavesNothing(t *testing.T) {
 		if e, err := other.Entry(i + 1); err != nil || len(e.Payload) < 100 {
 			t.Errorf("its entry %d: %v", i+1, err)
 		}
+	}
+}
+
+// meddlingFS calls a function once, before the next sync of the pool's directory. It can refuse to move files there.
+type meddlingFS struct {
+	storage.FS
+	beforeSync func()
+	full       bool
+}
+
+func (f *meddlingFS) SyncDir(dir string) error {
+	if call := f.beforeSync; call != nil && dir == "pool" {
+		f.beforeSync = nil
+		call()
+	}
+	return f.FS.SyncDir(dir)
+}
+
+func (f *meddlingFS) Rename(from, to string) error {
+	if f.full && path.Dir(to) == "pool" {
+		return syscall.ENOSPC
+	}
+	return f.FS.Rename(from, to)
+}
+
+// A power cut must not bring back a segment that the pool could not keep.
+func TestEraseCoversSegmentsThatAreNotRecycled(t *testing.T) {
+	for name, when := range map[string]func(fsys *meddlingFS, trim func()){
+		"during an earlier Erase": func(fsys *meddlingFS, trim func()) { fsys.beforeSync = trim },
+		"on a full disk":          func(fsys *meddlingFS, trim func()) { fsys.full = true; trim() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := crashfs.New()
+			fsys := &meddlingFS{FS: disk}
+			pool, err := storage.NewIdlePool(fsys, "pool", 1<<30)
+			if err != nil {
+				t.Fatal(err)
+			}
+			l, err := storage.Open(storage.Config{FS: fsys, Dir: "p/1", Partition: 1, SegmentBytes: 64 << 10, Pool: pool})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			err = errors.Join(l.Append([]storage.Entry{{Index: 1, Term: 1, Records: 1, Payload: secret}}, 0), l.Roll(),
+				l.SaveSnapshot(storage.Snapshot{Index: 1, Term: 1, Offset: 1}))
+			if err != nil || len(filesWithSecret(disk)) == 0 {
+				t.Fatalf("no file holds the secret: %v", err)
+			}
+			when(fsys, func() {
+				if err := l.Trim(1); err != nil {
+					t.Error(err)
+				}
+			})
+			if err := errors.Join(pool.Erase(), pool.Erase()); err != nil {
+				t.Fatal(err)
+			}
+			if left := filesWithSecret(disk); len(left) > 0 {
+				t.Errorf("the record can still be read in %v", left)
+			}
+		})
 	}
 }
 

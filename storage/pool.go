@@ -2,7 +2,6 @@ package storage
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -51,7 +50,7 @@ type Pool struct {
 	closed bool
 
 	logs    map[*Log]struct{} // the logs that are open with this pool
-	erasing bool              // Erase is running: logs can neither take recycled files nor add any
+	erasing bool              // Erase is running: the pool keeps no file for logs
 
 	wake chan struct{}
 	done chan struct{}
@@ -122,9 +121,9 @@ func (p *Pool) Close() error {
 	return nil
 }
 
-// keep adds a recycled file to the pool, or marks it for deletion if the pool is full.
+// keep adds a recycled file to the pool, or marks it for deletion if the pool is full or being erased.
 func (p *Pool) keep(f poolFile) {
-	if p.bytes+f.size > p.max || len(p.used) >= maxPoolFiles || f.size == 0 {
+	if p.erasing || p.bytes+f.size > p.max || len(p.used) >= maxPoolFiles || f.size == 0 {
 		p.excess = append(p.excess, f)
 		return
 	}
@@ -149,8 +148,6 @@ func (p *Pool) unregister(l *Log) {
 	}
 }
 
-var errErasing = errors.New("storage: recycled files are being erased")
-
 // put moves the file called name into the pool.
 func (p *Pool) put(name string) error {
 	p.moving.RLock()
@@ -160,10 +157,6 @@ func (p *Pool) put(name string) error {
 		return err
 	}
 	p.mu.Lock()
-	if p.erasing {
-		p.mu.Unlock()
-		return errErasing
-	}
 	f := poolFile{p.newNameLocked(), size}
 	p.mu.Unlock()
 	if err := p.fs.Rename(name, f.name); err != nil {
