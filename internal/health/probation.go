@@ -91,7 +91,7 @@ const (
 	Fit         Fitness = iota
 	OnProbation         // or it was sick a moment ago
 	Losing              // Verdict.Loses
-	Excluded            // an operator or the autopilot has said that it should not lead
+	Excluded            // it stops, or an operator or the autopilot has said that it should not lead
 	Hanging             // Verdict.Hangs
 )
 

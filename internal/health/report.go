@@ -19,11 +19,12 @@ type Beat struct {
 	Usual     time.Duration   `json:"usual,omitempty"`      // the time of a sync when it last had work, unless that is negligible
 	DiskHangs time.Duration   `json:"disk_hangs,omitempty"` // the current stall, if that is far longer than usual
 	Links     map[uint64]Link `json:"links,omitempty"`      // by the other node
+	Stopping  bool            `json:"stopping,omitempty"`   // it has begun to stop, which is no sickness
 }
 
 // IsZero reports whether the node has nothing to report.
 func (b Beat) IsZero() bool {
-	return b.Paused == 0 && b.Stalled == 0 && b.Longest == 0 && b.Usual == 0 && b.DiskHangs == 0 && len(b.Links) == 0
+	return b.Paused == 0 && b.Stalled == 0 && b.Longest == 0 && b.Usual == 0 && b.DiskHangs == 0 && len(b.Links) == 0 && !b.Stopping
 }
 
 // Link is what a node says about the silences of another one.

@@ -66,13 +66,20 @@ func (m *Monitor) Hangs(server raft.ServerID) bool {
 // Fitness returns how well a node would lead.
 func (m *Monitor) Fitness(state *cluster.State, node uint64) health.Fitness {
 	f := m.Unfit()[node]
-	if n := state.Nodes[node]; n != nil && n.Probation.Active() && !m.peers.Config().ProbationOff { // state may be newer
+	n := state.Nodes[node]
+	if n != nil && n.Probation.Active() && !m.peers.Config().ProbationOff { // state may be newer
 		f = max(f, health.OnProbation)
 	}
-	if !state.MayLead(node) {
+	if !state.MayLead(node) || n != nil && m.stops(n.Server()) {
 		f = max(f, health.Excluded)
 	}
 	return f
+}
+
+// stops reports whether another server has said that it stops.
+func (m *Monitor) stops(server raft.ServerID) bool {
+	b, _ := m.beatOf(server)
+	return b.Stopping
 }
 
 // Report returns what this node has measured.
@@ -149,13 +156,7 @@ func (m *Monitor) beat(s health.Sample) (next time.Duration) {
 	m.own = own
 	m.mu.Unlock()
 
-	var encoded []byte
-	if !own.IsZero() {
-		encoded, _ = json.Marshal(own) // its numbers are finite
-	}
-	for _, l := range links {
-		ps.Mux.SendBeat(l.To, encoded)
-	}
+	m.tell()
 	switch next = health.MinBeat + rand.N(health.MaxBeat-health.MinBeat); {
 	case len(links) == 0:
 		return aloneFactor * next
@@ -163,6 +164,20 @@ func (m *Monitor) beat(s health.Sample) (next time.Duration) {
 		return health.HurriedBeat
 	}
 	return next
+}
+
+// tell sends the latest beat to the other nodes. It does not block.
+func (m *Monitor) tell() {
+	m.mu.Lock()
+	own := m.own
+	m.mu.Unlock()
+	var encoded []byte
+	if own.Stopping = m.peers.Draining.Load(); !own.IsZero() {
+		encoded, _ = json.Marshal(own) // its numbers are finite
+	}
+	for _, l := range m.peers.Links() {
+		m.peers.Mux.SendBeat(l.To, encoded)
+	}
 }
 
 func (m *Monitor) beatOf(server raft.ServerID) (b health.Beat, known bool) {

@@ -515,7 +515,10 @@ func (ps *Peers) FirstUp(servers []raft.ServerID) raft.ServerID {
 func (ps *Peers) IsUp(server raft.ServerID) bool { return ps.FirstUp([]raft.ServerID{server}) != "" }
 
 // Leave tells the other nodes that this one stops. It does not wait.
-func (ps *Peers) Leave() { ps.gossip.leave() }
+func (ps *Peers) Leave() {
+	ps.Monitor.tell() // ahead of the handover, so that they give no leadership back
+	ps.gossip.leave()
+}
 
 // Disconnect ends all connections with other nodes, and tells them nothing. Stop must follow.
 func (ps *Peers) Disconnect() {

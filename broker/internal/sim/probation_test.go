@@ -125,6 +125,38 @@ func TestSickNodeLeadsIfNoOtherCan(t *testing.T) {
 	w.succeeds("publish", 5*time.Second, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
 }
 
+// The others should not lead, but a node that stops is the worse choice.
+func TestStoppingNodeGetsNoLeadershipBack(t *testing.T) {
+	drain := func(m *machine) { must(m.node().Catalog.DrainNode(m.w.ctx, uint64(m.id), true)) }
+	for name, harm := range map[string]func(*machine){
+		"drained":      drain,
+		"on probation": func(m *machine) { m.hangAndRestart(); m.hangAndRestart() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, _ := busyCluster(t)
+			m := pick(w.machines...)
+			time.Sleep(2 * time.Second)
+			harm(m.next())
+			drain(m.next().next())
+			w.until("one leader", func() bool { return m.leads() == 7 })
+			time.Sleep(2 * time.Second) // each group reaches the restarted node
+			w.succeeds("publish", time.Second, publishOne(w.connectOnlyTo(m), "a"))
+			w.net.Cut(w.clients[len(w.clients)-1].IP, m.ip) // the node waits a moment for this client
+			go m.stop()
+			led := 7
+			for ; m.node() != nil && m.leads() <= led; time.Sleep(100 * time.Microsecond) {
+				led = m.leads()
+			}
+			if m.leads() > 0 {
+				t.Errorf("the node led %d groups while it stopped, and then %d", led, m.leads())
+			}
+			w.until("the stop", func() bool { return m.node() == nil })
+			w.heal()
+			w.until("its leaderships", func() bool { return m.leads() == 7 })
+		})
+	}
+}
+
 func TestNothingMovesIfAllAreSlow(t *testing.T) {
 	for name, harm := range map[string]func(*machine){
 		"slow disks":     func(m *machine) { m.disk.SyncTime = 400 * time.Millisecond },
