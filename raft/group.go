@@ -57,6 +57,7 @@ type Group struct {
 
 	grace     atomic.Int64 // see Partition.Settle and PartitionConfig.Grace
 	importing sync.Mutex   // held by InstallRecords; taken before restartMu
+	gaining   sync.Mutex   // held from the call of Leadership(true) until leads is set; taken before mu
 	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu
 
 	mu      sync.Mutex // guards the fields below; taken while holding a partition's lock, so nothing is called while holding it
@@ -257,6 +258,13 @@ func (g *Group) IsLeader() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.leads
+}
+
+// leadsOnceTold is IsLeader for a goroutine that GroupConfig.Leadership may have started, and that may be faster than that call.
+func (g *Group) leadsOnceTold() bool {
+	g.gaining.Lock()
+	defer g.gaining.Unlock()
+	return g.IsLeader()
 }
 
 // Leading returns a channel that is closed while IsLeader returns true.

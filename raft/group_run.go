@@ -237,8 +237,10 @@ func (g *Group) followLeadership(r *run) {
 			case res.err != nil || g.Failed() != nil:
 			case g.termAt(res.index) == term:
 				led = true
+				g.gaining.Lock()
 				g.cfg.Leadership(true, term) // before setLeading, because a caller that waits for Leading may publish at once
 				g.setLeading(true, rpc.Position{Term: term, Index: storage.Index(res.index)})
+				g.gaining.Unlock()
 			}
 		case <-retry:
 			retry = nil

@@ -87,7 +87,7 @@ func (p *Partition) control(data []byte, frees bool) error {
 	}
 	entry := entryfmt.EncodeControl(data)
 	for began := time.Now(); ; time.Sleep(transferRetry) {
-		if !p.IsLeader() {
+		if !p.group.leadsOnceTold() {
 			return p.group.notLeader()
 		}
 		proposal := p.group.Propose(context.Background(), entry)

@@ -3,6 +3,7 @@ package raft
 import (
 	"bytes"
 	"errors"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -93,6 +94,27 @@ func TestControlEntriesSurvive(t *testing.T) {
 	if got := p.readAll(100); len(got) != 5 {
 		t.Fatalf("%d records", len(got))
 	}
+}
+
+func TestControlWorksAsSoonAsTheLeadershipIsAnnounced(t *testing.T) {
+	n := newNode(t)
+	n.open()
+	opened, result := make(chan *testPartition, 1), make(chan error, 1)
+	p := n.partition(new(words).attach, func(c *PartitionConfig) {
+		c.Leadership = func(leads bool, _ storage.Term) {
+			if !leads {
+				return
+			}
+			p := <-opened
+			go func() { result <- p.Control([]byte("a")) }()
+			for range 10000 { // lets that goroutine go first
+				runtime.Gosched()
+			}
+		}
+	})
+	defer p.Close()
+	opened <- p
+	must(t, <-result)
 }
 
 // A follower that was away gets control entries from the log, or, if the leader has deleted them, in a snapshot.

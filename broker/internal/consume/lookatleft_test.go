@@ -111,13 +111,14 @@ func TestLossIsCounted(t *testing.T) {
 		}
 		return all
 	}
-	part.CountLost(0, 5)
-	part.CountLost(0, 5) // the deletion has failed, and retention tries again
+	part.CountLost(0, 5) // this deletion fails, and retention tries again
 	DeleteBelow(t, n, st.ID, 5)
 	if got := losses(); got != "a: 3 to 3, untold true; b: 0 to 0, untold false; " {
 		t.Error(got)
 	}
-	DeleteBelow(t, n, st.ID, 8) // as if by another leader
+	if err := part.Replica().Raft.DeleteBelow(8); err != nil { // as if by another leader
+		t.Fatal(err)
+	}
 	if got := losses(); got != "a: 3 to 8, untold true; b: 0 to 8, untold true; " {
 		t.Error(got)
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -58,7 +59,9 @@ func Publish(t *testing.T, leader *node.Node, st *cluster.Stream, messages ...Me
 // DeleteBelow does what retention does in partition 0 of a stream.
 func DeleteBelow(t *testing.T, n *node.Node, stream, offset uint64) {
 	t.Helper()
-	if err := n.Replicas.Partitions.All()[replica.Key{Stream: stream, Number: 0}].Raft.DeleteBelow(storage.Offset(offset)); err != nil {
+	p := n.Replicas.Partitions.All()[replica.Key{Stream: stream, Number: 0}]
+	consume.Of(p).CountLost(p.Raft.LocalStart(), storage.Offset(offset))
+	if err := p.Raft.DeleteBelow(storage.Offset(offset)); err != nil {
 		t.Fatal(err)
 	}
 }
