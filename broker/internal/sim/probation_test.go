@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/health"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/raft"
 )
 
 func newClusterWithoutProbation(t *testing.T) *world {
@@ -125,6 +127,14 @@ func TestSickNodeLeadsIfNoOtherCan(t *testing.T) {
 	w.succeeds("publish", 5*time.Second, func(ctx context.Context) error { return publishEverywhere(ctx, c) })
 }
 
+// reachesFollowers returns whether all members of the node's groups have answered it since a time.
+func (m *machine) reachesFollowers(since time.Time) func() bool {
+	return func() bool {
+		silent := func(other raft.Member) bool { return other.Server != m.node().Self && other.Contact.Before(since) }
+		return !slices.ContainsFunc(m.node().Replicas.Groups(), func(g *raft.Group) bool { return slices.ContainsFunc(g.Members(), silent) })
+	}
+}
+
 // The others should not lead, but a node that stops is the worse choice.
 func TestStoppingNodeGetsNoLeadershipBack(t *testing.T) {
 	drain := func(m *machine) { must(m.node().Catalog.DrainNode(m.w.ctx, uint64(m.id), true)) }
@@ -139,7 +149,7 @@ func TestStoppingNodeGetsNoLeadershipBack(t *testing.T) {
 			harm(m.next())
 			drain(m.next().next())
 			w.until("one leader", func() bool { return m.leads() == 7 })
-			time.Sleep(2 * time.Second) // each group reaches the restarted node
+			w.until("contact", m.reachesFollowers(time.Now()))
 			w.succeeds("publish", time.Second, publishOne(w.connectOnlyTo(m), "a"))
 			w.net.Cut(w.clients[len(w.clients)-1].IP, m.ip) // the node waits a moment for this client
 			go m.stop()
