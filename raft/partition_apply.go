@@ -42,7 +42,7 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 	case h.Kind == entryfmt.KindAgeMark:
 		p.applyAgeMark(entryfmt.AgeMarkOf(e.Payload))
 	case h.Kind == entryfmt.KindControl:
-		if err := p.cfg.Attachment.Apply(e.Payload[entryfmt.HeaderBytes:]); err != nil {
+		if err := p.applyControl(e.Payload[entryfmt.HeaderBytes:]); err != nil {
 			p.group.fail(fmt.Errorf("raft: the control entry at index %d: %w", e.Index, err))
 		}
 	case h.Kind == entryfmt.KindRestored:

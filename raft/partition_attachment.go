@@ -31,6 +31,20 @@ type Skipper interface {
 	Skip()
 }
 
+// Truncator is an Attachment with commands that also move the log start. So no failure can separate the two.
+type Truncator interface {
+	// LogStart is called before Apply, with the same data. It returns the offset below which that command deletes all records, or 0.
+	LogStart(data []byte) storage.Offset
+}
+
+// applyControl applies a committed control entry.
+func (p *Partition) applyControl(data []byte) error {
+	if t, ok := p.cfg.Attachment.(Truncator); ok {
+		p.applyLogStart(t.LogStart(data))
+	}
+	return p.cfg.Attachment.Apply(data)
+}
+
 // Releaser is an Attachment that decides when a replica may give up its copy of records that are stored elsewhere (PartitionConfig.Older).
 type Releaser interface {
 	// Release returns nil if this replica may remove its records of [from, to). It may block, and is safe for concurrent use. After an error

@@ -52,6 +52,9 @@ func (e *Erasure) digest(text []byte) string {
 	return base64.RawStdEncoding.EncodeToString(sum[:18])
 }
 
+// takesAll reports whether the erasure has no condition but Below.
+func (e *Erasure) takesAll() bool { return len(e.Subject) == 0 && e.Key == "" && len(e.Offsets) == 0 }
+
 // reaches reports whether the erasure may have records of [from, to).
 func (e *Erasure) reaches(from, to storage.Offset) bool {
 	return from < e.Below && (len(e.Offsets) == 0 || e.Offsets.Overlaps(uint64(from), uint64(to)))

@@ -131,6 +131,21 @@ func (s *State) Apply(data []byte) error {
 	return err
 }
 
+// LogStart returns the offset to which a command that is not applied yet moves the log start. It is 0 unless the command
+// begins the erasure of all records below that offset.
+func (s *State) LogStart(data []byte) storage.Offset {
+	var c struct{ Begin *Erasure }
+	if !Written(data) || json.Unmarshal(data, &c) != nil || c.Begin == nil || !c.Begin.takesAll() || s.at(c.Begin.ID) >= 0 {
+		return 0
+	}
+	return c.Begin.Below
+}
+
+// at returns the index of an erasure, or -1.
+func (s *State) at(id string) int {
+	return slices.IndexFunc(s.erasures, func(e Erasure) bool { return e.ID == id })
+}
+
 // Change says which records a command has taken from readers.
 type Change struct {
 	Removed offsets.Set
@@ -143,21 +158,20 @@ func (s *State) Change(data []byte) (Change, error) {
 	if err := decode(data, &c); err != nil {
 		return Change{}, err
 	}
-	at := func(id string) int { return slices.IndexFunc(s.erasures, func(e Erasure) bool { return e.ID == id }) }
 	s.expire = s.expire || c.Expire
 	switch {
-	case c.Begin != nil && at(c.Begin.ID) < 0:
+	case c.Begin != nil && s.at(c.Begin.ID) < 0:
 		s.erasures = append(slices.Clip(s.erasures), *c.Begin)
 		if c.Count { // without the subject and the key, because the digest outlasts the erasure
 			s.countRemoval(fmt.Append(nil, c.Begin.ID, c.Begin.Began))
 		}
 		return Change{Matched: len(c.Begin.Subject) > 0 || c.Begin.Key != ""}, nil
-	case c.End != "" && at(c.End) >= 0:
-		s.erasures = slices.Concat(s.erasures[:at(c.End)], s.erasures[at(c.End)+1:]) // others may be reading the old slice
+	case c.End != "" && s.at(c.End) >= 0:
+		s.erasures = slices.Concat(s.erasures[:s.at(c.End)], s.erasures[s.at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
 		s.countRemoval(data)
-	case c.Collect != nil && at(c.Collect.ID) < 0 && len(s.removed) > 0:
+	case c.Collect != nil && s.at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]
 		last.ID, last.Began, s.removed, s.soon = c.Collect.ID, c.Collect.Began, nil, false

@@ -35,10 +35,10 @@ func (rs *Replicas) answerDeletions(_ context.Context, key Key) (deletions, erro
 	if err != nil {
 		return deletions{}, err
 	}
-	d, e := deletions{Start: p.Raft.LocalStart()}, &p.Erasures
+	e := &p.Erasures
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	d.Erasures = e.state.Erasures()
+	d := deletions{Start: p.Raft.LocalStart(), Erasures: e.state.Erasures()}
 	d.Removed, _ = e.state.Removed()
 	return d, nil
 }

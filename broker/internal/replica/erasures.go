@@ -39,6 +39,13 @@ func (r *replicated) Apply(data []byte) error {
 	return r.Attached.Apply(data)
 }
 
+// LogStart implements raft.Truncator.
+func (r *replicated) LogStart(data []byte) storage.Offset {
+	r.Erasures.mu.Lock()
+	defer r.Erasures.mu.Unlock()
+	return r.Erasures.state.LogStart(data)
+}
+
 // Skip implements raft.Skipper.
 func (r *replicated) Skip() { r.Attached.Skip() }
 

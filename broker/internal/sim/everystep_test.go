@@ -3,12 +3,15 @@
 package sim
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -216,6 +219,30 @@ func TestCrashInPurge(t *testing.T) {
 		st := catalog.State().Stream("a")
 		p.interrupt(m, func() { must(catalog.PurgeStream(p.ctx, st.ID, cluster.WithForce())) })
 		m.checkRemoved(st.Partitions[0].Group)
+	})
+}
+
+// The records are either readable, or leave the disk.
+func TestCrashInPurgeOfRecords(t *testing.T) {
+	atEveryStep(t, func(p *crashPoint) {
+		p.boot(1)
+		p.create(&adminv1.Stream{Name: "a"})
+		m, c := p.machines[0], p.connect()
+		for _, value := range []string{"a secret", "stays"} {
+			must(c.Publish(p.ctx, client.Message{Subject: "a", Value: []byte(value)}))
+		}
+		c.Close()
+		p.interrupt(m, func() {
+			_ = p.admin(m, func(ctx context.Context, c *grpc.ClientConn) error {
+				purge := &adminv1.EraseRecordsRequest{Name: "a", Before: &adminv1.EraseRecordsRequest_Offset{Offset: 1}}
+				return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, purge))
+			})
+		})
+		if a := m.replicaOfA(); a.Start() == 1 {
+			p.await("erasure", time.Minute, func() error { return p.erased("a secret") })
+		} else if must(a.Record(0)) == nil || !p.reached {
+			p.t.Errorf("the log starts at %d, and the purge has hidden the record or has succeeded", a.Start())
+		}
 	})
 }
 

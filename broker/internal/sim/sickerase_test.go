@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -68,5 +70,31 @@ func TestDeposedLeaderDoesNotCount(t *testing.T) {
 			t.Fatal("the erasure counts as finished, but the hung disk has the record")
 		}
 		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// A node is down, so the erasure does not end.
+func TestRepeatedErasureErasesNoMore(t *testing.T) {
+	w := newCluster(t, 3)
+	w.storeRecords(3)
+	m := w.leader("a")
+	m.next().stop()
+	purge := func(key string) (got *adminv1.EraseRecordsResponse, err error) {
+		err = w.admin(m, func(ctx context.Context, c *grpc.ClientConn) error {
+			got, err = adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
+				Name: "a", Key: []byte(key), RequestId: "once", Before: &adminv1.EraseRecordsRequest_Next{Next: true}})
+			return err
+		})
+		return got, err
+	}
+	end := m.replicaOfA().High()
+	for range 2 {
+		if got := must(purge("")).Erasures[0].Below; got != end || m.replicaOfA().Start() != end {
+			t.Errorf("the erasure ends at %d, and the log starts at %d; want %d", got, m.replicaOfA().Start(), end)
+		}
+		w.succeeds("publish", time.Second, publishOne(w.connectOnlyTo(m), "a"))
+	}
+	if _, err := purge("another key"); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("another erasure with the same id: %v", err)
 	}
 }

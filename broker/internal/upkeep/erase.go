@@ -100,9 +100,14 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 			return out, err
 		}
 	}
-	switch {
+	e, unfinished := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below)), p.Erasures.All()
+	switch i := slices.IndexFunc(unfinished, func(other erase.Erasure) bool { return other.ID == r.ID }); {
 	case r.Count:
 		return out, countErased(p, ctx, r, count, &out)
+	case i >= 0: // it has begun, and keeps its end
+		first := &unfinished[i]
+		out.Below, out.Other = uint64(first.Below), first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
+		return out, nil
 	case r.Check:
 		return out, nil
 	}
@@ -116,10 +121,9 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 		}
 	}
 	replaced := -1
-	unfinished := p.Erasures.All()
 	if len(unfinished) >= erase.MaxErasures {
-		replaced = slices.IndexFunc(unfinished, func(e erase.Erasure) bool {
-			return whole && uint64(e.Below) <= out.Below && strings.HasPrefix(e.ID, unwatched)
+		replaced = slices.IndexFunc(unfinished, func(old erase.Erasure) bool {
+			return whole && old.Below <= e.Below && strings.HasPrefix(old.ID, unwatched)
 		})
 		if replaced < 0 {
 			return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
@@ -134,23 +138,21 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 			return out, err
 		}
 	}
-	if whole {
-		// Nobody can read the records from now on. The erasure then removes what is left of them on the disks.
-		if err := p.Raft.DeleteBelow(storage.Offset(out.Below)); err != nil {
+	// The erasure moves the log start itself (erase.State.LogStart), but not in version 0.2.0.
+	if whole && !jb.Catalog.State().Uses(cluster.FormatUpgrade) {
+		if err := p.Raft.DeleteBelow(e.Below); err != nil {
 			return out, err
 		}
 	}
-	if replaced >= 0 {
-		if err := p.Raft.ControlToFree(erase.End(unfinished[replaced].ID)); err != nil {
-			return out, err
-		}
-	}
-	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
 	e.Began = jb.Config().Clock().UnixMilli()
+	begin := erase.Begin
 	if jb.UseFormat(cluster.FormatBackups) == nil {
-		return out, p.Raft.ControlToFree(erase.BeginCounted(&e))
+		begin = erase.BeginCounted
 	}
-	return out, p.Raft.ControlToFree(erase.Begin(&e))
+	if err := p.Raft.ControlToFree(begin(&e)); err != nil || replaced < 0 {
+		return out, err
+	}
+	return out, p.Raft.ControlToFree(erase.End(unfinished[replaced].ID))
 }
 
 // countTime is for how long a node counts records, at most.
