@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -195,7 +196,8 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 func (ps *Peers) linked(l raft.Link) {
 	ps.detector.linked(l)
 	ps.gossip.linked(l)
-	if !l.Up && !l.Refused && !l.Heard.IsZero() { // the other changes are failed attempts to connect
+	broke := !l.Up && !l.Refused && !l.Heard.IsZero() // the other changes are failed attempts to connect
+	if broke && !ps.Monitor.stops(l.To) {
 		ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)}})
 	}
 	ps.Monitor.forget(l.To)
@@ -337,8 +339,8 @@ func (ps *Peers) serve(c net.Conn, credentials []byte) {
 		}
 		return ps.checkClaim(theirs, c.RemoteAddr())
 	})
-	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		return // the other node refuses this one, or this node has dialled itself
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, os.ErrDeadlineExceeded) {
+		return // the other node refuses this one or is cut off, or this node has dialled itself
 	}
 	if err != nil {
 		we := *ps.WireError(err)

@@ -167,6 +167,22 @@ func TestStoppingNodeGetsNoLeadershipBack(t *testing.T) {
 	}
 }
 
+func TestPlannedRestartsBreakNoLink(t *testing.T) {
+	w := newCluster(t, 3)
+	m := w.machines[pick(1, 2)]
+	for range 4 {
+		m.restart()
+		w.await("restart", patience, w.settled)
+		time.Sleep(8 * time.Second)
+	}
+	m.pause(true)
+	defer m.pause(false)
+	time.Sleep(4 * time.Second)
+	if found := fmt.Sprint(must(w.why(m.next()))); !strings.Contains(found, "Its process hangs") || strings.Contains(found, "MTU") {
+		t.Errorf("why finds %s", found)
+	}
+}
+
 func TestNothingMovesIfAllAreSlow(t *testing.T) {
 	for name, harm := range map[string]func(*machine){
 		"slow disks":     func(m *machine) { m.disk.SyncTime = 400 * time.Millisecond },
