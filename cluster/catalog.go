@@ -273,7 +273,11 @@ func (c *Catalog) Skip(ctx context.Context, group, producer uint64) error {
 //
 // Errors: ErrRequestReused.
 func (c *Catalog) Replay(id, digest string) (s *Stream, found bool, err error) {
-	return c.State().replay(&request{ID: id, Digest: digest}, c.cfg.Clock().UnixMilli())
+	first, err := c.State().replay(&request{ID: id, Digest: digest}, c.cfg.Clock().UnixMilli())
+	if first == nil {
+		return nil, false, err
+	}
+	return first.Stream, true, nil
 }
 
 // MintProducer returns a producer id that no node has given out before.

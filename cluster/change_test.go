@@ -103,11 +103,11 @@ func TestRequestsAreBounded(t *testing.T) {
 		t.Errorf("%d remembered of the last hour", len(s.Requests))
 	}
 	last := s.Requests[60]
-	if st, found, err := s.replay(&request{ID: last.ID, Digest: "d"}, last.At+requestWindow.Milliseconds()); st == nil || !found || err != nil {
-		t.Errorf("within the window: %v, %v", found, err)
+	if first, err := s.replay(&request{ID: last.ID, Digest: "d"}, last.At+requestWindow.Milliseconds()); first == nil || first.Stream == nil || err != nil {
+		t.Errorf("within the window: %v, %v", first, err)
 	}
-	if _, found, err := s.replay(&request{ID: last.ID, Digest: "other"}, last.At+requestWindow.Milliseconds()+1); found || err != nil {
-		t.Errorf("after it: %v, %v", found, err)
+	if first, err := s.replay(&request{ID: last.ID, Digest: "other"}, last.At+requestWindow.Milliseconds()+1); first != nil || err != nil {
+		t.Errorf("after it: %v, %v", first, err)
 	}
 	var large []string
 	for i := range 200 {

@@ -59,6 +59,7 @@ const (
 	opUpgrade   op = "upgrade"
 	opConsumers op = "change-consumers"
 	opProbation op = "set-probation"
+	opErased    op = "remember-erasure"
 )
 
 // opFormat is the format that introduced each operation.
@@ -68,7 +69,7 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
 	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade,
-	opConsumers: FormatUpgrade, opProbation: FormatUpgrade}
+	opConsumers: FormatUpgrade, opProbation: FormatUpgrade, opErased: FormatUpgrade}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -287,8 +288,10 @@ func step(s *State, cmd *command) (*State, result) {
 	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey: // clients ask for them, but a repetition changes nothing
 		return changeAccess(s, cmd)
 	}
-	if st, found, err := s.replay(cmd.Request, cmd.Now); found || err != nil {
-		return s, result{stream: st, err: err}
+	if first, err := s.replay(cmd.Request, cmd.Now); err != nil {
+		return s, result{err: err}
+	} else if first != nil {
+		return s, result{stream: first.Stream}
 	}
 	var next *State
 	var st *Stream
@@ -304,6 +307,10 @@ func step(s *State, cmd *command) (*State, result) {
 		next, st, err = undelete(s, cmd)
 	case opPurge:
 		next, st, err = purge(s, cmd)
+	case opErased: // the partitions have made the change
+		next = new(*s)
+		next.remember(cmd, nil)
+		return next, result{}
 	default:
 		panic("cluster: unknown op " + cmd.Op) // decode has refused it
 	}

@@ -19,6 +19,8 @@ type request struct {
 	Digest string  `json:"digest"` // of the whole request, to detect an id that is used for two different requests
 	At     int64   `json:"at,omitempty"`
 	Stream *Stream `json:"stream,omitempty"`
+
+	Erased *erased `json:"erased,omitempty"` // instead of Stream; since format 21
 }
 
 // reusedError says that a request id belongs to another request. It does not describe that request: all callers share the ids, and
@@ -32,28 +34,32 @@ func (e *reusedError) Unwrap() error { return ErrRequestReused }
 
 // bytes estimates the size of the request in memory and in a snapshot.
 func (r *request) bytes() (n int) {
-	n = 300 + len(r.ID) + 40*len(r.Stream.Partitions)
+	n = 300 + len(r.ID)
+	if r.Erased != nil {
+		return n + 40*len(r.Erased.Ends)
+	}
+	n += 40 * len(r.Stream.Partitions)
 	for _, f := range r.Stream.AllSubjects() {
 		n += len(f) + 16
 	}
 	return n
 }
 
-// replay returns the result of request r, if the catalog remembers it at time now (Unix ms).
-func (s *State) replay(r *request, now int64) (st *Stream, found bool, err error) {
+// replay returns request r with its result, or nil if the catalog does not remember it at time now (Unix ms).
+func (s *State) replay(r *request, now int64) (first *request, err error) {
 	if r == nil {
-		return nil, false, nil
+		return nil, nil
 	}
 	for _, old := range s.Requests {
 		switch {
 		case old.ID != r.ID || now-old.At > requestWindow.Milliseconds():
 		case old.Digest != r.Digest:
-			return nil, false, &reusedError{r.ID}
+			return nil, &reusedError{r.ID}
 		default:
-			return old.Stream, true, nil
+			return old, nil
 		}
 	}
-	return nil, false, nil
+	return nil, nil
 }
 
 // remember adds the command's request to a state that is not published yet. It drops old requests above the limits.
@@ -61,7 +67,7 @@ func (s *State) remember(cmd *command, st *Stream) {
 	if cmd.Request == nil {
 		return
 	}
-	kept := []*request{{ID: cmd.Request.ID, Digest: cmd.Request.Digest, At: cmd.Now, Stream: st}}
+	kept := []*request{{ID: cmd.Request.ID, Digest: cmd.Request.Digest, At: cmd.Now, Stream: st, Erased: cmd.Request.Erased}}
 	bytes := kept[0].bytes()
 	for i := len(s.Requests) - 1; i >= 0; i-- { // newest first
 		old := s.Requests[i]

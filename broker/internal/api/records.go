@@ -28,7 +28,7 @@ type Erasure struct {
 	Replicas []ErasingReplica // that may still have the records
 	Began    int64            // Unix ms; 0: not known
 
-	Other bool // the ID belongs to an unfinished erasure of another subject or key
+	Other bool // the ID belongs to an unfinished erasure of other records
 }
 
 // ErasingReplica is a replica that may still have records that are to be erased.

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -73,28 +74,43 @@ func TestDeposedLeaderDoesNotCount(t *testing.T) {
 	}
 }
 
-// A node is down, so the erasure does not end.
+// The partition knows the erasure while a node is down, and the catalog remembers it after its end.
 func TestRepeatedErasureErasesNoMore(t *testing.T) {
-	w := newCluster(t, 3)
-	w.storeRecords(3)
-	m := w.leader("a")
-	m.next().stop()
-	purge := func(key string) (got *adminv1.EraseRecordsResponse, err error) {
-		err = w.admin(m, func(ctx context.Context, c *grpc.ClientConn) error {
-			got, err = adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{
-				Name: "a", Key: []byte(key), RequestId: "once", Before: &adminv1.EraseRecordsRequest_Next{Next: true}})
-			return err
+	for _, ends := range []bool{false, true} {
+		t.Run(fmt.Sprint("ends=", ends), func(t *testing.T) {
+			w := newWorld(t)
+			w.upgraded = !ends // then no catalog helps
+			w.boot(3)
+			w.storeRecords(3)
+			m := w.leader("a")
+			if !ends {
+				m.next().stop()
+			}
+			end := m.replicaOfA().High()
+			request := &adminv1.EraseRecordsRequest{Name: "a", RequestId: "once", Before: &adminv1.EraseRecordsRequest_Next{Next: true}}
+			purge := func(ctx context.Context, c *grpc.ClientConn) error {
+				got, err := adminv1.NewStreamServiceClient(c).EraseRecords(ctx, request)
+				if start := m.replicaOfA().Start(); err == nil && (got.Erasures[0].Below != end || start != end) {
+					t.Errorf("the answer is %v, and the log starts at %d; want %d", got.Erasures, start, end)
+				}
+				return err
+			}
+			w.ok(w.admin(m, purge), "purge")
+			w.succeeds("publish", time.Second, publishOne(w.connectOnlyTo(m), "a"))
+			if ends {
+				w.until("the end", func() bool { return !m.replicaOfA().Erasures.Unfinished() })
+				m.next().next().restart()
+				w.await("restart", patience, w.settled)
+			}
+			w.ok(w.admin(m.next().next(), purge), "repeat")
+			for _, request = range []*adminv1.EraseRecordsRequest{
+				{Name: "a", RequestId: "once", Key: []byte("another key")},
+				{Name: "a", RequestId: "once", Before: &adminv1.EraseRecordsRequest_Offset{Offset: end + 1}},
+			} {
+				if err := w.admin(m, purge); status.Code(err) != codes.InvalidArgument {
+					t.Errorf("%v: %v", request, err)
+				}
+			}
 		})
-		return got, err
-	}
-	end := m.replicaOfA().High()
-	for range 2 {
-		if got := must(purge("")).Erasures[0].Below; got != end || m.replicaOfA().Start() != end {
-			t.Errorf("the erasure ends at %d, and the log starts at %d; want %d", got, m.replicaOfA().Start(), end)
-		}
-		w.succeeds("publish", time.Second, publishOne(w.connectOnlyTo(m), "a"))
-	}
-	if _, err := purge("another key"); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("another erasure with the same id: %v", err)
 	}
 }

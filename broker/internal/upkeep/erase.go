@@ -106,7 +106,8 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 		return out, countErased(p, ctx, r, count, &out)
 	case i >= 0: // it has begun, and keeps its end
 		first := &unfinished[i]
-		out.Below, out.Other = uint64(first.Below), first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
+		otherEnd := r.Before != nil && r.Before.From == wire.FromOffset && first.Below != e.Below
+		out.Below, out.Other = uint64(first.Below), otherEnd || first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
 		return out, nil
 	case r.Check:
 		return out, nil
@@ -222,9 +223,15 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 
 // Erase does the work of engine.Caller.Erase.
 func (jb *Jobs) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
-	if e.ID == "" {
-		e.ID = unwatched + rand.Text()
+	if e.ID != "" {
+		return jb.eraseOnce(ctx, e)
 	}
+	e.ID = unwatched + rand.Text()
+	return jb.erase(ctx, e)
+}
+
+// erase begins or checks an erasure at the leaders of its partitions.
+func (jb *Jobs) erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	request := eraseRequest{Stream: e.Stream, Begin: &e}
 	if e.Partition != nil { // if this node leads it, no other node has to answer
 		if here, err := jb.eraseHere(ctx, request); err != nil || len(here.Led) > 0 {

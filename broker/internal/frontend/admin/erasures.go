@@ -87,9 +87,6 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 // eraseAll calls Erase for this number of partitions.
 func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
 	begun, err := all.Erase(ctx, e)
-	if slices.ContainsFunc(begun, func(one api.Erasure) bool { return one.Other }) {
-		return nil, fmt.Errorf("%w: an erasure of another subject or key has the id %q", cluster.ErrRequestReused, e.ID)
-	}
 	if err == nil {
 		return begun, nil
 	}

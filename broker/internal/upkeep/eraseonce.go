@@ -1,0 +1,63 @@
+package upkeep
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// eraseOnce is erase for a request whose ID a client has chosen. If it has succeeded before, it erases no newer records.
+// An erasure may have to free full disks, so it waits only briefly for the catalog.
+func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure, err error) {
+	briefly := func(do func(context.Context) error) error {
+		ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+		defer cancel()
+		return do(ctx)
+	}
+	remembers, digest := jb.Catalog.State().Uses(cluster.FormatUpgrade), digestOf(e)
+	if remembers && !e.Check {
+		_ = briefly(jb.Catalog.Confirm) // another node may have served the first request
+	}
+	ends, err := jb.Catalog.ReplayErasure(e.ID, digest)
+	if err != nil {
+		return nil, err
+	}
+	if ends != nil && !e.Count {
+		for number, end := range ends {
+			begun = append(begun, api.Erasure{ID: e.ID, Partition: number, Below: end})
+		}
+		return begun, nil
+	}
+	begun, err = jb.erase(ctx, e)
+	if slices.ContainsFunc(begun, func(one api.Erasure) bool { return one.Other }) {
+		return nil, fmt.Errorf("%w: an erasure of other records has the id %q", cluster.ErrRequestReused, e.ID)
+	}
+	if err != nil || e.Check || !remembers {
+		return begun, err
+	}
+	ends = make(map[uint32]uint64)
+	for _, one := range begun {
+		ends[one.Partition] = one.Below
+	}
+	if err := briefly(func(ctx context.Context) error { return jb.Catalog.RememberErasure(ctx, e.ID, digest, ends) }); err != nil {
+		jb.Log.Warn("an erasure has begun, but the catalog may not remember its request", zap.String("id", e.ID), zap.Error(err))
+	}
+	return begun, nil
+}
+
+// digestOf tells requests for different records apart.
+func digestOf(e api.Erase) string {
+	e.Check, e.Count = false, false
+	encoded, _ := json.Marshal(e) // it has only strings and integers
+	sum := sha256.Sum256(encoded)
+	return hex.EncodeToString(sum[:16])
+}
