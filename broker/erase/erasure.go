@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -51,6 +52,9 @@ func (e *Erasure) digest(text []byte) string {
 	sum := sha256.Sum256(append(append(append(room[:0], e.ID...), 0), text...))
 	return base64.RawStdEncoding.EncodeToString(sum[:18])
 }
+
+// Instance tells an erasure from an earlier one with its ID, which a client may use again.
+func (e *Erasure) Instance() string { return fmt.Sprintf("%s/%d/%d", e.ID, e.Began, e.Below) }
 
 // takesAll reports whether the erasure has no condition but Below.
 func (e *Erasure) takesAll() bool { return len(e.Subject) == 0 && e.Key == "" && len(e.Offsets) == 0 }

@@ -14,6 +14,7 @@ type Erase struct {
 	Before    *wire.Start // nil: all that are stored
 	Check     bool        // begin nothing
 	Count     bool        // with Check: count the records
+	Once      bool        // ID is a client's request id, and the call may be a repetition
 }
 
 // Erasure is the removal of records from one partition.

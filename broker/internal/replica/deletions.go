@@ -157,4 +157,6 @@ func (e *Erasures) appliedLocked(one erase.Erasure) bool {
 	return slices.ContainsFunc(e.state.Erasures(), func(other erase.Erasure) bool { return sameErasure(one, other) })
 }
 
-func sameErasure(a, b erase.Erasure) bool { return a.ID == b.ID && a.Keyless == b.Keyless }
+func sameErasure(a, b erase.Erasure) bool {
+	return a.ID == b.ID && a.Began == b.Began && a.Below == b.Below && a.Keyless == b.Keyless
+}

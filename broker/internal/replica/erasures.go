@@ -97,7 +97,7 @@ type Erasures struct {
 	early    []erase.Erasure                 // committed, but not applied here (deletions.go)
 	earlyAt  time.Time                       // when the leader last changed early
 	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
-	clean    map[string]bool                 // erasures whose records are gone here, by ID
+	clean    map[string]bool                 // erasures whose records are gone here, by Instance
 	keyless  map[string]bool                 // as clean, for the records without a key (sparekeys.go)
 	filled   uint64                          // Partition.Restored plus refills when clean was begun; records that came later may have to go
 	why      string                          // why the others are not gone; empty: nobody knows yet
@@ -216,7 +216,7 @@ func (p *Partition) unswept() (left []erase.Erasure, filled uint64) {
 		e.clean, e.filled, e.sweep, e.keyless = make(map[string]bool), filled, nil, nil
 	}
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) {
-		if !e.clean[one.ID] {
+		if !e.clean[one.Instance()] {
 			left = append(left, one)
 		}
 	}
@@ -238,9 +238,9 @@ func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
 	}
 	known, keyless := make(map[string]bool), make(map[string]bool)
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
-		i := slices.IndexFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID })
-		known[one.ID] = e.clean[one.ID] || i >= 0 && !gone[i].Keyless
-		keyless[one.ID] = e.keyless[one.ID] || i >= 0
+		i := slices.IndexFunc(gone, func(g erase.Erasure) bool { return g.Instance() == one.Instance() })
+		known[one.Instance()] = e.clean[one.Instance()] || i >= 0 && !gone[i].Keyless
+		keyless[one.Instance()] = e.keyless[one.Instance()] || i >= 0
 	}
 	e.clean, e.keyless, e.why, e.sweep = known, keyless, "", nil
 }
@@ -250,6 +250,8 @@ type ErasureProgress struct {
 	Clean []string `json:"clean,omitempty"` // those whose records are gone here
 	// Waiting are those that go on here when all replicas have caught up.
 	Waiting []string `json:"waiting,omitempty"`
+	// Instances has erase.Erasure.Instance of those in Clean. Version 0.2.0 leaves it out.
+	Instances []string `json:"instances,omitempty"`
 	// Run changes when records come to the replica from others, and when the node starts.
 	Run  uint64 `json:"run"`
 	Left int64  `json:"left,omitempty"` // about how many bytes it still has to look at
@@ -280,9 +282,9 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 		r.Left = e.sweep.Left()
 	}
 	for _, one := range e.state.Erasures() {
-		if e.clean[one.ID] && e.filled == filled && !importing {
-			r.Clean = append(r.Clean, one.ID)
-		} else if e.keyless[one.ID] && !e.clean[one.ID] && e.sweep == nil {
+		if e.clean[one.Instance()] && e.filled == filled && !importing {
+			r.Clean, r.Instances = append(r.Clean, one.ID), append(r.Instances, one.Instance())
+		} else if e.keyless[one.Instance()] && !e.clean[one.Instance()] && e.sweep == nil {
 			r.Waiting = append(r.Waiting, one.ID)
 		}
 	}

@@ -52,7 +52,7 @@ func (p *Partition) spareKeys(erasures []erase.Erasure) []erase.Erasure {
 	for i, e := range erasures {
 		erasures[i].Keyless = p.waitsForReplicas(e) && !p.allHave(uint64(e.Below))
 	}
-	return slices.DeleteFunc(erasures, func(e erase.Erasure) bool { return e.Keyless && p.Erasures.keyless[e.ID] })
+	return slices.DeleteFunc(erasures, func(e erase.Erasure) bool { return e.Keyless && p.Erasures.keyless[e.Instance()] })
 }
 
 var errNewReplica = errors.New("a replica lacks the records")

@@ -114,3 +114,37 @@ func TestRepeatedErasureErasesNoMore(t *testing.T) {
 		})
 	}
 }
+
+// Before format 21, the cluster forgets an id when its erasure ends.
+func TestErasureWithAForgottenID(t *testing.T) {
+	w := newWorld(t)
+	w.upgraded = true
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "a"})
+	m, c := w.leader("a"), w.connect()
+	for _, secret := range []string{"first secret", "second secret"} {
+		must(c.Publish(w.ctx, client.Message{Subject: "a", Key: []byte("k"), Value: []byte(secret)}))
+		w.beginErasure(m, &adminv1.EraseRecordsRequest{Key: []byte("k"), RequestId: "again"})
+		w.await("erase", time.Minute, func() error { return w.erased(secret) })
+	}
+}
+
+func TestOnlyOneOfTwoErasuresGetsAnID(t *testing.T) {
+	w := newCluster(t, 3)
+	w.storeRecords(3)
+	m := w.leader("a")
+	for _, m := range w.machines {
+		m.disk.SyncTime = 20 * time.Millisecond // so both calls find no erasure
+	}
+	results := make(chan codes.Code)
+	for _, key := range []string{"one", "other"} {
+		go func() {
+			results <- status.Code(w.admin(m, func(ctx context.Context, c *grpc.ClientConn) error {
+				return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{Name: "a", Key: []byte(key), RequestId: "same"}))
+			}))
+		}()
+	}
+	if a, b := <-results, <-results; min(a, b) != codes.OK || max(a, b) != codes.InvalidArgument {
+		t.Errorf("the calls end with %v and %v", a, b)
+	}
+}

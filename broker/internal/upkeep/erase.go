@@ -100,16 +100,11 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 			return out, err
 		}
 	}
-	e, unfinished := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below)), p.Erasures.All()
-	switch i := slices.IndexFunc(unfinished, func(other erase.Erasure) bool { return other.ID == r.ID }); {
-	case r.Count:
+	if r.Count {
 		return out, countErased(p, ctx, r, count, &out)
-	case i >= 0: // it has begun, and keeps its end
-		first := &unfinished[i]
-		otherEnd := r.Before != nil && r.Before.From == wire.FromOffset && first.Below != e.Below
-		out.Below, out.Other = uint64(first.Below), otherEnd || first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
-		return out, nil
-	case r.Check:
+	}
+	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
+	if hasBegun(p, r, &e, &out) || r.Check {
 		return out, nil
 	}
 	if err := jb.Catalog.State().AllRead(cluster.FormatErasures); err != nil {
@@ -121,7 +116,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 			return out, err
 		}
 	}
-	replaced := -1
+	replaced, unfinished := -1, p.Erasures.All()
 	if len(unfinished) >= erase.MaxErasures {
 		replaced = slices.IndexFunc(unfinished, func(old erase.Erasure) bool {
 			return whole && old.Below <= e.Below && strings.HasPrefix(old.ID, unwatched)
@@ -150,10 +145,25 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	if jb.UseFormat(cluster.FormatBackups) == nil {
 		begin = erase.BeginCounted
 	}
-	if err := p.Raft.ControlToFree(begin(&e)); err != nil || replaced < 0 {
+	if err := p.Raft.ControlToFree(begin(&e)); err != nil {
 		return out, err
 	}
+	if hasBegun(p, r, &e, &out); out.Other || replaced < 0 { // another request with this ID may have been faster
+		return out, nil
+	}
 	return out, p.Raft.ControlToFree(erase.End(unfinished[replaced].ID))
+}
+
+// hasBegun reports whether the partition has an unfinished erasure with the ID of e, and then describes that in out.
+func hasBegun(p *replica.Partition, r *api.Erase, e *erase.Erasure, out *api.Erasure) bool {
+	for _, first := range p.Erasures.All() {
+		if first.ID == e.ID {
+			otherEnd := r.Before != nil && r.Before.From == wire.FromOffset && first.Below != e.Below
+			out.Below, out.Other = uint64(first.Below), otherEnd || first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
+			return true
+		}
+	}
+	return false
 }
 
 // countTime is for how long a node counts records, at most.
@@ -223,10 +233,12 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 
 // Erase does the work of engine.Caller.Erase.
 func (jb *Jobs) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
-	if e.ID != "" {
+	if e.Once {
 		return jb.eraseOnce(ctx, e)
 	}
-	e.ID = unwatched + rand.Text()
+	if e.ID == "" {
+		e.ID = unwatched + rand.Text()
+	}
 	return jb.erase(ctx, e)
 }
 

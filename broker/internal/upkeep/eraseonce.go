@@ -31,9 +31,9 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 	if err != nil {
 		return nil, err
 	}
-	if ends != nil && !e.Count {
+	if ends != nil {
 		for number, end := range ends {
-			begun = append(begun, api.Erasure{ID: e.ID, Partition: number, Below: end})
+			begun = append(begun, api.Erasure{ID: e.ID, Partition: number, Below: end, Complete: e.Count})
 		}
 		return begun, nil
 	}

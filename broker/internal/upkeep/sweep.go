@@ -187,6 +187,14 @@ func (jb *Jobs) erasuresOfAll(ctx context.Context, p *replica.Partition) map[raf
 	all := make(map[raft.ServerID]*replica.ErasureProgress)
 	for r := range peer.AskAll[*replica.ErasureProgress](ctx, jb.peers, jb.copiesOf(p), peer.AskErased, p.Group) {
 		all[r.From] = r.Reply
+		if r.Reply != nil && r.Reply.Instances != nil { // a replica that lags may mean an earlier erasure with the same ID
+			r.Reply.Clean = nil
+			for _, e := range p.Erasures.All() {
+				if slices.Contains(r.Reply.Instances, e.Instance()) {
+					r.Reply.Clean = append(r.Reply.Clean, e.ID)
+				}
+			}
+		}
 	}
 	return all
 }

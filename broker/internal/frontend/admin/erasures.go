@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -56,7 +57,8 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	if err != nil {
 		return nil, err
 	}
-	e := api.Erase{ID: cmp.Or(r.RequestId, rand.Text()), Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
+	e := api.Erase{ID: cmp.Or(r.RequestId, rand.Text()), Once: r.RequestId != "",
+		Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
 	if e.Before, err = beforeOf(r); err == nil {
 		err = checkErase(&e, st)
 	}
@@ -87,8 +89,8 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 // eraseAll calls Erase for this number of partitions.
 func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
 	begun, err := all.Erase(ctx, e)
-	if err == nil {
-		return begun, nil
+	if err == nil || errors.Is(err, cluster.ErrRequestReused) {
+		return begun, err
 	}
 	if e.Check {
 		return nil, fmt.Errorf("nothing was erased: %w", err)
