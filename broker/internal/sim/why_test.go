@@ -10,11 +10,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -109,6 +112,27 @@ func TestWhyAnswersWhileVotesHang(t *testing.T) {
 	r.machines[2].kill()
 	<-time.After(stall)
 	r.checkCause("hungdisk")
+}
+
+func TestWhyIgnoresAStreamThatIsBeingDeleted(t *testing.T) {
+	r := &trial{world: newCluster(t, 3)}
+	r.spreadNodes(Link{25 * time.Millisecond, LAN.Jitter, LAN.BytesPerSecond})
+	for before := time.Duration(0); before < 100*time.Millisecond; before += 10 * time.Millisecond {
+		r.create(&adminv1.Stream{Name: "a", Partitions: 3})
+		must(r.connect().Publish(r.ctx, client.Message{Subject: "a"}))
+		catalog := r.machines[0].node().Catalog
+		var asked sync.WaitGroup
+		for _, m := range r.machines {
+			asked.Go(func() {
+				<-time.After(before)
+				if found := must(r.why(m)); len(found) > 0 {
+					t.Errorf("%v after the purge, node %d finds %v", before, m.id, found)
+				}
+			})
+		}
+		must(catalog.PurgeStream(r.ctx, catalog.State().Stream("a").ID, cluster.WithForce()))
+		asked.Wait()
+	}
 }
 
 // A drain cannot fix a slow disk, but publishers stop waiting for it.
