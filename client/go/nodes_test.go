@@ -35,6 +35,27 @@ func (p *peer) answerMetadata(top *wire.Topology) {
 	p.send(top.AppendTo(nil, p.next(wire.OpMetadata).Corr, 0))
 }
 
+func TestOlderCatalogDoesNotUndoAMove(t *testing.T) {
+	var c Client
+	c.topology.init(&c)
+	for _, step := range []struct {
+		catalog uint64
+		top     *wire.Topology
+		want    []uint64
+	}{
+		{7, replicas(3, 2, 3, 4, 5), []uint64{3, 4, 5}},
+		{9, replicas(3, 4, 1, 3, 2), []uint64{1, 3, 2}},
+		{8, replicas(1, 5, 3, 4, 5), []uint64{1, 3, 2}}, // the new leader has not applied the end of the move
+		{8, replicas(4, 6, 4), []uint64{4}},             // a recovery from node 4
+	} {
+		step.top.MapVersion = step.catalog
+		c.topology.learn(step.top)
+		if _, at := c.topology.byID(step.top.Streams[0].ID).placeOf(0); !slices.Equal(at.replicas, step.want) {
+			t.Errorf("after catalog %d, the replicas are %v, want %v", step.catalog, at.replicas, step.want)
+		}
+	}
+}
+
 // A deposed leader that does not know that it was replaced seems to have forgotten what was acknowledged since. The
 // client does not use it. It keeps its producer id, and sends unacknowledged batches to the leader with the newer epoch.
 func TestDeposedLeader(t *testing.T) {

@@ -71,6 +71,7 @@ type place struct {
 	leader   uint64 // node id; 0: no leader is known
 	epoch    uint64 // leader epoch of that leader
 	replicas []uint64
+	placed   uint64 // the version of the catalog from which replicas come
 }
 
 func (t *topology) init(c *Client) {
@@ -119,11 +120,12 @@ func (t *topology) learn(top *wire.Topology) {
 		}
 		st.maxAge.Store(int64(info.Retention.MaxAge))
 		st.created.Store(max(st.created.Load(), int64(info.Created)))
-		st.learn(t.c, info)
+		st.learn(t.c, info, top.MapVersion)
 	}
 }
 
-func (st *stream) learn(c *Client, info *wire.StreamInfo) {
+// learn stores what a node with this version of the catalog has reported.
+func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	for i, p := range info.Partitions {
@@ -131,13 +133,16 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo) {
 			st.places = append(st.places, place{})
 		}
 		at := &st.places[i]
+		// With older replicas, a subscription would wait at a node that has given up the partition. But a recovery
+		// can set the catalog back.
+		unlistedLeader := p.Leader != 0 && p.Epoch > at.epoch && !slices.Contains(at.replicas, p.Leader)
+		if replicas := p.Replicas.IDs(); len(replicas) > 0 && (catalog >= at.placed || unlistedLeader) {
+			at.replicas, at.placed = replicas, catalog
+		}
 		// Nodes do not all know the same. A deposed leader, or a node that is behind, reports
 		// an older epoch. A node that knows no leader cannot tell that there is none.
 		if p.Leader != 0 && p.Epoch >= at.epoch {
 			at.leader, at.epoch = p.Leader, p.Epoch
-		}
-		if replicas := p.Replicas.IDs(); len(replicas) > 0 && info.MapVersion >= st.mapVersion {
-			at.replicas = replicas
 		}
 	}
 	st.mapVersion = max(st.mapVersion, info.MapVersion)

@@ -62,7 +62,13 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		}
 		st, err = s.offLoop().StreamFor(ctx, m.Name)
 		return err
-	}, func() { s.topology(corr, srv.Catalog.State(), []*cluster.Stream{st}) })
+	}, func() {
+		state := srv.Catalog.State()
+		if now := state.Streams[st.ID]; now != nil && now.Deleted == 0 { // clients date its replicas by the version of state
+			st = now
+		}
+		s.topology(corr, state, []*cluster.Stream{st})
+	})
 }
 
 // topology answers with what the node knows of the streams, in as many frames as that takes.
