@@ -89,11 +89,13 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 // eraseAll calls Erase for this number of partitions.
 func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
 	begun, err := all.Erase(ctx, e)
-	if err == nil || errors.Is(err, cluster.ErrRequestReused) {
-		return begun, err
-	}
-	if e.Check {
+	switch {
+	case err == nil:
+		return begun, nil
+	case e.Check:
 		return nil, fmt.Errorf("nothing was erased: %w", err)
+	case errors.Is(err, cluster.ErrRequestReused): // a concurrent call has taken the id
+		return nil, fmt.Errorf("the erasure may have begun in some partitions; repeat it with a new id: %w", err)
 	}
 	return nil, fmt.Errorf("the erasure has begun in %d of %d partitions; repeat the call: %w", len(begun), partitions, err)
 }
