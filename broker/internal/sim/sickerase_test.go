@@ -74,6 +74,21 @@ func TestDeposedLeaderDoesNotCount(t *testing.T) {
 	}
 }
 
+func TestDeposedLeaderReportsNoEnd(t *testing.T) {
+	for _, fault := range []string{"hungdisk", "isolate"} {
+		t.Run(fault, func(t *testing.T) {
+			w, m := newPeople(t)
+			faults[fault](nil, m)
+			w.succeeds("publish", 3*time.Second, publishOne(w.connectOnlyTo(m.next()), "people"))
+			go func() { _ = w.admin(m.next(), eraseKey) }()
+			w.until("the erasure", func() bool { return m.next().replica(1, 0).Erasures.Unfinished() })
+			if w.admin(m, erasuresEnded) == nil {
+				t.Error("the erasure counts as finished, but the former leader has the record")
+			}
+		})
+	}
+}
+
 // The partition knows the erasure while a node is down, and the catalog remembers it after its end.
 func TestRepeatedErasureErasesNoMore(t *testing.T) {
 	for _, ends := range []bool{false, true} {

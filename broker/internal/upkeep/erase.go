@@ -41,6 +41,9 @@ type eraseAnswer struct {
 func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
 	if r.Sum {
 		p, err := jb.replicas.FindLed(r.Stream, 0)
+		if err == nil {
+			err = p.Confirm(ctx)
+		}
 		if err != nil {
 			return a, err
 		}
@@ -57,14 +60,7 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		}
 	}
 	if r.Begin == nil {
-		found := make([][]api.Erasure, len(parts))
-		var asked sync.WaitGroup
-		for i, p := range parts {
-			a.Led = append(a.Led, p.Number)
-			asked.Go(func() { found[i] = jb.unfinished(ctx, p) })
-		}
-		asked.Wait()
-		a.Erasures = slices.Concat(found...)
+		a.Led, a.Erasures = jb.listHere(ctx, parts)
 		return a, nil
 	}
 	for _, p := range parts {
@@ -82,6 +78,26 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		jb.replicas.AwaitFollowers(ctx, parts) // they serve readers too
 	}
 	return a, nil
+}
+
+// listHere returns the unfinished erasures of the partitions that it can confirm. A deposed leader may not know of the latest.
+func (jb *Jobs) listHere(ctx context.Context, parts []*replica.Partition) (confirmed []uint32, found []api.Erasure) {
+	soon, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	var mu sync.Mutex
+	var asked sync.WaitGroup
+	for _, p := range parts {
+		asked.Go(func() {
+			if p.Confirm(soon) == nil {
+				here := jb.unfinished(ctx, p)
+				mu.Lock()
+				defer mu.Unlock()
+				confirmed, found = append(confirmed, p.Number), append(found, here...)
+			}
+		})
+	}
+	asked.Wait()
+	return confirmed, found
 }
 
 // unwatched begins the ID of an erasure whose end no client can ask for. So a later one that covers it may take its place.
@@ -306,7 +322,7 @@ func (jb *Jobs) Removals(ctx context.Context, st *cluster.Stream) (uint64, error
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
 func (jb *Jobs) Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32) {
-	ctx, cancel := context.WithTimeout(ctx, 2*peer.StatusTime) // a leader waits up to StatusTime for the other replicas
+	ctx, cancel := context.WithTimeout(ctx, 3*peer.StatusTime) // a leader waits up to StatusTime for a majority, and again for all replicas
 	defer cancel()
 	request := eraseRequest{Stream: st.ID}
 	all, _ := jb.atLeaders(ctx, jb.concerned(request), request)
