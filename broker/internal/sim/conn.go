@@ -147,6 +147,7 @@ type conn struct {
 	in, out         *pipe
 	readBy, writeBy time.Time
 	closed          bool
+	resets          bool // see SetLinger
 }
 
 // opError wraps an error as package net does.
@@ -228,9 +229,22 @@ func (c *conn) CloseWrite() error {
 	return nil
 }
 
-func (c *conn) Close() error {
-	_ = c.CloseWrite()
+// SetLinger with 0 makes Close reset the connection.
+func (c *conn) SetLinger(seconds int) error {
 	defer c.lock()()
+	c.resets = seconds == 0
+	return nil
+}
+
+func (c *conn) Close() error {
+	defer c.lock()()
+	switch {
+	case c.closed:
+	case c.resets:
+		c.resetLocked()
+	default:
+		c.out.sendLocked(nil, io.EOF)
+	}
 	c.closeLocked()
 	return nil
 }

@@ -207,7 +207,7 @@ func (c *loopConn) Discard(n int) (int, error) {
 func (c *loopConn) Detach() net.Conn          { c.detached = true; return c.socket }
 func (c *loopConn) Close() error              { c.loop.post(func() { c.end(nil) }); return nil }
 func (c *loopConn) CloseWrite() error         { return c.socket.CloseWrite() }
-func (c *loopConn) SetLinger(int) error       { return nil }
+func (c *loopConn) SetLinger(s int) error     { return c.socket.SetLinger(s) }
 func (c *loopConn) InboundBuffered() int      { return len(c.in) }
 func (c *loopConn) OutboundBuffered() int     { return len(c.out) }
 func (c *loopConn) Fd() int                   { return -1 }

@@ -59,6 +59,16 @@ func TestNetworkFaults(t *testing.T) {
 	}
 }
 
+func TestCloseWithoutLingerResets(t *testing.T) {
+	for linger, want := range map[int]error{0: syscall.ECONNRESET, -1: io.EOF} {
+		_, _, a, b := connectHosts(t, LAN)
+		_ = errors.Join(a.(*conn).SetLinger(linger), a.Close())
+		if _, err := b.Read(make([]byte, 1)); !errors.Is(err, want) {
+			t.Errorf("with a linger of %d, the reader gets %v, want %v", linger, err, want)
+		}
+	}
+}
+
 func TestConnectionsShareANarrowRoute(t *testing.T) {
 	from, to, a, b := connectHosts(t, LAN)
 	from.net.SetRoute(from.IP, to.IP, Link{Jitter: 1, BytesPerSecond: 10 * packetBytes})
