@@ -6,7 +6,6 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -45,10 +44,11 @@ const checkTime = 4 * time.Second
 func (p *publication) publishChecked(s *stream, expected []jsapi.Expectations) {
 	s.checking.Lock() // otherwise such messages would keep taking each other's place
 	defer s.checking.Unlock()
+	mayRead := func(subject string) bool { return p.conn.may(auth.Read, "", subject) == nil }
 	for began := time.Now(); time.Since(began) < checkTime; {
-		end, refusal := p.check(s, expected[0])
+		end, refusal := s.messages().Check(expected[0], mayRead)
 		for i := 1; refusal == nil && i < len(expected); i++ { // if the log grows meanwhile, the condition fails
-			_, refusal = p.check(s, expected[i])
+			_, refusal = s.messages().Check(expected[i], mayRead)
 		}
 		if _, wrong := errors.AsType[*jsapi.Error](refusal); refusal != nil && (!wrong || p.ID == "" || end == 0) {
 			p.answer(client.Ack{}, refusal)
@@ -78,37 +78,4 @@ func (p *publication) publishChecked(s *stream, expected []jsapi.Expectations) {
 	}
 	p.answer(client.Ack{}, jsapi.Refuse(503, 10077, "other messages kept coming between the comparison and this one: try again. "+
 		"That does not happen in a stream with max_msgs_per_subject"))
-}
-
-// check returns the end of the log, and an *apiError if an expectation does not hold there.
-func (p *publication) check(s *stream, e jsapi.Expectations) (end uint64, err error) {
-	last, end, err := s.messages().LastOf(e.Subject, e.SubjectLast != nil)
-	switch {
-	case err != nil:
-		return 0, err
-	case e.SubjectLast != nil && *e.SubjectLast != last:
-		return end, jsapi.WrongLast(last)
-	case e.Last != nil && *e.Last != end:
-		return end, jsapi.WrongLast(end)
-	case e.LastID == nil:
-		return end, nil
-	}
-	id, subject := "", ""
-	if end > 0 {
-		_, err = s.log.At(end-1, func(r *Record) {
-			subject = string(r.Subject)
-			for h := range r.Headers {
-				if string(h.Name) == protocol.IDHeader {
-					id = string(h.Value)
-				}
-			}
-		})
-	}
-	switch {
-	case err != nil || id == *e.LastID:
-		return end, err
-	case id != "" && p.conn.may(auth.Read, "", subject) != nil: // the id is a part of that message
-		return end, jsapi.Refuse(400, 10070, "wrong last msg ID")
-	}
-	return end, jsapi.Refuse(400, 10070, "wrong last msg ID: %s", id)
 }

@@ -552,10 +552,7 @@ func (q *call) consumers(limit int) (s *stream, names []string, place jsapi.Page
 
 func (q *call) nameConsumers() (any, error) {
 	_, names, place, err := q.consumers(namesPage)
-	return struct {
-		jsapi.Page
-		Consumers []string `json:"consumers"`
-	}{place, names}, err
+	return jsapi.ConsumerNames{Page: place, Consumers: names}, err
 }
 
 func (q *call) listConsumers() (any, error) {
@@ -577,8 +574,5 @@ func (q *call) listConsumers() (any, error) {
 			infos = append(infos, info)
 		}
 	}
-	return struct {
-		jsapi.Page
-		Consumers []*jsapi.ConsumerInfo `json:"consumers"`
-	}{place, infos}, nil
+	return jsapi.ConsumerList{Page: place, Consumers: infos}, nil
 }

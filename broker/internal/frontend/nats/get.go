@@ -3,7 +3,6 @@ package nats
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
@@ -54,16 +53,7 @@ func (q *call) getMessage() (any, error) {
 	if found == nil {
 		return nil, jsapi.Refuse(404, 10037, "no message found")
 	}
-	type message struct {
-		Subject string    `json:"subject"`
-		Seq     uint64    `json:"seq"`
-		Head    []byte    `json:"hdrs,omitempty"`
-		Data    []byte    `json:"data,omitempty"`
-		Time    time.Time `json:"time"`
-	}
-	return struct {
-		Message message `json:"message"`
-	}{message{string(found.Subject), messages.Sequence(found.Offset), found.Head, found.Data, found.Time}}, nil
+	return found.Answer(), nil
 }
 
 // getDirect answers with the message itself, and with a status if there is none.
@@ -103,16 +93,6 @@ func (q *call) getDirect() (any, error) {
 		q.send(q.reply, protocol.Status("404 Message Not Found"), nil)
 		return nil, nil
 	}
-	if r.NoHeaders {
-		q.send(q.reply, nil, found.Data)
-		return nil, nil
-	}
-	head := found.Head
-	if head == nil {
-		head = []byte(protocol.HeadLine + "\r\n\r\n")
-	}
-	head = fmt.Appendf(head[:len(head)-2], "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n\r\n",
-		st.Name, found.Subject, messages.Sequence(found.Offset), found.Time.Format(time.RFC3339Nano))
-	q.send(q.reply, head, found.Data)
+	q.send(q.reply, found.DirectHead(st.Name, r.NoHeaders), found.Data)
 	return nil, nil
 }

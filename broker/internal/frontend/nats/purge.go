@@ -1,14 +1,9 @@
 package nats
 
 import (
-	"cmp"
-	"fmt"
-
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -50,23 +45,7 @@ func (q *call) deleteMessage() (any, error) {
 	if s.config().DenyDelete {
 		return nil, jsapi.ErrNoDelete
 	}
-	var missing error
-	err = s.held.Look(func(x *subjectindex.Index) {
-		if r.Seq == 0 || r.Seq > x.Next {
-			missing = jsapi.Refuse(500, 10057, "no message found: the stream has had the sequences up to %d", x.Next)
-		} else if x.At(r.Seq-1) == 0 {
-			missing = jsapi.Refuse(400, 10043, "sequence %d not found", r.Seq)
-		}
-	})
-	if err = cmp.Or(err, missing); err != nil {
-		return nil, err
-	}
-	if !s.held.Removable() {
-		return nil, jsapi.Refuse(500, 10057, "Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
-	}
-	return jsapi.Success{Success: true}, s.held.Delete(r.Seq-1, func(all offsets.Set) error {
-		return q.acting().Remove(s.log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
-	})
+	return jsapi.Success{Success: true}, s.messages().Delete(q.acting(), &r)
 }
 
 func (q *call) purgeStream() (any, error) {
@@ -88,8 +67,5 @@ func (q *call) purgeStream() (any, error) {
 	if err == nil {
 		s.purged(r.Filter)
 	}
-	return struct {
-		Success bool   `json:"success"`
-		Purged  uint64 `json:"purged"`
-	}{err == nil, purged}, err
+	return jsapi.Purged{Success: err == nil, Purged: purged}, err
 }

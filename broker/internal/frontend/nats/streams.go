@@ -1,10 +1,8 @@
 package nats
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -29,12 +27,9 @@ func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.Strea
 }
 
 func (q *call) createStream() (any, error) {
-	c, err := jsapi.ParseStreamConfig(q.body)
+	c, err := jsapi.ParseStreamRequest(q.args[0], q.body)
 	if err != nil {
 		return nil, err
-	}
-	if c.Name != q.args[0] {
-		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
 	}
 	if err := q.may(auth.CreateStream, c.Name, c.Subjects...); err != nil {
 		return nil, err
@@ -45,15 +40,11 @@ func (q *call) createStream() (any, error) {
 	st := catalog.Stream(c.Name)
 	made := false
 	if st == nil {
-		if nodes := len(catalog.Nodes); c.Replicas > max(nodes, 1) {
-			return nil, jsapi.Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", max(nodes, 1), c.Replicas)
-		}
-		notes, err := c.Notes()
-		if err = cmp.Or(err, c.Possible(catalog, nil)); err != nil {
+		spec, err := c.Spec(catalog)
+		if err != nil {
 			return nil, err
 		}
-		st, err = q.acting().CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
-			Retention: c.NativeRetention(), KeepLatest: uint32(jsapi.Positive(c.MaxPer)), Notes: notes})
+		st, err = q.acting().CreateStream(ctx, spec)
 		if errors.Is(err, cluster.ErrStreamExists) { // another client was faster
 			st = q.server.node.Catalog().Stream(c.Name)
 		} else if err != nil {
@@ -64,15 +55,8 @@ func (q *call) createStream() (any, error) {
 		}
 	}
 	if !made {
-		if err := jsapi.Served(st); err != nil {
+		if err := c.Finds(st); err != nil {
 			return nil, err
-		}
-		has := jsapi.ConfigOf(st)
-		if c.Replicas == 0 {
-			c.Replicas = has.Replicas
-		}
-		if !c.Same(has) {
-			return nil, jsapi.Refuse(400, 10058, "stream name already in use with a different configuration")
 		}
 	}
 	q.server.StreamsChanged()
@@ -85,12 +69,9 @@ func (q *call) createStream() (any, error) {
 }
 
 func (q *call) updateStream() (any, error) {
-	c, err := jsapi.ParseStreamConfig(q.body)
+	c, err := jsapi.ParseStreamRequest(q.args[0], q.body)
 	if err != nil {
 		return nil, err
-	}
-	if c.Name != q.args[0] {
-		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
 	}
 	st := q.server.node.Catalog().Stream(c.Name)
 	if st == nil {
@@ -102,29 +83,9 @@ func (q *call) updateStream() (any, error) {
 	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(jsapi.ConfigOf(st).Changes(c), c.Possible(q.server.node.Catalog(), st)); err != nil {
-		return nil, err
-	}
 	policy := jsapi.ConfigOf(st).Retention
-	change := cluster.StreamUpdate{Seal: c.Sealed && !st.Sealed}
-	if !slices.Equal(st.Subjects, c.Subjects) {
-		change.Subjects = c.Subjects
-		change.RemoveSubjects = slices.ContainsFunc(st.Subjects, func(f string) bool { return !slices.Contains(c.Subjects, f) })
-	}
-	if keep := c.NativeRetention(); keep != st.Retention {
-		change.Retention = &keep
-	}
-	if c.Replicas != 0 && c.Replicas != int(st.Replicas) {
-		if c.Replicas > max(len(q.server.node.Catalog().Nodes), 1) {
-			return nil, jsapi.Refuse(500, 10074, "the cluster has fewer nodes than the stream wants replicas, %d", c.Replicas)
-		}
-		replicas := uint8(c.Replicas)
-		change.Replicas = &replicas
-	}
-	if per := uint32(jsapi.Positive(c.MaxPer)); per != st.KeepLatest {
-		change.KeepLatest = &per
-	}
-	if change.Notes, err = c.Notes(); err != nil {
+	change, err := c.Update(q.server.node.Catalog(), st)
+	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := q.server.bounded()
@@ -166,9 +127,6 @@ func (q *call) known() (*cluster.Stream, error) {
 	return st, q.may(auth.Describe, st.Name, st.AllSubjects()...)
 }
 
-// subjectsPage is how many subjects one answer lists.
-const subjectsPage = 100_000
-
 func (q *call) streamInfo() (any, error) {
 	var r jsapi.InfoRequest
 	if err := jsapi.Decode(q.body, &r); err != nil {
@@ -187,19 +145,7 @@ func (q *call) streamInfo() (any, error) {
 	if err != nil || r.Filter == "" {
 		return info, err
 	}
-	names := slices.Sorted(maps.Keys(info.State.BySubject))
-	part, place := jsapi.Paged(names, r.Offset, subjectsPage)
-	if len(part) < len(names) {
-		some := make(map[string]uint64, len(part))
-		for _, name := range part {
-			some[name] = info.State.BySubject[name]
-		}
-		info.State.BySubject = some
-	}
-	return struct {
-		jsapi.Page
-		*jsapi.StreamInfo
-	}{place, info}, nil
+	return info.PagedFrom(r.Offset), nil
 }
 
 // listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
@@ -229,10 +175,7 @@ func (q *call) nameStreams() (any, error) {
 		names = append(names, st.Name)
 	}
 	part, place := jsapi.Paged(names, r.Offset, namesPage)
-	return struct {
-		jsapi.Page
-		Streams []string `json:"streams"`
-	}{place, part}, nil
+	return jsapi.StreamNames{Page: place, Streams: part}, nil
 }
 
 func (q *call) listStreams() (any, error) {
@@ -252,11 +195,7 @@ func (q *call) listStreams() (any, error) {
 		}
 		infos = append(infos, info)
 	}
-	return struct {
-		jsapi.Page
-		Streams []*jsapi.StreamInfo `json:"streams"`
-		Missing []string            `json:"missing,omitempty"`
-	}{place, infos, missing}, nil
+	return jsapi.StreamList{Page: place, Streams: infos, Missing: missing}, nil
 }
 
 // confirmTime is how long a list waits until the replicas of this node are up to date. After that it shows what they have.

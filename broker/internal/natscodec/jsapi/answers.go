@@ -1,6 +1,10 @@
 package jsapi
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // Page is what requests for lists have in common.
 type Page struct {
@@ -43,6 +47,51 @@ type StreamInfo struct {
 	Time    time.Time     `json:"ts"`
 }
 
+// subjectsPage is how many subjects one answer lists.
+const subjectsPage = 100_000
+
+// PagedFrom cuts the subjects to the part that begins at an offset, and returns the answer.
+func (i *StreamInfo) PagedFrom(offset int) any {
+	names := slices.Sorted(maps.Keys(i.State.BySubject))
+	part, place := Paged(names, offset, subjectsPage)
+	if len(part) < len(names) {
+		some := make(map[string]uint64, len(part))
+		for _, name := range part {
+			some[name] = i.State.BySubject[name]
+		}
+		i.State.BySubject = some
+	}
+	return struct {
+		Page
+		*StreamInfo
+	}{place, i}
+}
+
+// StreamNames is the answer to STREAM.NAMES.
+type StreamNames struct {
+	Page
+	Streams []string `json:"streams"`
+}
+
+// StreamList is the answer to STREAM.LIST.
+type StreamList struct {
+	Page
+	Streams []*StreamInfo `json:"streams"`
+	Missing []string      `json:"missing,omitempty"` // streams that cannot be described at present
+}
+
+// ConsumerNames is the answer to CONSUMER.NAMES.
+type ConsumerNames struct {
+	Page
+	Consumers []string `json:"consumers"`
+}
+
+// ConsumerList is the answer to CONSUMER.LIST.
+type ConsumerList struct {
+	Page
+	Consumers []*ConsumerInfo `json:"consumers"`
+}
+
 // Cluster says which nodes have a stream and its consumers.
 type Cluster struct {
 	Name     string    `json:"name,omitempty"`
@@ -68,4 +117,10 @@ type Created struct {
 // Success is the answer to requests that only succeed or fail.
 type Success struct {
 	Success bool `json:"success"`
+}
+
+// Purged is the answer to STREAM.PURGE.
+type Purged struct {
+	Success bool   `json:"success"`
+	Purged  uint64 `json:"purged"`
 }

@@ -4,6 +4,7 @@ package messages
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"math"
 	"time"
 
@@ -39,6 +40,33 @@ type Message struct {
 // CopyOf returns the message of a record.
 func CopyOf(r *streamrules.Record) *Message {
 	return &Message{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, TimeOf(r.Stored), r.TTL()}
+}
+
+// Answer returns the answer to STREAM.MSG.GET.
+func (m *Message) Answer() any {
+	type message struct {
+		Subject string    `json:"subject"`
+		Seq     uint64    `json:"seq"`
+		Head    []byte    `json:"hdrs,omitempty"`
+		Data    []byte    `json:"data,omitempty"`
+		Time    time.Time `json:"time"`
+	}
+	return struct {
+		Message message `json:"message"`
+	}{message{string(m.Subject), Sequence(m.Offset), m.Head, m.Data, m.Time}}
+}
+
+// DirectHead returns the headers with which a direct get sends the message, or nil if the client wants none.
+func (m *Message) DirectHead(stream string, none bool) []byte {
+	if none {
+		return nil
+	}
+	head := m.Head
+	if head == nil {
+		head = []byte(protocol.HeadLine + "\r\n\r\n")
+	}
+	return fmt.Appendf(head[:len(head)-2], "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n\r\n",
+		stream, m.Subject, Sequence(m.Offset), m.Time.Format(time.RFC3339Nano))
 }
 
 // Sequence is the number of a record for NATS clients, which count from 1.

@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
@@ -53,5 +54,26 @@ func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err erro
 		for _, at := range matching {
 			x.Hide(at)
 		}
+	})
+}
+
+// Delete deletes one message.
+func (s Stream) Delete(by Eraser, r *jsapi.DeleteRequest) error {
+	var missing error
+	err := s.Held.Look(func(x *subjectindex.Index) {
+		if r.Seq == 0 || r.Seq > x.Next {
+			missing = jsapi.Refuse(500, 10057, "no message found: the stream has had the sequences up to %d", x.Next)
+		} else if x.At(r.Seq-1) == 0 {
+			missing = jsapi.Refuse(400, 10043, "sequence %d not found", r.Seq)
+		}
+	})
+	if err = cmp.Or(err, missing); err != nil {
+		return err
+	}
+	if !s.Held.Removable() {
+		return jsapi.Refuse(500, 10057, "Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
+	}
+	return s.Held.Delete(r.Seq-1, func(all offsets.Set) error {
+		return by.Remove(s.Log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
 	})
 }
