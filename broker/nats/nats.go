@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"net"
+	"net/url"
 	"time"
 
 	"go.uber.org/zap"
@@ -92,6 +93,11 @@ func DuplicateWindow(st *cluster.Stream) time.Duration { return jsapi.ConfigOf(s
 
 // SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
 func SavedSettings(st *cluster.Stream) string { return jsapi.SavedSettings(st) }
+
+// Monitor returns the page /jsz for a client, as JSON. It leaves out the figures that have not come when ctx ends.
+func (s Server) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
+	return nats.MonitorPage(ctx, s.server, id, &url.URL{Path: "/jsz", RawQuery: "acc"}, "")
+}
 
 // RestoredNotes returns the notes of a stream that has the settings which SavedSettings has returned.
 func RestoredNotes(settings string) (cluster.Notes, error) { return jsapi.RestoredNotes(settings) }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"runtime/debug"
@@ -155,4 +156,15 @@ func (h *health) serve(w http.ResponseWriter, r *http.Request) {
 		body.WriteString("ok\n")
 	}
 	_, _ = body.WriteTo(w)
+}
+
+// serveNATS answers as /healthz of nats-server does.
+func (h *health) serveNATS(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	if _, ok := h.all(nil); ok {
+		_, _ = io.WriteString(w, `{"status":"ok"}`)
+		return
+	}
+	w.WriteHeader(http.StatusServiceUnavailable)
+	_, _ = io.WriteString(w, `{"status":"unavailable","error":"the node is not ready: /readyz says why"}`)
 }

@@ -1,4 +1,4 @@
-// Package web serves a node's HTTP/1: metrics, health, version, the state of JetStream, and profiles if they are enabled.
+// Package web serves a node's HTTP/1: metrics, health, version, the monitoring pages of nats-server, and profiles if they are enabled.
 //
 // For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console,
 // and those for /v1 to the HTTP door.
@@ -37,6 +37,8 @@ type Config struct {
 	Authorize func(c net.Conn, r *http.Request, page string) (status int, why string)
 	// JetStream returns the JSON of /jsz for the client of a request that Authorize has allowed. nil: there is no such page.
 	JetStream func(c net.Conn, r *http.Request) ([]byte, error)
+	// NATS is JetStream for /varz, /connz, /subsz and /routez. If it is set, /healthz has the result of Ready as JSON.
+	NATS func(c net.Conn, r *http.Request) ([]byte, error)
 	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no console.
 	Console Console
 	// API gets all requests for /v1 and below, and decides by itself who may make them. nil: there is no such API.
@@ -108,7 +110,14 @@ func New(cfg Config) *Server {
 		"/version": {"version, as JSON", s.version},
 	}
 	if cfg.JetStream != nil {
-		s.paths["/jsz"] = page{"streams and consumers of NATS clients, for KEDA", s.jetStream}
+		s.paths["/jsz"] = page{"streams and consumers of NATS clients, for KEDA and prometheus-nats-exporter", natsPage(cfg.JetStream)}
+	}
+	if cfg.NATS != nil {
+		s.paths["/varz"] = page{"totals of NATS clients, for prometheus-nats-exporter; it also reads /connz, /subsz, /routez and /healthz", natsPage(cfg.NATS)}
+		s.paths["/healthz"] = page{"", ready.serveNATS}
+		for _, path := range []string{"/connz", "/subsz", "/routez"} {
+			s.paths[path] = page{"", natsPage(cfg.NATS)}
+		}
 	}
 	if cfg.Console != nil {
 		s.paths[ConsolePath] = page{"the console, for a browser", func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) }}
@@ -165,15 +174,17 @@ func (s *Server) Stop(ctx context.Context) error {
 	return nil
 }
 
-// jetStream serves /jsz. An error is plain text: KEDA ignores the status, and would take any JSON for an answer.
-func (s *Server) jetStream(w http.ResponseWriter, r *http.Request) {
-	b, err := s.cfg.JetStream(connOf(r), r)
-	if err != nil {
-		refuse(w, http.StatusServiceUnavailable, err.Error())
-		return
+// natsPage serves a page of nats-server. An error is plain text: its readers ignore the status, and would take any JSON for an answer.
+func natsPage(get func(net.Conn, *http.Request) ([]byte, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		b, err := get(connOf(r), r)
+		if err != nil {
+			refuse(w, http.StatusServiceUnavailable, err.Error())
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(b)
 	}
-	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(b)
 }
 
 // serve finds the page for a path. It is not a ServeMux, as that would answer odd paths with redirects.

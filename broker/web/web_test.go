@@ -108,6 +108,7 @@ func TestHealth(t *testing.T) {
 	note := ""
 	s := server(func(c *Config) {
 		c.Ready = []Check{{Name: "disk", Func: func() error { return nil }}, {Name: "catalog", Func: func() error { return broken }, Note: func() string { return note }}}
+		c.NATS = func(net.Conn, *http.Request) ([]byte, error) { return nil, nil }
 	})
 	if w := get(s, "GET", "/readyz"); w.Code != 200 || w.Body.String() != "ok\n" {
 		t.Errorf("%d %q", w.Code, w.Body)
@@ -122,7 +123,13 @@ func TestHealth(t *testing.T) {
 	if w := get(s, "GET", "/readyz"); w.Code != 200 || w.Body.String() != "ok\n" {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}
+	if w := get(s, "GET", "/healthz"); w.Code != 200 || w.Body.String() != `{"status":"ok"}` {
+		t.Errorf("%d %q", w.Code, w.Body)
+	}
 	broken = errors.New("it does not lead")
+	if w := get(s, "GET", "/healthz"); w.Code != 503 || !strings.HasPrefix(w.Body.String(), `{"status":"unavailable"`) {
+		t.Errorf("%d %q", w.Code, w.Body)
+	}
 	if w := get(s, "GET", "/readyz"); w.Code != 503 || w.Body.String() != "[-] catalog: it does not lead\nnot ok\n" {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}

@@ -477,6 +477,7 @@ func TestMatrixOfCalls(t *testing.T) {
 // pages has who may see each page.
 var pages = map[string][]Role{
 	"/": Clients, "/metrics": Clients, "/jsz": Clients, "/version": Clients, "/livez": Everybody, "/readyz": Everybody, "/debug/pprof/": Admins,
+	"/varz": Clients, "/connz": Clients, "/subsz": Clients, "/routez": Clients, "/healthz": Clients,
 	"/debug/pprof/cmdline": Admins, "/debug/pprof/heap": Admins, "/nothing": Clients,
 	"/console": Everybody, "/console/console.js": Everybody, // TestMatrixOfConsole has the calls
 	"/v1": Everybody, "/v1/openapi.json": Everybody, // packages doors and httpapi have the other routes

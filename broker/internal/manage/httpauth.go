@@ -23,13 +23,13 @@ func (mg *Manager) identify(c net.Conn, r *http.Request) (id auth.Identity, err 
 	return id, err
 }
 
-// jetStreamPage returns /jsz, with what the client may know (web.Config.JetStream).
-func (mg *Manager) jetStreamPage(c net.Conn, r *http.Request) ([]byte, error) {
+// natsPage returns a monitoring page of nats-server, with what the client may know (web.Config.JetStream and NATS).
+func (mg *Manager) natsPage(c net.Conn, r *http.Request) ([]byte, error) {
 	id, err := mg.identify(c, r)
 	if err != nil {
 		return nil, err
 	}
-	return mg.nats.Monitor(r.Context(), id)
+	return mg.nats.Monitor(r.Context(), id, r.URL)
 }
 
 // authorizePage decides who may see a page over HTTP, in a node with certificates (web.Config.Authorize).

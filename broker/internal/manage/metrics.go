@@ -62,7 +62,7 @@ func (mg *Manager) webConfig(door *httpapi.Door) web.Config {
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
 		Console: console.NewInside(consoleNode{manager: mg}, mg.Admin, mg.LogAPI),
 		API:     door,
-		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.jetStreamPage,
+		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.natsPage, NATS: mg.natsPage,
 	}
 	if mg.Certs != nil {
 		c.Authorize = mg.authorizePage

@@ -227,6 +227,7 @@ func (c *conn) do(o *protocol.Operation) error {
 		if c.options.Verbose {
 			c.say("+OK\r\n")
 		}
+		c.counts.Sent(len(o.Head) + len(o.Data))
 		c.publish(o)
 		return nil
 	}
@@ -439,6 +440,7 @@ func (c *conn) drop(cause Cause, why string) {
 	} else {
 		c.server.node.Closed(cause)
 		if cause == ClosedUnread {
+			c.counts.TooSlow()
 			c.readsSlowly(diagnose.Refused, "connection closed: "+why)
 		}
 		c.log.Info("connection closed: " + why)

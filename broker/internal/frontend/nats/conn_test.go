@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -198,6 +199,10 @@ func TestSlowSubscriber(t *testing.T) {
 	}
 	other.say("PUB a.b 2\r\nhi\r\n")
 	other.expect("MSG a.b 1 2", "hi")
+	s.Close(t.Context())
+	if page, err := MonitorPage(t.Context(), s, auth.Identity{}, &url.URL{Path: "/varz"}, ""); !strings.Contains(string(page), `"slow_consumers":1,`) {
+		t.Errorf("/varz has %s (%v)", page, err)
+	}
 }
 
 func TestDeadlines(t *testing.T) {

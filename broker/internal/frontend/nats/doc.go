@@ -10,7 +10,7 @@
 //
 //	batches     the messages of atomic batches, until their commit
 //	discovery   the addresses that clients learn
-//	monitor     the page /jsz
+//	monitor     the pages /jsz, /varz and others, and the counts for them
 //	filters     the tree of the router
 //	outbox      the bytes that wait for a client
 //	messages    finds, counts and purges the messages of a stream

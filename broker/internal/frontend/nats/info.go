@@ -3,6 +3,7 @@ package nats
 import (
 	"context"
 	"net"
+	"net/url"
 	"strconv"
 	"sync/atomic"
 
@@ -29,28 +30,47 @@ func (s *Server) addresses(leaving bool) discovery.Lists {
 	return s.self.Lists(peers, leaving)
 }
 
-// Monitor returns the page /jsz for a client, as JSON. It leaves out the figures that have not come when ctx ends.
-func (s *Server) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
-	mine, its := net.Pipe()
-	go s.ServeInside(its, id) // Close waits for it
-	return monitor.Page(ctx, s.name, mine, func(name string) bool {
+// MonitorPage returns a monitoring page for a client, as JSON. It leaves out the figures that have not come when ctx ends.
+// It is no method, because package broker/nats exports those.
+func MonitorPage(ctx context.Context, s *Server, id auth.Identity, page *url.URL, catalogLeader string) ([]byte, error) {
+	m := monitor.Server{Info: s.info(), Counts: s.counts, Routes: s.Routes(), CatalogLeader: catalogLeader}
+	m.Connect = func() net.Conn {
+		mine, its := net.Pipe()
+		go s.ServeInside(its, id) // Close waits for it
+		return mine
+	}
+	m.Led = func(name string) bool {
 		st := s.node.Catalog().Stream(name)
 		if st == nil {
 			return false
 		}
 		address, here := s.node.Leader(st.ID)
 		return here || address != ""
-	})
+	}
+	return m.Page(ctx, page)
+}
+
+// holds returns the number of the client's subscriptions, and the bytes that wait for it.
+func (c *conn) holds() (subscriptions int, unsent int64) {
+	unsent = c.out.Unsent()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.subs), unsent
+}
+
+// info returns what the server tells every client.
+func (s *Server) info() *protocol.Info {
+	return &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire",
+		Headers: true, MaxPayload: protocol.MaxPayload, JetStream: true, Cluster: s.self.Cluster,
+		AuthRequired: s.node.Secure()} // some clients send their token only then
 }
 
 // info returns the line INFO. leaving says that the node stops.
 func (c *conn) info(secure bool, addresses []string, leaving bool) string {
-	s := c.server
+	i := c.server.info()
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
-	number, _ := strconv.Atoi(port)
-	i := &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire", Host: host, Port: number,
-		Headers: true, MaxPayload: protocol.MaxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure, Cluster: s.self.Cluster, Addresses: addresses,
-		Leaving: leaving, AuthRequired: s.node.Secure()} // some clients send their token only then
+	i.Port, _ = strconv.Atoi(port)
+	i.Host, i.ClientID, i.TLSRequired, i.Addresses, i.Leaving = host, c.id, secure, addresses, leaving
 	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
 	return i.Line()
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -13,7 +14,8 @@ import (
 // metering is what a connection knows of its client's quotas. The node of the client charges them, except for the answers that come over a link.
 // The node that makes those charges them, so that its consumers deliver no faster than the client gets their records.
 type metering struct {
-	meter      *quota.Meter // nil before CONNECT, and for a link
+	meter      *quota.Meter    // nil before CONNECT, and for a link
+	counts     *monitor.Client // nil for other nodes
 	paced      quota.Pacer
 	disconnect func() // ends the count of the connection; nil before CONNECT
 }

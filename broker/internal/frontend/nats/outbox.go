@@ -20,6 +20,7 @@ func (c *conn) message(sid string, m *message) bool {
 	if !c.headers.Load() {
 		head = nil
 	}
+	c.counts.Got(len(head) + len(m.data))
 	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendMessage(b, sid, m.name(), m.reply, head, m.data) })
 }
 

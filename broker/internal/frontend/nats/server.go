@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -39,6 +40,7 @@ type Server struct {
 	roster   *roster.Roster
 	usage    *quota.Book
 	failures *failures.Book
+	counts   *monitor.Counts
 	done     sync.WaitGroup
 
 	memory   *memory.Memory
@@ -65,7 +67,7 @@ type Server struct {
 // New returns a server. name is what clients show as the name of the server.
 func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
-		pushing: make(map[*consumer]struct{})}
+		pushing: make(map[*consumer]struct{}), counts: monitor.NewCounts()}
 	s.tails = tails.New(tails.Server{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Done: &s.done, Logger: log,
 		Log: func(stream uint64, partition uint32) (tails.Log, error) { return node.Log(stream, partition) }})
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
@@ -131,6 +133,10 @@ func (s *Server) run(c *conn) {
 	}
 	defer s.done.Done()
 	defer s.forget(c)
+	if !c.inside && c.route == nil {
+		c.counts = s.counts.Add(c.id, c.holds)
+		defer s.counts.Remove(c.counts)
+	}
 	var writing sync.WaitGroup
 	writing.Go(c.write)
 	c.read()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"slices"
 	"strconv"
 	"syscall"
@@ -72,15 +73,19 @@ func (np *Port) Addr() net.Addr {
 // monitorTime is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
 const monitorTime = 2 * time.Second
 
-// Monitor returns the page /jsz for a client, as JSON.
-func (np *Port) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
+// Monitor returns a monitoring page of nats-server, such as /jsz, for a client, as JSON.
+func (np *Port) Monitor(ctx context.Context, id auth.Identity, page *url.URL) ([]byte, error) {
 	s := np.server.Load()
 	if s == nil {
 		return nil, errors.New("this node serves no NATS clients right now: it is starting, or nats.listen is not set")
 	}
 	ctx, cancel := context.WithTimeout(ctx, monitorTime)
 	defer cancel()
-	return s.Monitor(ctx, id)
+	leader := ""
+	if node := np.NodeOf(np.Catalog.Group().Leader()); node != 0 {
+		leader = natsName(node)
+	}
+	return nats.MonitorPage(ctx, s, id, page, leader)
 }
 
 // StreamsChanged tells the listener that the streams of this node have changed.

@@ -1,7 +1,3 @@
-// Package monitor makes the page /jsz, as far as KEDA's scaler reads it. It asks the API of JetStream as any client does. So the page has what
-// that client may know, and the leader of each stream gives the figures.
-//
-// The page names no size of the cluster. So KEDA takes the answer of any node, and does not look for the leader itself.
 package monitor
 
 import (
@@ -13,10 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -25,9 +21,11 @@ import (
 // account is what nats-server calls the only account of a server that has configured none.
 const account = "$G"
 
+// page names no size of the cluster. So KEDA takes the answer of any node, and does not look for the leader itself.
 type page struct {
-	Server    string           `json:"server_id"`
-	Now       time.Time        `json:"now"`
+	header
+	Config    limits           `json:"config"`
+	Cluster   *jsapi.Cluster   `json:"meta_cluster,omitempty"`
 	Streams   int              `json:"streams"`
 	Consumers int              `json:"consumers"`
 	Messages  uint64           `json:"messages"`
@@ -35,13 +33,20 @@ type page struct {
 	Accounts  [1]accountDetail `json:"account_details"`
 }
 
+// limits are -1, as in jsapi.AccountOf: all streams together have none. The exporter would take a missing field for 0.
+type limits struct {
+	Memory  int64 `json:"max_memory"`
+	Storage int64 `json:"max_storage"`
+}
+
 type accountDetail struct {
 	Name    string          `json:"name"`
 	ID      string          `json:"id"`
+	Storage uint64          `json:"storage"`
 	Streams []*streamDetail `json:"stream_detail"`
 }
 
-// streamDetail has only a name if the leader of the stream has not answered. KEDA then reports an error for the consumers of this stream alone.
+// streamDetail has only a name if the leader of the stream has not answered.
 type streamDetail struct {
 	Name      string             `json:"name"`
 	Created   json.RawMessage    `json:"created,omitempty"`
@@ -59,21 +64,28 @@ type list struct {
 	Consumers []json.RawMessage
 }
 
-// Page returns the page of a server as JSON. socket is a new connection to it; Page closes it. led reports whether a stream has a leader. Page
-// leaves out the figures that have not come when ctx ends.
-func Page(ctx context.Context, server string, socket net.Conn, led func(stream string) bool) ([]byte, error) {
+// jsz returns /jsz. It asks the API of JetStream as any client does, so the leader of each stream gives the figures. It leaves out those
+// that have not come when ctx ends.
+//
+// KEDA names an account. It gets the name of a stream without figures, and reports an error for the consumers of that stream alone. The
+// exporter would report such a stream as empty, so it does not get it.
+func (s *Server) jsz(ctx context.Context, namesAccount bool) (*page, error) {
+	socket := s.Connect()
 	c := &asker{socket: socket, in: bufio.NewReaderSize(socket, 4*protocol.MaxLine), inbox: "_INBOX." + rand.Text() + "."}
 	defer c.writing.Wait()
 	defer socket.Close()
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
-	p := page{Server: server, Now: time.Now().UTC()}
+	p := &page{header: s.header(), Config: limits{-1, -1}}
+	if s.Info.Cluster != "" {
+		p.Cluster = &jsapi.Cluster{Name: s.Info.Cluster, Leader: s.CatalogLeader}
+	}
 	streams := []*streamDetail{}
 	failure := errors.New("the node has not listed its streams in time")
 	c.list("STREAM.NAMES", 0, func(l *list, last bool) {
 		for _, name := range l.Streams {
-			s := &streamDetail{Name: name}
-			if streams = append(streams, s); led(name) {
-				c.describe(s)
+			one := &streamDetail{Name: name}
+			if streams = append(streams, one); s.Led(name) {
+				c.describe(one)
 			}
 		}
 		if l.Error != nil {
@@ -85,13 +97,16 @@ func Page(ctx context.Context, server string, socket net.Conn, led func(stream s
 	if c.run(); failure != nil {
 		return nil, failure
 	}
-	for _, s := range streams {
-		if p.Consumers += len(s.Consumers); s.State != nil {
-			p.Messages, p.Bytes = p.Messages+s.State.Messages, p.Bytes+s.State.Bytes
+	for _, one := range streams {
+		if p.Consumers += len(one.Consumers); one.State != nil {
+			p.Messages, p.Bytes = p.Messages+one.State.Messages, p.Bytes+one.State.Bytes
 		}
 	}
-	p.Streams, p.Accounts[0] = len(streams), accountDetail{account, account, streams}
-	return json.Marshal(p)
+	if p.Streams = len(streams); !namesAccount {
+		streams = slices.DeleteFunc(streams, func(one *streamDetail) bool { return one.State == nil })
+	}
+	p.Accounts[0] = accountDetail{account, account, p.Bytes, streams}
+	return p, nil
 }
 
 // asker sends requests to JetStream, many at a time.

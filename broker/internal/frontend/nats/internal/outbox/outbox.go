@@ -85,6 +85,13 @@ func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
 	return true
 }
 
+// Unsent returns how many bytes wait.
+func (b *Box) Unsent() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return int64(len(b.bytes) + b.writing)
+}
+
 // AwaitRoom waits while much is unread.
 func (b *Box) AwaitRoom() {
 	b.mu.Lock()
