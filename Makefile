@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js nats-cli help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js nats-cli nats-others help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -32,8 +32,8 @@ test: lint ## run the tests that need only Go and make, as any user: lint, unit,
 test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-crashes, sim-planted, others
 	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-crashes sim-planted others
 
-others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js, nats-cli
-	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli # deploy-check compiles while the others wait
+others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js, nats-cli, nats-others
+	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli nats-others # deploy-check compiles while the others wait
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
@@ -123,7 +123,7 @@ endef
 # nats names the tests that it leaves to others, so no name makes a test miss every target.
 nats: build build/nats-server $(if $(ALL),nats-cli) ## run Go programs written for NATS against a node, a cluster and a NATS server [ALL=1: also nats-cli]
 	cd test/nats && $(GO) vet .
-	$(call nats-tests,-skip '^Test(CLI|JavaScript|Same|Cluster)',-skip '^Test(CLI|JavaScript|Same)')
+	$(call nats-tests,-skip '^Test(CLI|JavaScript|Other|Same|Cluster)',-skip '^Test(CLI|JavaScript|Other|Same)')
 	cd test/nats && $(GO) test -count 1 -vet=off -run '^TestSame' .
 
 nats-js: build build/nats-server test/nats/js/node_modules ## do the same with the JavaScript client; needs npm
@@ -131,6 +131,15 @@ nats-js: build build/nats-server test/nats/js/node_modules ## do the same with t
 
 nats-cli: build build/nats-server build/nats ## do the same with the nats command
 	$(call nats-tests,-run '^TestCLI')
+
+nats-others: build build/nats-server build/prometheus-nats-exporter build/watermill-nats.test ## do the same with prometheus-nats-exporter and Watermill's own tests
+	$(call nats-tests,-run '^TestOther')
+
+build/prometheus-nats-exporter: test/nats/exporter.mod
+	cd test/nats && $(GO) build -modfile=exporter.mod -o ../../$@ github.com/nats-io/prometheus-nats-exporter
+
+build/watermill-nats.test: test/nats/watermill.mod
+	cd test/nats && $(GO) test -c -vet=off -modfile=watermill.mod -o ../../$@ github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats
 
 build/nats: test/nats/cli.mod
 	cd test/nats && $(GO) build -modfile=cli.mod -o ../../$@ github.com/nats-io/natscli/nats

@@ -1,7 +1,8 @@
 // Package accept says, as a client would see it, what a server must do for programs written for NATS.
 //
 // The tests share nothing with the server but the protocol. Their names begin with what they are about: Core needs no streams; Publish, Consume and KV
-// need JetStream; CLI runs the `nats` command; Cluster needs nodes of Tidewire; Same compares Tidewire with a NATS server.
+// need JetStream; CLI runs the `nats` command; Other runs other programs;
+// Cluster needs nodes of Tidewire; Same compares Tidewire with a NATS server.
 // Each makes streams of its own and deletes them.
 //
 //	go test .                                                      against build/tidewire, which the tests start
@@ -33,6 +34,7 @@ const patience = 20 * time.Second
 var (
 	urls  []string // of all nodes
 	url   string   // of the last one
+	pages string   // the address of its monitoring pages; empty with ACCEPT_URL
 	turns atomic.Uint64
 )
 
@@ -56,7 +58,7 @@ func TestMain(m *testing.M) {
 			os.Exit(2)
 		}
 		for _, n := range s.nodes {
-			urls = append(urls, n.url())
+			urls, pages = append(urls, n.url()), "http://"+n.own
 		}
 		stop = s.stop
 	}

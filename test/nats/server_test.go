@@ -28,7 +28,7 @@ type servers struct {
 type node struct {
 	command []string
 	address string // for clients of NATS
-	own     string // for clients of Tidewire
+	own     string // for clients of Tidewire, and for the monitoring pages
 	log     string
 	process *os.Process
 	ended   chan struct{}
@@ -56,7 +56,8 @@ func startServers(binary string, count int) (_ *servers, err error) {
 		n.command = []string{binary, "server", "--data", filepath.Join(s.dir, fmt.Sprint("node", i+1)), "--listen", n.own, "--nats-listen", n.address}
 		if strings.Contains(filepath.Base(binary), "nats-server") {
 			_, port, _ := net.SplitHostPort(n.address)
-			n.command = []string{binary, "-js", "-sd", s.dir, "-a", "127.0.0.1", "-p", port}
+			_, monitor, _ := net.SplitHostPort(n.own)
+			n.command = []string{binary, "-js", "-sd", s.dir, "-a", "127.0.0.1", "-p", port, "-m", monitor}
 		} else if i > 0 {
 			n.command = append(n.command, "--join", s.nodes[0].own)
 		}
