@@ -1,4 +1,4 @@
-// Package importnames says what the consumer names and headers of other systems become in Tidewire. The doors and the mirror both use it, so that
+// Package importnames says what the names and headers of other systems become in Tidewire. The doors and the mirror both use it, so that
 // a copy behaves as if its clients had come through a door.
 package importnames
 
@@ -27,15 +27,20 @@ func GroupName(id string) string {
 	if wire.ValidConsumerName(id) == nil {
 		return id
 	}
+	return hashed(id, "_")
+}
+
+// hashed returns a valid name of a stream or a consumer: the readable part of a text, a separator, and a hash of the text.
+func hashed(text, separator string) string {
 	const mostReadable, hashBytes = 100, 8
 	readable := strings.Map(func(c rune) rune {
 		if c != '.' && wire.ValidConsumerName(string(c)) != nil {
 			return '_'
 		}
 		return c
-	}, id[:min(len(id), mostReadable)])
-	tokens, hash := strings.FieldsFunc(readable, func(c rune) bool { return c == '.' }), wire.IDOf(id)
-	return strings.Join(tokens, ".") + "_" + hex.EncodeToString(hash[:hashBytes])
+	}, text[:min(len(text), mostReadable)])
+	tokens, hash := strings.FieldsFunc(readable, func(c rune) bool { return c == '.' }), wire.IDOf(text)
+	return strings.Join(tokens, ".") + separator + hex.EncodeToString(hash[:hashBytes])
 }
 
 // PassedHeader marks a record that plain subscribers have got before it was stored. NATS clients neither see nor set it.

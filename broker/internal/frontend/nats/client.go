@@ -6,7 +6,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/internal/importnames"
 )
 
 // enroll puts a client on the roster of the node. Only the reading goroutine calls it, before the client has a subscription.
@@ -48,6 +47,7 @@ func (s *subscription) count(m *message) {
 	}
 	if f := strings.SplitN(string(names), ".", 3); len(f) == 3 && f[0] != "" {
 		s.noted.Store(new([]byte(f[0] + "." + f[1] + ".")))
-		client.Note(roster.Use{Kind: roster.Consume, Stream: f[0], Consumer: importnames.ConsumerName(f[0], f[1])})
+		about := aboutConsumer(f[0], f[1])
+		client.Note(roster.Use{Kind: roster.Consume, Stream: about.Stream, Consumer: about.Consumer})
 	}
 }

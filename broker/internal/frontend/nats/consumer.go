@@ -67,7 +67,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 		k.ownAccounts(known.Maker.Name)
 	}
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
-		k.giveUp(jsapi.Exhausted(name, c.Name, offset, deliveries), "max_deliver is reached", "", func() { k.ledger.GiveUp(offset) })
+		k.giveUp(jsapi.Exhausted(s.name, c.Name, offset, deliveries), "max_deliver is reached", "", func() { k.ledger.GiveUp(offset) })
 	}
 	k.configure(known)
 	return k
@@ -407,7 +407,7 @@ func (k *consumer) offer(r *messages.Message, o ledger.Offer) message {
 	if lost, some := k.ledger.Missed(); some {
 		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", messages.Sequence(lost.Start), messages.Sequence(lost.End-1)))
 	}
-	a := jsapi.Ack{Stream: k.stream.log.Stream().Name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.Offset, Number: k.ledger.Delivered.Consumer + 1}
+	a := jsapi.Ack{Stream: k.stream.name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.Offset, Number: k.ledger.Delivered.Consumer + 1}
 	m.reply = a.Subject(r.Time, o.Left)
 	return m
 }

@@ -37,7 +37,7 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	ok := k.inbox.Ask(func() {
 		err = k.stream.held.LookFrom(k.needs(k.config), nil)
 		k.forget()
-		info = jsapi.NewConsumerInfo(k.stream.log.Stream().Name, k.shown.Load(), *nodes, time.Now())
+		info = jsapi.NewConsumerInfo(k.stream.name, k.shown.Load(), *nodes, time.Now())
 		k.ledger.Describe(info)
 		k.halts()
 		info.Waiting, info.PushBound, info.Halted = len(k.waiting), k.config.DeliverTo != "" && k.listens(), k.push.halted
@@ -53,7 +53,7 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 
 // streamNamed opens a stream that exists.
 func (s *Server) streamNamed(name string) (*stream, error) {
-	st := s.node.Catalog().Stream(name)
+	st := s.named(name)
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
@@ -115,7 +115,7 @@ func (s *Server) resume(st *cluster.Stream) {
 		return
 	}
 	for _, name := range s.keptIn(log).Unasked() {
-		s.withConsumer(st.Name, name, s.resuming, 0, func(_ *consumer, err error) {
+		s.withConsumer(jsapi.NameOf(st), name, s.resuming, 0, func(_ *consumer, err error) {
 			if err != nil {
 				s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
 			}
@@ -233,7 +233,7 @@ func (q *call) createConsumer() (any, error) {
 		return nil, err
 	}
 	if r.Position != nil && st.Mirror == nil {
-		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", st.Name)
+		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", name)
 	}
 	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
 		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
@@ -430,8 +430,11 @@ func (k *consumer) pause(until time.Time) error {
 	return k.reconfigure(&next)
 }
 
-// PauseConsumer does for an operator what CONSUMER.PAUSE does. This node must lead the stream.
+// PauseConsumer does for an operator what CONSUMER.PAUSE does. stream is a name in the catalog. This node must lead it.
 func (s *Server) PauseConsumer(stream, name string, until time.Time) error {
+	if st := s.node.Catalog().Stream(stream); st != nil {
+		stream = jsapi.NameOf(st)
+	}
 	opened, err := s.streamNamed(stream)
 	if err != nil {
 		return err

@@ -42,6 +42,7 @@ func (c *conn) refusedWith(what string, about wire.About, err error) {
 }
 
 func aboutConsumer(stream, name string) wire.About {
+	stream = importnames.StreamName(stream)
 	return wire.About{Stream: stream, Consumer: importnames.ConsumerName(stream, name)}
 }
 
@@ -51,7 +52,7 @@ func (q *call) about() wire.About {
 	if len(names) > 1 && strings.HasPrefix(q.function.name, "CONSUMER.") {
 		return aboutConsumer(names[0], names[1])
 	}
-	return wire.About{Stream: names[0]}
+	return wire.About{Stream: importnames.StreamName(names[0])}
 }
 
 // countEnd counts how a client's connection has ended. A proxy closes an idle one in order, and the subscriber then
@@ -101,7 +102,7 @@ func (k *consumer) giveUp(e *jsapi.Event, why string, detail wire.Detail, then f
 
 // refuse ends a pull request that exceeds a limit of the consumer. Most clients retry without telling the application.
 func (k *consumer) refuse(p *pull, status string) {
-	about := aboutConsumer(k.stream.log.Stream().Name, k.name)
+	about := aboutConsumer(k.stream.name, k.name)
 	p.conn.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s: %s. Change the request, or raise that limit of the consumer.",
 		about.Consumer, status), about)
 	p.end(status)

@@ -93,6 +93,6 @@ func (q *call) getDirect() (any, error) {
 		q.send(q.reply, protocol.Status("404 Message Not Found"), nil)
 		return nil, nil
 	}
-	q.send(q.reply, found.DirectHead(st.Name, r.NoHeaders), found.Data)
+	q.send(q.reply, found.DirectHead(name, r.NoHeaders), found.Data)
 	return nil, nil
 }

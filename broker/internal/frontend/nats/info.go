@@ -40,7 +40,7 @@ func MonitorPage(ctx context.Context, s *Server, id auth.Identity, page *url.URL
 		return mine
 	}
 	m.Led = func(name string) bool {
-		st := s.node.Catalog().Stream(name)
+		st := s.named(name)
 		if st == nil {
 			return false
 		}

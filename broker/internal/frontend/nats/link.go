@@ -60,7 +60,7 @@ const (
 // Errors: *apiError if no leader can be reached; *memory.FullError.
 func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err error) {
 	for began := time.Now(); ; time.Sleep(leaderTime / 200) {
-		st := c.server.node.Catalog().Stream(stream)
+		st := c.server.named(stream)
 		if st == nil || jsapi.Served(st) != nil {
 			return false, nil
 		}

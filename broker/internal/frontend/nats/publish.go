@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -82,7 +81,7 @@ func (c *conn) target(subject []byte) *target {
 		return t
 	}
 	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
-		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Takes(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
+		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Takes(st), ack: jsapi.AckStart(jsapi.NameOf(st))}
 		t.backlog = c.server.backlogOf(st.ID)
 		c.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
 	} else {
@@ -226,7 +225,7 @@ func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, er
 	if _, here := c.server.node.Leader(t.stream.ID); !here {
 		c.awaitStored(leaderTime)
 	}
-	if passed, err = c.elsewhere(t.stream.Name, o); passed {
+	if passed, err = c.elsewhere(t.config.Name, o); passed {
 		if c.capturing.linked == nil {
 			c.capturing.linked = make(map[uint64]bool)
 		}
@@ -388,7 +387,7 @@ func (p *publication) refuse(err error) {
 		}
 		return
 	}
-	p.conn.send(p.reply, nil, jsapi.NotStored(p.target.stream.Name, e))
+	p.conn.send(p.reply, nil, jsapi.NotStored(p.target.config.Name, e))
 }
 
 // publisher returns the native client that publishes for this connection. The caller counts in waiting or in calls.

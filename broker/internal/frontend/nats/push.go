@@ -84,7 +84,7 @@ func (k *consumer) pushAll(now time.Time) {
 		}
 		k.push.to, k.push.beat = m.taker, time.Time{}
 		if k.push.unread += m.size(); k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
-			k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.log.Stream().Name, k.name, rand.Uint32())
+			k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.name, k.name, rand.Uint32())
 			k.push.askedFor = k.push.unread
 			ask := k.pushed(protocol.Status("100 FlowControl Request"))
 			ask.reply = []byte(k.push.asked)

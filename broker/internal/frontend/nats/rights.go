@@ -76,7 +76,7 @@ func (s *subscription) mayGet(m *message) bool {
 	case m.shown != nil:
 		subjects = []string{string(m.shown)}
 	case protocol.ForJetStream(m.subject):
-		if st := c.server.node.Catalog().Stream(streamOf(m.subject)); st != nil {
+		if st := c.server.named(streamOf(m.subject)); st != nil {
 			subjects = st.AllSubjects()
 		}
 	}

@@ -20,6 +20,7 @@ import (
 // stream is what the server knows of a stream that this node leads.
 type stream struct {
 	server *Server
+	name   string // for NATS clients
 	log    Log
 	held   *streamrules.Stream
 	// followed is set if this node was seen to follow. Then its consumers end, and the node makes another stream when it leads.
@@ -50,6 +51,9 @@ func (s *stream) config() *jsapi.StreamConfig {
 	return known.config
 }
 
+// named returns the stream that NATS clients know by a name, or nil. The catalog may have another name for it.
+func (s *Server) named(name string) *cluster.Stream { return jsapi.StreamNamed(s.node.Catalog(), name) }
+
 // startTime is how long a request waits for a new stream.
 const startTime = 5 * time.Second
 
@@ -77,7 +81,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	if other := s.streams[st.ID]; other != nil && other != known {
 		return other, nil
 	}
-	now := &stream{server: s, log: log, held: log.Rules(), consumers: make(map[string]*consumer),
+	now := &stream{server: s, name: jsapi.NameOf(st), log: log, held: log.Rules(), consumers: make(map[string]*consumer),
 		starting: make(map[string][]func(*consumer, error))}
 	now.mu, now.index = &now.held.Mu, now.held.Index
 	now.followed.Store(!log.Leads())

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -31,13 +32,14 @@ func (q *call) createStream() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := q.may(auth.CreateStream, c.Name, c.Subjects...); err != nil {
+	name := importnames.StreamName(c.Name)
+	if err := q.may(auth.CreateStream, name, c.Subjects...); err != nil {
 		return nil, err
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
 	catalog := q.server.node.Catalog()
-	st := catalog.Stream(c.Name)
+	st := catalog.Stream(name)
 	made := false
 	if st == nil {
 		spec, err := c.Spec(catalog)
@@ -46,7 +48,7 @@ func (q *call) createStream() (any, error) {
 		}
 		st, err = q.acting().CreateStream(ctx, spec)
 		if errors.Is(err, cluster.ErrStreamExists) { // another client was faster
-			st = q.server.node.Catalog().Stream(c.Name)
+			st = q.server.node.Catalog().Stream(name)
 		} else if err != nil {
 			return nil, err
 		}
@@ -73,14 +75,14 @@ func (q *call) updateStream() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	st := q.server.node.Catalog().Stream(c.Name)
+	st := q.server.named(c.Name)
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
 	if err := jsapi.Served(st); err != nil {
 		return nil, err
 	}
-	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
+	if err := q.may(auth.UpdateStream, st.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
 		return nil, err
 	}
 	policy := jsapi.ConfigOf(st).Retention
@@ -90,7 +92,7 @@ func (q *call) updateStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	if st, err = q.acting().UpdateStream(ctx, c.Name, change); err != nil {
+	if st, err = q.acting().UpdateStream(ctx, st.Name, change); err != nil {
 		return nil, err
 	}
 	q.server.StreamsChanged()
@@ -102,7 +104,7 @@ func (q *call) updateStream() (any, error) {
 }
 
 func (q *call) deleteStream() (any, error) {
-	st := q.server.node.Catalog().Stream(q.args[0])
+	st := q.server.named(q.args[0])
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
@@ -120,7 +122,7 @@ func (q *call) deleteStream() (any, error) {
 
 // known returns the stream that the request names, if the client may know of it.
 func (q *call) known() (*cluster.Stream, error) {
-	st := q.server.node.Catalog().Stream(q.args[0])
+	st := q.server.named(q.args[0])
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
@@ -172,8 +174,9 @@ func (q *call) nameStreams() (any, error) {
 	}
 	var names []string
 	for _, st := range q.listed(r.Subject) {
-		names = append(names, st.Name)
+		names = append(names, jsapi.NameOf(st))
 	}
+	slices.Sort(names)
 	part, place := jsapi.Paged(names, r.Offset, namesPage)
 	return jsapi.StreamNames{Page: place, Streams: part}, nil
 }
@@ -190,7 +193,7 @@ func (q *call) listStreams() (any, error) {
 	for _, st := range part {
 		info, err := q.overview(ctx, st)
 		if err != nil { // it was just deleted, or no node leads it
-			missing = append(missing, st.Name)
+			missing = append(missing, jsapi.NameOf(st))
 			continue
 		}
 		infos = append(infos, info)

@@ -54,7 +54,7 @@ func (c *conn) stepsOf(o *protocol.Operation) []protocol.TraceEvent {
 	}
 	m := message{subject: o.Subject}
 	if t := c.target(o.Subject); t != nil {
-		step := protocol.TraceEvent{Type: "js", Stream: t.stream.Name, Stored: subject}
+		step := protocol.TraceEvent{Type: "js", Stream: t.config.Name, Stored: subject}
 		if _, err := (&publication{Message: client.Message{Subject: subject}, conn: c, target: t}).read(o); err != nil {
 			step.Error = err.Error()
 		}

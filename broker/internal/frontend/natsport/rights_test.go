@@ -40,10 +40,12 @@ func TestNATSRightsOfOthers(t *testing.T) {
 	nodes := StartSecureCluster(t, ca, 3, ServeNATS)
 	denied := Allow("app", auth.RightRead, "cfg.password")
 	denied.Effect = auth.Deny
-	AddRules(t, nodes[0], Allow("app", auth.RightRead, ">"), denied, Allow("app", auth.RightPublish, "svc.>"), Allow("other", auth.RightRead, "other"),
+	deniedToo := Allow("app", auth.RightRead, "cfg2")
+	deniedToo.Effect = auth.Deny
+	AddRules(t, nodes[0], Allow("app", auth.RightRead, ">"), denied, deniedToo, Allow("app", auth.RightPublish, "svc.>"), Allow("other", auth.RightRead, "other"),
 		Allow("async", auth.RightRead, "other"), Allow("async", auth.RightPublish, "open"))
 	for _, n := range nodes {
-		Eventually(t, "the nodes have routes, and the rules", func() bool { return n.NATS.Server().Routes() == 2 && len(n.Guard.Rules().Rules) == 7 })
+		Eventually(t, "the nodes have routes, and the rules", func() bool { return n.NATS.Server().Routes() == 2 && len(n.Guard.Rules().Rules) == 8 })
 	}
 	certs := map[string]string{"admin": ca.Client("admin"), "app": ca.Client("app"), "other": ca.Client("other"), "async": ca.Client("async")}
 	as := func(t *testing.T, n *node.Node, who string, filters ...string) *NatsClient {
@@ -138,6 +140,17 @@ func TestNATSRightsOfOthers(t *testing.T) {
 			}
 		})
 	}
+
+	t.Run("requests about a stream whose name only NATS allows", func(t *testing.T) {
+		admin.Ask("$JS.API.STREAM.CREATE.a:b", `{"name":"a:b","subjects":["cfg2"]}`, new(NatsInfo))
+		app, admin := as(t, nodes[0], "app", "$JS.API.>", "end"), as(t, nodes[0], "admin")
+		admin.Ask("$JS.API.STREAM.MSG.GET.a:b", `{"last_by_subj":"cfg2"}`, new(NatsInfo))
+		admin.Say("PUB end 0\r\n\r\n")
+		if got := heardUntil(app, "MSG end"); strings.Contains(got, "a:b") {
+			t.Errorf("a client that may not read the stream sees %q", got)
+		}
+		admin.Ask("$JS.API.STREAM.DELETE.a:b", "", new(NatsInfo))
+	})
 
 	t.Run("jsz", func(t *testing.T) {
 		admin.Ask("$JS.API.CONSUMER.DURABLE.CREATE.cfg.c", `{"config":{"durable_name":"c","ack_policy":"explicit"}}`, new(NatsInfo))

@@ -79,3 +79,9 @@ func (c *StreamConfig) CheckTTL(headers []client.Header) error {
 	}
 	return nil
 }
+
+// AckStart returns the beginning of the answer to a message that a stream has stored. The sequence follows.
+func AckStart(stream string) []byte {
+	name, _ := json.Marshal(stream)
+	return append(append([]byte(`{"stream":`), name...), `,"seq":`...)
+}

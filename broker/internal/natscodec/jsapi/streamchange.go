@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
 )
 
 // ParseStreamRequest is ParseStreamConfig for a request whose subject names the stream.
@@ -21,8 +22,14 @@ func (c *StreamConfig) Spec(catalog *cluster.State) (cluster.StreamSpec, error) 
 	if nodes := max(len(catalog.Nodes), 1); c.Replicas > nodes {
 		return cluster.StreamSpec{}, Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", nodes, c.Replicas)
 	}
+	name := importnames.StreamName(c.Name)
+	if name != c.Name { // an older node would not find the stream
+		if err := catalog.AllRead(cluster.FormatUpgrade); err != nil {
+			return cluster.StreamSpec{}, err
+		}
+	}
 	notes, err := c.Notes()
-	return cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
+	return cluster.StreamSpec{Name: name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
 		Retention: c.NativeRetention(), KeepLatest: uint32(Positive(c.MaxPer)), Notes: notes}, cmp.Or(err, c.Possible(catalog, nil))
 }
 

@@ -13,13 +13,14 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // StreamConfig has the settings of a stream that mean something here. Clients compare them with what they asked for, so the ones that Tidewire does
 // not need are kept as a note on the stream.
 type StreamConfig struct {
-	Name         string            `json:"name"`
+	Name         string            `json:"name"` // the first field, for importnames.NATSName
 	Description  string            `json:"description,omitempty"`
 	Subjects     []string          `json:"subjects,omitempty"`
 	Retention    string            `json:"retention"`
@@ -178,9 +179,9 @@ func (c *StreamConfig) Complete() error {
 	if c.Sealed {
 		c.MaxAge, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, "new", true, true, false
 	}
-	switch {
-	case strings.Contains(c.Name, "."):
-		return Refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
+	switch badName := importnames.ValidNATSName(c.Name); {
+	case badName != nil:
+		return Refuse(400, 10052, "%v", badName)
 	case c.MaxPer > wire.MaxKeepLatest:
 		return Refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
 	case c.MaxAge > 0 && c.MaxAge < time.Millisecond:
@@ -235,7 +236,7 @@ func ConfigOf(st *cluster.Stream) *StreamConfig {
 		}
 		return int64(n)
 	}
-	c.Name, c.Subjects, c.Replicas, c.Sealed = st.Name, st.Subjects, int(st.Replicas), st.Sealed
+	c.Name, c.Subjects, c.Replicas, c.Sealed = NameOf(st), st.Subjects, int(st.Replicas), st.Sealed
 	c.MaxMsgs, c.MaxBytes, c.MaxPer = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes), limit(uint64(st.KeepLatest))
 	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
 		c.MaxAge = st.Retention.MaxAge
@@ -256,12 +257,23 @@ func (c *StreamConfig) Same(has *StreamConfig) bool {
 	return SameJSON(&asked, has)
 }
 
+// NameOf returns the name by which NATS clients know a stream.
+func NameOf(st *cluster.Stream) string { return importnames.NATSName(st.Name, SavedSettings(st)) }
+
+// StreamNamed returns the stream that NATS clients know by a name, or nil.
+func StreamNamed(catalog *cluster.State, name string) *cluster.Stream {
+	if st := catalog.Stream(importnames.StreamName(name)); st != nil && NameOf(st) == name {
+		return st
+	}
+	return nil
+}
+
 // Served returns an error if NATS clients cannot use the stream.
 func Served(st *cluster.Stream) error {
 	switch {
 	case len(st.Partitions) != 1:
-		return Refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1", st.Name, len(st.Partitions))
-	case strings.Contains(st.Name, "."):
+		return Refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1", NameOf(st), len(st.Partitions))
+	case strings.Contains(NameOf(st), "."):
 		return Refuse(400, 10052, "the name of stream %s has a dot, and NATS clients cannot use it", st.Name)
 	}
 	return nil

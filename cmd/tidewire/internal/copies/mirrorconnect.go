@@ -24,6 +24,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -86,7 +87,11 @@ func point(cn *cli.Connection, to string) error {
 
 // openTarget returns a mirror that has its target and no source.
 func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream string, note func(string)) (*mirror.Mirror, error) {
-	if err := wire.ValidStreamName(stream); err != nil {
+	name := stream
+	if !strings.HasPrefix(s.from, "kafka") {
+		name = importnames.StreamName(stream)
+	}
+	if err := wire.ValidStreamName(name); err != nil {
 		return nil, cli.Usage(c, err)
 	}
 	if strings.Contains(s.to, "://") {
@@ -101,7 +106,10 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	if err != nil {
 		return nil, err
 	}
-	m := &mirror.Mirror{Name: stream, Target: target, TargetAddress: s.target.Address(), SkipConsumers: s.noConsumers, Note: note}
+	m := &mirror.Mirror{Name: name, NATSName: stream, Target: target, TargetAddress: s.target.Address(), SkipConsumers: s.noConsumers, Note: note}
+	if name != stream {
+		note("only NATS allows the name of this stream, so all other clients and commands call it " + name)
+	}
 	if s.toNATS == "" || s.noConsumers {
 		return m, nil
 	}
@@ -166,7 +174,7 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 			Todo: "check the URL and the credentials; `tidewire mirror --help` says how to give them"}
 	}
 	s.closers = append(s.closers, source.Close)
-	m.Source, m.SourceAddress = mirror.FromNATS(source, m.Name), where
+	m.Source, m.SourceAddress = mirror.FromNATS(source, m.NATSName), where
 	return where, nil
 }
 

@@ -122,7 +122,7 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	if err != nil {
 		return out, mirrorProblem(failed, err)
 	}
-	if out.Stream, out.Sealed = stream, p.Sealed; p.Unknown == nil {
+	if out.Stream, out.Sealed = m.Name, p.Sealed; p.Unknown == nil {
 		out.Missing, out.Unknown = &p.Missing, ""
 	} else {
 		out.Unknown = cmp.Or(out.Unknown, p.Unknown.Error())

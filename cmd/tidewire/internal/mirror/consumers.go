@@ -131,8 +131,8 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	if err := json.Unmarshal(c.NATS, &given); err != nil {
 		return err
 	}
-	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.Name+"."+given.Durable,
-		map[string]any{"stream_name": m.Name, "config": c.NATS, "tidewire_position": m.positionOf(c, 0)}, new(struct{}))
+	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.NATSName+"."+given.Durable,
+		map[string]any{"stream_name": m.NATSName, "config": c.NATS, "tidewire_position": m.positionOf(c, 0)}, new(struct{}))
 	if e, ok := errors.AsType[*apiError](err); ok && e.Status != http.StatusServiceUnavailable {
 		return fmt.Errorf("%w with its current settings: %v", errNotCopied, err)
 	} else if err != nil {

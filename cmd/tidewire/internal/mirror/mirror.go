@@ -24,9 +24,11 @@ import (
 
 // Mirror copies a source into the target. Set the exported fields, and call Create or Find first. Only Progress may be called beside another method.
 type Mirror struct {
-	Name   string // of the stream, on both sides
-	Source Source
-	Target Cluster
+	Name string // of the stream, on both sides
+	// NATSName is that name for a NATS server and for NATS clients; see importnames.StreamName.
+	NATSName string
+	Source   Source
+	Target   Cluster
 	// SourceAddress is where a source from FromNATS is, in the form that Create gets.
 	SourceAddress string
 	// TargetAddress is how an erasure at the source names this mirror.

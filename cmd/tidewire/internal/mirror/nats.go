@@ -229,7 +229,7 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, Consumer{Name: importnames.ConsumerName(s.name, given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
+			all = append(all, Consumer{Name: importnames.ConsumerName(importnames.StreamName(s.name), given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
 		}
 		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
 			return all, nil

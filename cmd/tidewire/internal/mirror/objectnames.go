@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -22,7 +23,7 @@ type objectName struct {
 
 // removeOldNames erases the names of the target whose chunks have a newer name. It needs no source.
 func (m *Mirror) removeOldNames(ctx context.Context) error {
-	bucket, isStore := strings.CutPrefix(m.Name, "OBJ_")
+	bucket, isStore := strings.CutPrefix(importnames.NATSName(m.Name, m.target.NatsSettings), "OBJ_")
 	filter := "$O." + bucket + ".M.>"
 	if !isStore || m.target.Partitions != 1 || !mayHave(m.target, filter) {
 		return nil

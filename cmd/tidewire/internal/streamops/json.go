@@ -9,6 +9,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/importnames"
 	"github.com/tidewire/tidewire/internal/kafkatopic"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -27,6 +28,7 @@ type StreamJSON struct {
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
 	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
 	Kafka      []string        `json:"kafka_settings,omitempty" doc:"topic configs that Kafka clients have asked for, each as NAME=VALUE"`
+	NATSName   string          `json:"nats_name,omitempty" doc:"the name by which NATS clients know the stream, if it is another one"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
 	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have acked, and the field records counts them until their segment is deleted"`
 	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
@@ -111,10 +113,16 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	j.KeepLatest, j.KeepsWhenFull, j.Kafka = s.GetKeepLatest(), s.GetKeepsWhenFull(), s.GetKafkaSettings()
 	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
+	if name := importnames.NATSName(s.GetName(), s.GetNatsSettings()); name != s.GetName() {
+		j.NATSName = name
+	}
 }
 
 // SettingFacts returns a label and a sentence for each setting that is set, except for retention and tiering.
 func (j *StreamJSON) SettingFacts() (facts [][]string) {
+	if j.NATSName != "" {
+		facts = append(facts, []string{"NATS name", strconv.Quote(j.NATSName)})
+	}
 	if window := time.Duration(j.IDWindow * float64(time.Second)); window > 0 {
 		facts = append(facts, []string{"ids", "it remembers ids for " + prose.Duration(window)})
 	}
