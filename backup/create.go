@@ -63,6 +63,8 @@ type Creation struct {
 	// Marks returns where the partitions end now, by the ID of their stream. It returns nothing if no Consumed stream has
 	// removed a record since the last marks. nil: the marks stay.
 	Marks func(context.Context) (map[uint64][]Partition, error)
+	// Compacted returns the IDs of the streams that are compacted now. nil: none becomes so during the backup.
+	Compacted func(context.Context) ([]uint64, error)
 
 	Full     bool // use no records of earlier backups
 	Parallel int  // partitions that are read at a time; default 4, each with ChunkBytes of memory
@@ -117,6 +119,9 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		return nil, err
 	}
 	if err := b.readAll(ctx, jobs); err != nil {
+		return nil, err
+	}
+	if err := c.checkNotCompacted(ctx); err != nil {
 		return nil, err
 	}
 	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules, Quotas: c.Quotas,

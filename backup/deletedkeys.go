@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -48,6 +49,21 @@ func (j *job) readChecked(ctx context.Context) error {
 	}
 	return fmt.Errorf("%s: the cluster keeps removing keys that the backup has read, and a restore would bring them back: "+
 		"try again, with a higher rate if it is limited", j.where())
+}
+
+// checkNotCompacted fails if a stream has become compacted while it was read. Records above the marks may have replaced
+// some below them, so the backup would lack their keys.
+func (c *Creation) checkNotCompacted(ctx context.Context) error {
+	if c.Compacted == nil {
+		return nil
+	}
+	compacted, err := c.Compacted(ctx)
+	for _, st := range c.Streams {
+		if st.KeepLatest == 0 && slices.Contains(compacted, st.ID) {
+			return fmt.Errorf("stream %s became compacted while the backup ran, so the backup may lack keys: try again", st.Name)
+		}
+	}
+	return err
 }
 
 // confirmValues reads the partition a second time from an offset on, if a gap follows a value.

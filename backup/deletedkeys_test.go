@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,4 +71,19 @@ func TestBackupEndsWhileKeysArePurged(t *testing.T) {
 		return nil
 	}
 	must[*Result](t)(create(t, store, source, func(c *Creation) { c.Streams[0].KeepLatest = 1 }))
+}
+
+func TestStreamBecomesCompactedMeanwhile(t *testing.T) {
+	store, _ := directory(t)
+	l := new(log)
+	l.put(t, "a", false)
+	compacts := func(c *Creation) {
+		c.Compacted = func(context.Context) ([]uint64, error) { return []uint64{c.Streams[0].ID}, nil }
+	}
+	if _, err := create(t, store, l, compacts); err == nil || !strings.Contains(err.Error(), "became compacted") {
+		t.Fatal(err)
+	}
+	if _, err := create(t, store, l, compacts, func(c *Creation) { c.Streams[0].KeepLatest = 1 }); err != nil {
+		t.Fatal(err)
+	}
 }

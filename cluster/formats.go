@@ -141,6 +141,9 @@ func (c *command) format() int {
 	if c.Create != nil && c.Create.IDWindow != 0 || c.Update != nil && c.Update.IDWindow != nil {
 		format = max(format, FormatDelays)
 	}
+	if c.Update != nil && c.Update.Compact {
+		format = max(format, FormatUpgrade)
+	}
 	return format
 }
 

@@ -194,7 +194,7 @@ type StreamUpdate struct {
 	// Since format 7.
 	Replicas   *uint8  `json:"replicas,omitempty"`
 	Partitions *uint32 `json:"partitions,omitempty"`  // only more than now. Most keys then go to another partition than before.
-	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream keeps the newest records of each key already
+	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream is compacted already, or with Compact
 
 	// Since format 8.
 	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring and Stream.Mirror
@@ -207,6 +207,9 @@ type StreamUpdate struct {
 	Former         []string `json:"former,omitempty"`          // to add to Stream.Former; only for a mirror
 
 	IDWindow *time.Duration `json:"id_window,omitempty"` // since format 13
+
+	// Compact lets KeepLatest turn on compaction. The caller has checked the records of the stream. Since format 21.
+	Compact bool `json:"compact,omitempty"`
 }
 
 // validate refuses values that are invalid in every catalog.
@@ -231,7 +234,10 @@ func (u *StreamUpdate) validate(name string) error {
 		return &StreamError{name, wire.MaxReplicas, fmt.Sprintf("cannot have %d replicas: use 1 to %d", *u.Replicas, wire.MaxReplicas), ErrLimit}
 	case u.Partitions != nil && (*u.Partitions == 0 || *u.Partitions > MaxPartitions):
 		return &StreamError{name, MaxPartitions, fmt.Sprintf("cannot have %d partitions: use 1 to %d", *u.Partitions, MaxPartitions), ErrLimit}
-	case u.KeepLatest != nil && (*u.KeepLatest == 0 || *u.KeepLatest > wire.MaxKeepLatest):
+	case u.KeepLatest != nil && *u.KeepLatest == 0:
+		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not 0. Compaction cannot be turned off: "+
+			"create another stream, and copy the records there", wire.MaxKeepLatest), ErrLimit}
+	case u.KeepLatest != nil && *u.KeepLatest > wire.MaxKeepLatest:
 		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not %d", wire.MaxKeepLatest, *u.KeepLatest), ErrLimit}
 	}
 	return u.Notes.validate(name)
@@ -343,9 +349,8 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		}
 	}
 	if cmd.Update.KeepLatest != nil {
-		if old.KeepLatest == 0 {
-			return nil, nil, &StreamError{old.Name, 0, "keeps all records of each key, and cannot begin to remove some: " +
-				"create another stream that keeps the newest ones, and copy the records there", ErrUnsupported}
+		if err := old.mayKeepLatest(cmd.Update); err != nil {
+			return nil, nil, err
 		}
 		st.KeepLatest = *cmd.Update.KeepLatest
 	}
@@ -376,7 +381,7 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		}
 	}
 	if cmd.Update.Tiering != nil {
-		if old.KeepLatest > 0 {
+		if st.KeepLatest > 0 {
 			return nil, nil, noTiering(old.Name)
 		}
 		st.Tiering = cmd.Update.Tiering
@@ -395,6 +400,24 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	next := s.with(nil, st)
 	next.NextGroup += uint64(len(st.Partitions) - len(old.Partitions))
 	return next, st, nil
+}
+
+// mayKeepLatest returns an error unless u may set KeepLatest.
+func (s *Stream) mayKeepLatest(u *StreamUpdate) error {
+	var why string
+	switch {
+	case s.KeepLatest > 0:
+		return nil
+	case !u.Compact:
+		why = "its records were not checked for keys: repeat the change"
+	case s.Tiering != nil:
+		why = "it has tiered storage, or has had it, and compaction needs all records on the nodes: copy the records to a new stream"
+	case s.Restoring:
+		why = "a mirror or a restore still fills it: promote the mirror, or finish the restore"
+	default:
+		return nil
+	}
+	return &StreamError{s.Name, 0, "cannot become compacted: " + why, ErrUnsupported}
 }
 
 // grow adds partitions to a stream until it has count.

@@ -16,8 +16,11 @@ import (
 // stream, mask names what changes, and work is what has to move.
 func Dangers(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv1.Work) string {
 	var b strings.Builder
-	if next.KeepLatest < now.KeepLatest {
+	if Thins(now, next) {
 		fmt.Fprintf(&b, "It keeps only %s, and permanently deletes the older ones.\n", NewestOfKey(next.KeepLatest))
+		if now.KeepLatest == 0 {
+			b.WriteString(Compacts + "\n")
+		}
 	}
 	for _, old := range now.Subjects {
 		if !slices.ContainsFunc(next.Subjects, func(filter string) bool { return wire.Covers(filter, old) }) {
@@ -77,6 +80,14 @@ func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv
 // Copies says how many replicas have to be copied, and their size.
 func Copies(replicas uint32, bytes uint64) string {
 	return fmt.Sprintf("%s (%s)", prose.Plural(replicas, "replica"), prose.Size(bytes))
+}
+
+// Compacts is what a user should know before a stream becomes compacted.
+const Compacts = "Consumers skip those that they have not read yet. Compaction cannot be turned off, and the stream gets no more partitions."
+
+// Thins reports whether the stream next keeps fewer records of each key than now.
+func Thins(now, next *adminv1.Stream) bool {
+	return next.KeepLatest > 0 && (now.KeepLatest == 0 || next.KeepLatest < now.KeepLatest)
 }
 
 // NewestOfKey says what a stream with this keep_latest keeps.

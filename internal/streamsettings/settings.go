@@ -37,7 +37,7 @@ var All = []Setting{
 		EditHelp: "soft limit per partition: keep the newest `N` records; 0: all"},
 	{Key: "keep_latest", Most: wire.MaxKeepLatest, Native: true,
 		Help:     "compaction: keep only the newest `N` records of each key, at most 64 (default all)",
-		EditHelp: "keep the newest `N` records of each key; only for a compacted stream"},
+		EditHelp: "compaction: keep only the newest `N` records of each key; it cannot be turned off"},
 	{Key: "id_window", Unit: Duration, Least: uint64(wire.MinIDWindow), Most: uint64(wire.MaxIDWindow),
 		Help: "how long each partition remembers the last 262,144 ids of records: 1h, 7d; none: 2m"},
 	{Key: "tier_after", path: "tiering.after", mask: "tiering", Unit: Duration, Local: true,

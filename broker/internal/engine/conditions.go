@@ -26,10 +26,10 @@ const damageTime = 100 * time.Millisecond
 func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Conditions) (*raft.Keys, error) {
 	conditional := c != nil && c.Key != 0
 	switch {
-	case conditional && p.part.Latest == nil:
+	case conditional && p.part.Latest() == nil:
 		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest "+
 			"records of each key can compare them", p.part.Stream().Name)}
-	case !conditional && (p.part.Latest == nil || !p.part.Raft.TracksKeys()):
+	case !conditional && (p.part.Latest() == nil || !p.part.Raft.TracksKeys()):
 		return nil, nil
 	}
 	w.keys = raft.Keys{Records: w.keys.Records[:0], Scattered: conditional && p.part.Scattered()}
@@ -40,7 +40,7 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 		if !conditional {
 			continue
 		}
-		stored, upTo, damage, known := p.part.Latest.Find(key, subject)
+		stored, upTo, damage, known := p.part.Latest().Find(key, subject)
 		if w.keys.Stored, w.keys.Known = stored, upTo; !known {
 			p.engine.replicas.LearnKeys(p.part)
 			return nil, &raft.UndecidedError{RetryAfter: learnTime}

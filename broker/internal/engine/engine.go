@@ -40,6 +40,7 @@ type Engine struct {
 
 	groups   groups
 	keyCount keyCount
+	surveys  keySurveys
 }
 
 // New returns the Engine of a node. It starts nothing.
@@ -51,6 +52,8 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskKeyStates, en.answerKeyStates)
+	peer.Handle(ps, peer.AskKeySurvey, en.answerKeySurvey)
+	peer.Handle(ps, peer.AskKeyRoom, en.answerKeyRoom)
 	peer.Handle(ps, peer.AskTombstones, en.answerTombstones)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {
 		return peer.Nothing{}, en.forwardHere(ctx, r)

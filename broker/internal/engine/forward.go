@@ -54,7 +54,7 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 // same key or subject may have come from the offset end on.
 func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, batch []byte, end uint64) (stored bool, err error) {
 	c := wire.Conditions{AtOffset: true, Offset: end}
-	if p.Latest != nil {
+	if p.Latest() != nil {
 		c = wire.Conditions{Key: wire.KeyFree}
 	}
 	for ctx.Err() == nil {
@@ -63,7 +63,7 @@ func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, 
 		_, newer := errors.AsType[*raft.OffsetError](err)
 		switch undecided, waits := errors.AsType[*raft.UndecidedError](err); {
 		case waits:
-			if p.Latest != nil {
+			if p.Latest() != nil {
 				en.replicas.LearnKeys(p)
 			}
 			en.Pause(undecided.RetryAfter)

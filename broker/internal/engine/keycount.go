@@ -39,7 +39,7 @@ func (en *Engine) keysCounted() bool {
 // bucketRecords is an upper bound of the node's keys.
 func (en *Engine) bucketRecords() (records uint64) {
 	for _, p := range en.replicas.Partitions.All() {
-		if p.Latest != nil {
+		if p.Latest() != nil {
 			b := p.Raft.Log().Bounds()
 			records += p.Span(uint64(b.Start), uint64(b.End))
 		}
@@ -49,8 +49,8 @@ func (en *Engine) bucketRecords() (records uint64) {
 
 func (en *Engine) countKeys() {
 	for _, p := range en.replicas.Partitions.All() {
-		if p.Latest != nil && !p.Gone.Load() && en.Ctx.Err() == nil {
-			_ = en.Guarded(p.Latest.Advance) // compaction reports the error
+		if p.Latest() != nil && !p.Gone.Load() && en.Ctx.Err() == nil {
+			_ = en.Guarded(p.Latest().Advance) // compaction reports the error
 		}
 	}
 	en.keyCount.usable.Store(true)

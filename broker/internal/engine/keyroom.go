@@ -15,7 +15,7 @@ import (
 // admitKeys refuses a batch that has new keys for a compacted stream, if this node has no memory for them. The error
 // names these records. Followers, restores and mirrors do not come here: their keys exist already.
 func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
-	if p.part.Latest == nil {
+	if p.part.Latest() == nil {
 		return nil
 	}
 	if !p.engine.keysCounted() {
@@ -23,7 +23,7 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 	}
 	st, m := p.part.Stream(), p.engine.Memory
 	budget, limit := &m.Keys, m.Keys.Limit()
-	verdict := p.part.Latest.Admit(b, raw, func() int64 {
+	verdict := p.part.Latest().Admit(b, raw, func() int64 {
 		each := latest.KeyBytes(int(st.KeepLatest)) * int64(len(st.Partitions)) // all partitions may grow at once
 		room := (limit - budget.Used() + each - 1) / each
 		var rec wire.Record

@@ -53,7 +53,7 @@ func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [
 
 func (en *Engine) answerKeyStates(ctx context.Context, r keyStatesRequest) (map[int]keyState, error) {
 	p, err := en.replicas.FindLed(r.Stream, r.Partition)
-	if err != nil || p.Latest == nil {
+	if err != nil || p.Latest() == nil {
 		return nil, err
 	}
 	if err := p.Confirm(ctx); err != nil {
@@ -64,7 +64,7 @@ func (en *Engine) answerKeyStates(ctx context.Context, r keyStatesRequest) (map[
 
 // keyStatesIn returns the states of the keys that a partition has, by their indexes in digests.
 func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, erased *erase.Matcher) (map[int]keyState, error) {
-	offsets, err := p.Latest.Offsets(digests)
+	offsets, err := p.Latest().Offsets(digests)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,8 @@ type Producer struct {
 	gate   gate
 	client string // whose share of the memory for publishes the batches use
 
-	scattered bool // Scatter has succeeded
+	scattered  bool            // Scatter has succeeded
+	admittedIn *cluster.Stream // as it was at the last Admit
 
 	window   time.Duration // the duplicate_window of windowOf
 	windowOf *cluster.Stream
@@ -108,6 +109,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if err != nil {
 		return err
 	}
+	if err := p.admitKeyless(b, raw); err != nil {
+		return err
+	}
 	format := 0 // that the batch needs
 	if b.Headers() {
 		if wire.MayDelay(raw) {
@@ -166,7 +170,7 @@ func expectExpiry(part *replica.Partition, raw []byte) error {
 // Append queues a batch that Admit has set. It copies encoded, and does not block. Flush sends what is queued to the replicas.
 func (p *Producer) Append(batch *Batch, encoded []byte) error {
 	keyed := batch.If != nil && batch.If.Key != 0
-	err := p.part.Raft.Enqueue(batch, encoded)
+	err := p.enqueue(batch, encoded)
 	switch {
 	case err == nil:
 		p.engine.disk.Space.CountWrite(int64(len(encoded))) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both

@@ -23,7 +23,7 @@ func newPublication() *Publication { return &Publication{done: make(chan error, 
 // none. With an error, it also returns those that it has sent.
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.patient = true
-	all := make([]*Publication, len(batches))
+	all, before := make([]*Publication, len(batches)), p.part.Stream()
 	for i, encoded := range batches {
 		pub := newPublication()
 		b, err := wire.ParsePublish(encoded)
@@ -41,6 +41,7 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 	if p.Kafka && !p.scattered && replica.MayScatter(p.part.Stream()) {
 		return nil, ErrNotScattered
 	}
+	p.admittedIn = before // of the first batch
 	defer Flush(p.part)
 	for i, pub := range all {
 		if err := p.Append(&pub.Batch, batches[i]); err != nil {

@@ -166,7 +166,8 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 		return nil, err
 	}
 	had := 0 // partitions
-	if old := en.Catalog.State().Stream(name); old != nil {
+	old := en.Catalog.State().Stream(name)
+	if old != nil {
 		had = len(old.Partitions)
 		if err := en.consumers.MayCapture(ctx, old, update.Subjects); err != nil {
 			return nil, err
@@ -187,7 +188,12 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	if err != nil {
 		return nil, err
 	}
-	st, err := en.Catalog.UpdateStream(ctx, name, update, withCheck(check, options)...)
+	var st *cluster.Stream
+	if old != nil && old.KeepLatest == 0 && update.KeepLatest != nil {
+		st, err = en.compact(ctx, old, update, check, options)
+	} else {
+		st, err = en.Catalog.UpdateStream(ctx, name, update, withCheck(check, options)...)
+	}
 	known()
 	if err != nil || check {
 		return st, err
@@ -227,13 +233,17 @@ func needsUpgrade(stream, feature string, err error) error {
 // updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them
 // would refuse records with new subjects. It does not wait for a node that cannot be reached.
 func (en *Engine) updateElsewhere(ctx context.Context, st *cluster.Stream) {
-	var servers []raft.ServerID
+	en.awaitUpdate(ctx, en.othersWith(st), st.ID)
+}
+
+// othersWith returns the other servers that have replicas of a stream.
+func (en *Engine) othersWith(st *cluster.Stream) (servers []raft.ServerID) {
 	for id, m := range en.Catalog.State().Nodes {
 		if id != en.Identity.Node && slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return slices.Contains(p.Nodes, id) }) {
 			servers = append(servers, m.Server())
 		}
 	}
-	en.awaitUpdate(ctx, servers, st.ID)
+	return servers
 }
 
 // Spread waits for a moment until the other nodes know the catalog as this one does.

@@ -399,7 +399,7 @@ func (m *team) overwrite(spec cluster.StreamSpec) {
 			_, err := c.Publish(m.t.Context(), large)
 			for _, n := range m.nodes {
 				for _, p := range n.Replicas.Partitions.All() {
-					if err != nil && p.Latest != nil {
+					if err != nil && p.Latest() != nil {
 						n.Jobs.PassOver(p) // sooner than the node would
 					}
 				}

@@ -29,7 +29,7 @@ const (
 //
 // The tombstones follow values that are replaced already. After an error, the next call continues the work.
 func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *api.Erase, below uint64) error {
-	if p.Latest == nil {
+	if p.Latest() == nil {
 		return nil
 	}
 	keys, err := endangeredKeys(p, e, below)
@@ -94,12 +94,12 @@ func endangeredKeys(p *replica.Partition, e *api.Erase, below uint64) (keys [][]
 		return [][]byte{latest.Digest(e.Key)}, nil
 	}
 	if splitsHistory {
-		keys, err = p.Latest.Digests(below, 2)
+		keys, err = p.Latest().Digests(below, 2)
 	}
 	if err != nil || !p.Scattered() {
 		return keys, err
 	}
-	all, err := p.Latest.Digests(below, 1)
+	all, err := p.Latest().Digests(below, 1)
 	if err != nil {
 		return nil, err
 	}

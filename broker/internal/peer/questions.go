@@ -68,6 +68,12 @@ const (
 	AskTombstones Question = 71 // a partition and replaced values; nothing, when each has a tombstone
 )
 
+// The questions before a stream becomes compacted.
+const (
+	AskKeySurvey Question = 75 // a partition; whether its records have keys, and how many
+	AskKeyRoom   Question = 76 // a stream and its keys; the memory for them, when the node serves the stream as it is at present
+)
+
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.
 const StatusTime = 2 * time.Second
 

@@ -20,8 +20,8 @@ import (
 // closePartition ends the group and closes its log.
 func (rs *Replicas) closePartition(p *Partition) error {
 	p.Raft.Close()
-	if p.Latest != nil {
-		p.Latest.Close()
+	if p.Latest() != nil {
+		p.Latest().Close()
 	}
 	rs.Partitions.groups.Delete(p.Group)
 	return p.Raft.Log().Close()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/raft"
@@ -115,7 +116,8 @@ type Erasures struct {
 
 	expiring sync.Mutex // held by ExpireRecords; guards the fields below
 	expiry   *erase.Expiry
-	expired  time.Time // when expiry ran last
+	keeper   *latest.Keeper // that of expiry
+	expired  time.Time      // when expiry ran last
 
 	repairing atomic.Int32  // repairs that may bring erased records from another replica
 	refills   atomic.Uint64 // rises when one has ended, and when early changes: what was swept must be swept again

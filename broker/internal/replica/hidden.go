@@ -25,7 +25,7 @@ type view struct {
 
 // viewFrom returns the present view of the records from an offset on. Call learnMissedDeletions first.
 func (p *Partition) viewFrom(offset uint64) view {
-	v := view{part: p.Raft, now: p.ExpiryTime(), deleting: p.Latest != nil}
+	v := view{part: p.Raft, now: p.ExpiryTime(), deleting: p.Latest() != nil}
 	if offset < p.Erasures.end.Load() {
 		v.erased = p.Erasures.matcher()
 	}
@@ -47,7 +47,7 @@ func (p *Partition) showsAll(from uint64) bool {
 
 // Hides reports whether readers may get fewer records than the disk has.
 func (p *Partition) Hides() bool {
-	return p.Erasures.Expire.Load() && p.Latest == nil || p.Erasures.Unfinished()
+	return p.Erasures.Expire.Load() && p.Latest() == nil || p.Erasures.Unfinished()
 }
 
 // entries returns what readers get of the stored entries with the offsets [from, to), and where that ends. A batch that loses records is no longer

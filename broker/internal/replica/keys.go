@@ -14,7 +14,7 @@ import (
 )
 
 // LearnKeys has a goroutine bring the directory of keys up to date, unless one does that already.
-func (rs *Replicas) LearnKeys(p *Partition) { rs.learn(p, p.Latest.Advance) }
+func (rs *Replicas) LearnKeys(p *Partition) { rs.learn(p, p.Latest().Advance) }
 
 // CheckKey is for a condition on a key whose newest record may be in damage (latest.Keeper.Find). If that is known to be lost, it returns the error.
 // Otherwise it has a goroutine find out, which lets a replica with a good copy lead. It does not block.
@@ -58,7 +58,7 @@ var KeySeed = maphash.MakeSeed()
 func (p *Partition) History(key []byte, subject string, count int, below uint64, maxBytes int) (runs []*wire.Run, next uint64, err error) {
 	p.learnMissedDeletions()
 	v := p.viewFrom(0)
-	stored, older, err := p.Latest.GetPage(key, subject, count, storage.Offset(below), maxBytes)
+	stored, older, err := p.Latest().GetPage(key, subject, count, storage.Offset(below), maxBytes)
 	for i := 0; i < len(stored) && err == nil; i++ {
 		run := *stored[i] // others may have it from the cache
 		if err = v.ofKeys(&run, p.Scattered()); err == nil && p.pastMaxAge(&run) {
@@ -76,7 +76,7 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 	if p.returned() || p.Erasures.Unfinished() {
 		return nil, false
 	}
-	runs, ok = p.Latest.GetCached(key, subject, count)
+	runs, ok = p.Latest().GetCached(key, subject, count)
 	return runs, ok && !(p.Erasures.Expire.Load() && p.Scattered()) && !slices.ContainsFunc(runs, p.pastMaxAge)
 }
 
@@ -88,7 +88,7 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 		return nil, from, p.High(), err
 	}
 	v := p.viewFrom(from)
-	runs, end, top, err := p.Latest.List(storage.Offset(from), what)
+	runs, end, top, err := p.Latest().List(storage.Offset(from), what)
 	for i := 0; i < len(runs) && err == nil; i++ {
 		err = v.ofKeys(&runs[i], p.Scattered())
 	}

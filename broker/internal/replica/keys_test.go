@@ -66,7 +66,7 @@ func TestKeysWaitForGoodCopy(t *testing.T) {
 	FillDisk(t, n) // so it cannot repair
 	Harm(t, n, p, "single")
 	Harm(t, n, p, "newer")
-	p.Latest.Refresh(func() bool { return true }) // as a restart does
+	p.Latest().Refresh(func() bool { return true }) // as a restart does
 	c := ConnectLatest(t, n)
 	for _, q := range []wire.Fetch{{Key: "ada", Latest: 1}, {Key: "eve", Latest: 1}, {Key: "bob", Latest: 2}} {
 		q.Stream = st.ID
@@ -101,7 +101,7 @@ func TestConditionsWaitForGoodCopy(t *testing.T) {
 	st, leader := users(t, nodes...)
 	p, kv := ReplicaOn(t, leader, st), storeAt(t, leader)
 	Harm(t, leader, p, "newer")
-	p.Latest.Refresh(func() bool { return true })
+	p.Latest().Refresh(func() bool { return true })
 	if _, err := kv.Update(Short(t), "ada", nil, 0); !errors.Is(err, client.ErrKeyChanged) {
 		t.Errorf("an update of the older value: %v", err)
 	}

@@ -223,11 +223,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 		return nil, errors.Join(err, data.Close())
 	}
 	p.Commits.started.Store(true)
-	if st.KeepLatest > 0 {
-		if p.Latest, err = rs.newKeeper(p, st); err != nil {
-			rs.Metrics.Release(p.Count)
-			return nil, errors.Join(err, rs.closePartition(p))
-		}
+	if err := rs.addKeeper(p, st); err != nil {
+		rs.Metrics.Release(p.Count)
+		return nil, errors.Join(err, rs.closePartition(p))
 	}
 	if cfg.Join && rs.seeding.backups != nil {
 		p.Raft.UseSeed(rs.seeding.backups.Partition(st.ID, number, log))
@@ -344,9 +342,12 @@ func (rs *Replicas) reopen(ctx context.Context, st *cluster.Stream) error {
 // latestMemory is how much memory the node has for the newest records of keys, in bytes, at most.
 const latestMemory = 32 << 20
 
-// newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
-func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
-	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.Yield,
+// addKeeper gives a partition its directory of keys, if it has none and st keeps only the newest records of each key.
+func (rs *Replicas) addKeeper(p *Partition, st *cluster.Stream) error {
+	if st.KeepLatest == 0 || p.Latest() != nil {
+		return nil
+	}
+	keeper, err := latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.Yield,
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
 		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
 		LongerGrace: func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
@@ -365,6 +366,8 @@ func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper,
 		},
 		Lost: func(c *storage.CorruptError) bool { return Unread(p.keysError(p.Start(), c)).Why == Lost },
 	})
+	p.latest.CompareAndSwap(nil, keeper)
+	return err
 }
 
 // fetchRecordsTime bounds how long the records of a damaged range may take to arrive from another node.

@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/disk"
@@ -34,6 +35,7 @@ type Partition struct {
 	Traffic  Traffic
 	overdue  atomic.Uint64 // a follower with a lower high watermark is behind (behind.go)
 
+	Appending sync.RWMutex // producers hold it for reading from their last look at the stream until Raft has their batch
 	Commits   Commits
 	Followers Followers
 	Attached  Attachment // its consumers
@@ -41,7 +43,7 @@ type Partition struct {
 	Tier      *tier.Partition // its records in the object store
 	Times     Timestamps
 
-	Latest   *latest.Keeper            // nil if the stream keeps all records of each key
+	latest   atomic.Pointer[latest.Keeper]
 	lostKeys atomic.Pointer[ReadError] // what CheckKey last found lost
 	learning atomic.Bool               // a goroutine runs latest.Advance for conditions on keys
 
@@ -54,6 +56,9 @@ type Partition struct {
 }
 
 func (p *Partition) Stream() *cluster.Stream { return p.meta.Load() }
+
+// Latest returns nil if the stream keeps all records of each key. Once it has returned a Keeper, it always returns that one.
+func (p *Partition) Latest() *latest.Keeper { return p.latest.Load() }
 
 // String names the partition in messages.
 func (p *Partition) String() string {

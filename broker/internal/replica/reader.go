@@ -126,8 +126,8 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	if entries, next, err = v.entries(entries, from, min(next, limit), maxBytes); err != nil {
 		return Chunk{}, err
 	}
-	if r.advance(max(from, next), limit); r.part.Latest != nil && !r.survey {
-		r.part.Latest.NoteRead(from, r.next)
+	if r.advance(max(from, next), limit); r.part.Latest() != nil && !r.survey {
+		r.part.Latest().NoteRead(from, r.next)
 	}
 	return Chunk{entries, from, limit}, nil
 }

@@ -72,8 +72,8 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 		return
 	}
 	e.expired = now
-	if e.expiry == nil {
-		e.expiry = erase.NewExpiry(p.Raft, p.Latest, rs.Yield)
+	if keeper := p.Latest(); e.expiry == nil || e.keeper != keeper {
+		e.expiry, e.keeper = erase.NewExpiry(p.Raft, keeper, rs.Yield), keeper
 	}
 	err := rs.expireBefore(p, now)
 	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {

@@ -175,8 +175,8 @@ func (p *Partition) repairEntries(ctx context.Context, c *storage.CorruptError, 
 		done, err = p.Raft.Group().Repair(ctx, c, pause)
 		return err == nil && (len(done.Filled) > 0 || len(done.Left) == 0)
 	}
-	if p.Latest != nil {
-		p.Latest.Refresh(repair)
+	if p.Latest() != nil {
+		p.Latest().Refresh(repair)
 	} else {
 		repair()
 	}
@@ -185,24 +185,24 @@ func (p *Partition) repairEntries(ctx context.Context, c *storage.CorruptError, 
 
 // repairRecords repairs a settled segment. Records that no replica has stay corrupt.
 func (p *Partition) repairRecords(ctx context.Context, c *storage.CorruptError, s storage.SettledSegment, pause func(int64) error) (done raft.Repaired, err error) {
-	if p.Latest != nil && !s.Compacted { // whole entries need no hints
+	if p.Latest() != nil && !s.Compacted { // whole entries need no hints
 		if done, err := p.repairEntries(ctx, c, pause); err != nil || len(done.Filled) > 0 || len(done.Left) == 0 {
 			return done, err
 		}
 	}
 	err = latest.ErrNoHints
-	if p.Latest != nil && s.Compacted {
-		_, _, err = p.Latest.Repair(c.Start, p.Erasures.below())
+	if p.Latest() != nil && s.Compacted {
+		_, _, err = p.Latest().Repair(c.Start, p.Erasures.below())
 	}
 	fill := func() error { return p.Raft.RepairRecords(ctx, s, pause) }
 	switch start := max(c.Start, p.Raft.LocalStart()); {
 	case err == nil:
 	case start < c.End && p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.readableFrom(start, c.End) == c.End:
 		return raft.Repaired{Repaired: storage.Repaired{Left: []*storage.CorruptError{c}}, Lost: true}, nil
-	case p.Latest == nil:
+	case p.Latest() == nil:
 		err = fill()
 	case errors.Is(err, latest.ErrNoHints):
-		err = p.Latest.Refill(s, fill)
+		err = p.Latest().Refill(s, fill)
 	}
 	if err != nil {
 		return done, err

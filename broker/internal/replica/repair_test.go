@@ -99,7 +99,7 @@ func TestClusterRepairsLatest(t *testing.T) {
 	p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 	Eventually(t, "all records are here", func() bool { return p.Raft.HighWatermark() == 1500 })
 	Eventually(t, "old records go", func() bool { // until nothing is left to do: a pass in the background could replace the harmed file
-		done, err := p.Latest.Pass()
+		done, err := p.Latest().Pass()
 		all := p.Raft.Log().Settled()
 		return err == nil && done.Segments == 0 && len(all) > 0 && all[0].Compacted && all[0].End > 200
 	})
@@ -109,7 +109,7 @@ func TestClusterRepairsLatest(t *testing.T) {
 		damage, err := p.Raft.Log().Verify()
 		return err == nil && len(damage) == 0 && n.Manager.NoteDamage() == ""
 	})
-	runs, err := p.Latest.Get([]byte("key-123"), "", 1)
+	runs, err := p.Latest().Get([]byte("key-123"), "", 1)
 	if err != nil || len(runs) != 1 || runs[0].Base != 123 {
 		t.Errorf("%v, %v", runs, err)
 	}

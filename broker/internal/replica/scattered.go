@@ -119,11 +119,11 @@ func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, er
 
 func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAnswer, err error) {
 	for key, p := range rs.Partitions.All() {
-		if key.Stream != r.Stream || p.Number == r.Except || p.Latest == nil || !p.Leads() {
+		if key.Stream != r.Stream || p.Number == r.Except || p.Latest() == nil || !p.Leads() {
 			continue
 		}
 		var found [][]byte
-		if found, r.Digests, err = p.Latest.Valued(r.Digests); err != nil {
+		if found, r.Digests, err = p.Latest().Valued(r.Digests); err != nil {
 			return a, err
 		}
 		a.Led, a.Found = append(a.Led, p.Number), append(a.Found, found...)

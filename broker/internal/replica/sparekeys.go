@@ -18,7 +18,7 @@ import (
 const highsPause = 50 * time.Millisecond
 
 func (p *Partition) waitsForReplicas(e erase.Erasure) bool {
-	return p.Latest != nil && len(e.Subject) > 0
+	return p.Latest() != nil && len(e.Subject) > 0
 }
 
 // AskHighs asks for the high watermarks of other replicas that SweepPartition needs, and must run in its goroutine.

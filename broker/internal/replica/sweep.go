@@ -23,7 +23,7 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	}
 	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, sameErasure) {
 		e.sweeping, e.began = left, time.Now()
-		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest, Erasures: left, Room: rs.disk.Space.RoomToRewrite, Pause: rs.Yield,
+		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest(), Erasures: left, Room: rs.disk.Space.RoomToRewrite, Pause: rs.Yield,
 			Guard: p.guardKeys(left),
 			Lost: func(c *storage.CorruptError) bool {
 				return p.placed().LossOf(uint64(max(c.Start, p.Raft.LocalStart())), uint64(c.End)) != nil

@@ -80,11 +80,14 @@ func (rs *Replicas) StreamUpdated(st *cluster.Stream) {
 	rs.Hooks.Listener.Narrow(parts, st)
 	had := len(st.Partitions)
 	for i, p := range parts {
+		if err := rs.addKeeper(p, st); err != nil {
+			p.TaskFailed("compaction", err)
+		}
 		if old := p.update(st); i == 0 { // so that only one of several calls sees that there are more now
 			had = len(old.Partitions)
 		}
-		if p.Latest != nil {
-			p.Latest.Keep(func() int { return int(p.Stream().KeepLatest) })
+		if p.Latest() != nil && p.Stream().KeepLatest > 0 {
+			p.Latest().Keep(func() int { return int(p.Stream().KeepLatest) })
 		}
 	}
 	rs.Hooks.Listener.Updated(parts)

@@ -144,7 +144,7 @@ func TestErasureRestoresNoReplacedValue(t *testing.T) {
 			put("a.y", "ann", "Ann's third")
 			w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.y"})
 			w.await("erase", 20*time.Second, func() error {
-				if left := must(leader.replicaOfA().Latest.Get(nil, "a.y", 1)); len(left) > 0 {
+				if left := must(leader.replicaOfA().Latest().Get(nil, "a.y", 1)); len(left) > 0 {
 					return errors.New("the record without a key waits for the follower")
 				}
 				if name != "down" {
@@ -178,7 +178,7 @@ func TestErasureWaitsForAReplicaThatIsAdded(t *testing.T) {
 	must(c.Publish(w.ctx, client.Message{Subject: "a.y", Key: []byte("ann"), Value: []byte("Ann's second")}))
 	w.machines[2].setRoutes(zoneLink(200 << 10))
 	w.await("replicate", patience, w.settled)
-	leader.replicaOfA().Latest.Refresh(func() bool { // the sweep begins, and waits for this
+	leader.replicaOfA().Latest().Refresh(func() bool { // the sweep begins, and waits for this
 		w.beginErasure(leader, &adminv1.EraseRecordsRequest{Subject: "a.y"})
 		w.until("sweep", func() bool { b := leader.replicaOfA().Raft.Log().Bounds(); return b.Settled == b.End })
 		w.ok(leader.setReplicas("a", 3), "update")

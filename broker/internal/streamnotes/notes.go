@@ -42,3 +42,7 @@ var (
 	// counts. It is never removed.
 	Scattered = Flag{"keys.scattered", "yes"}
 )
+
+// KeyCheck says that the stream is about to become compacted, so leaders hold back records without a key. It needs
+// cluster.FormatUpgrade, and no backup or mirror keeps it.
+var KeyCheck = Flag{"keys.check", "yes"}

@@ -29,8 +29,9 @@ type Flag struct {
 	stored string
 }
 
-func (n Flag) In(notes cluster.Notes) bool            { return n.name.In(notes) != "" }
-func (n Flag) Set(change cluster.Notes) cluster.Notes { return n.name.Set(change, n.stored) }
+func (n Flag) In(notes cluster.Notes) bool              { return n.name.In(notes) != "" }
+func (n Flag) Set(change cluster.Notes) cluster.Notes   { return n.name.Set(change, n.stored) }
+func (n Flag) Clear(change cluster.Notes) cluster.Notes { return n.name.Set(change, "") }
 
 // Time names a note with Unix milliseconds, in decimal.
 type Time string

@@ -17,11 +17,12 @@ const RollupHeader = "Nats-Rollup"
 
 // Stream knows which records a stream holds. It is safe for concurrent use.
 type Stream struct {
-	log    Store
-	term   uint64 // Store.Term when it was opened
-	closed atomic.Bool
-	budget *memory.Budget
-	rules  atomic.Pointer[Rules]
+	log       Store
+	term      uint64 // Store.Term when it was opened
+	compacted bool   // the stream was so when it was opened
+	closed    atomic.Bool
+	budget    *memory.Budget
+	rules     atomic.Pointer[Rules]
 
 	// doubted is a minute before the last untrusted time by which records may have expired, in Unix ms. If the clock
 	// goes back below it, the index lacks records that must stay.
@@ -81,7 +82,7 @@ func (r *removed) add(records offsets.Set) {
 
 // open returns a Stream whose index will begin at an offset. It reads nothing yet.
 func open(log Store, budget *memory.Budget, from uint64) *Stream {
-	s := &Stream{log: log, term: log.Term(), budget: budget, Index: subjectindex.New(0, int(log.Stream().KeepLatest)),
+	s := &Stream{log: log, term: log.Term(), compacted: log.Stream().KeepLatest > 0, budget: budget, Index: subjectindex.New(0, int(log.Stream().KeepLatest)),
 		scan: scan{memory: budget.Open(), removed: new(removed)}}
 	s.from.Store(from)
 	return s
@@ -102,14 +103,14 @@ func (s *Stream) close() {
 }
 
 // Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, a wrong clock was set back,
-// or nobody has used this one for long.
+// the stream has become compacted, or nobody has used this one for long.
 func (s *Stream) Stale() bool {
 	if s.doubted.Load() != 0 {
 		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {
 			s.closed.Store(true)
 		}
 	}
-	return s.closed.Load() || s.log.Gone() || s.log.Term() != s.term
+	return s.closed.Load() || s.log.Gone() || s.log.Term() != s.term || s.compacted != (s.log.Stream().KeepLatest > 0)
 }
 
 // Rules returns the present rules. It parses them only after they have changed.

@@ -33,7 +33,7 @@ func (jb *Jobs) boundBookkeeping(p *replica.Partition) error {
 		return err
 	}
 	settled, err := p.Raft.SettleBookkeeping(jb.allowedBookkeeping(p))
-	if err != nil || !settled || p.Latest != nil { // compaction writes each settled segment again
+	if err != nil || !settled || p.Latest() != nil { // compaction writes each settled segment again
 		return err
 	}
 	return p.Raft.DropBookkeeping(func(s storage.SettledSegment) bool {

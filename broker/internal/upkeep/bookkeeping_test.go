@@ -53,7 +53,7 @@ func TestBookkeepingIsBoundedAndDeletesNoRecord(t *testing.T) {
 			for _, n := range nodes {
 				p := ReplicaOn(t, n, st)
 				Eventually(t, "the log shrinks", func() bool {
-					if p.Latest != nil {
+					if p.Latest() != nil {
 						n.Jobs.PassOver(p)
 					}
 					b := p.Raft.Log().Bounds()

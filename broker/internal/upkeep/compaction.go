@@ -22,7 +22,7 @@ func (jb *Jobs) KeepLatest() {
 			if now := jb.disk.Trusted.Load(); now != nil && jb.Ctx.Err() == nil {
 				jb.replicas.ExpireRecords(p, *now)
 			}
-			if p.Latest != nil && jb.Ctx.Err() == nil {
+			if p.Latest() != nil && jb.Ctx.Err() == nil {
 				jb.PassOver(p)
 			}
 		}
@@ -37,7 +37,7 @@ func (jb *Jobs) PassOver(p *replica.Partition) {
 	var done latest.Result
 	err := jb.sealBeyondLimits(p)
 	if err == nil {
-		done, err = p.Latest.Pass()
+		done, err = p.Latest().Pass()
 	}
 	log := jb.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 	if done.Segments > 0 {

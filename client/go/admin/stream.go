@@ -21,7 +21,7 @@ type Stream struct {
 	Subjects   []string // filters for the subjects that it captures; default: Name and Name.>
 	Partitions int      // default 1. It can only grow, which moves keys to other partitions
 	Replicas   int      // default 3, or all nodes if there are fewer
-	KeepLatest int      // compaction: records kept per key, at most 64. Only a new stream can become compacted
+	KeepLatest int      // compaction: records kept per key, at most 64. It cannot be turned off
 
 	// Each of these may be None, which is the default.
 	MaxAge     time.Duration

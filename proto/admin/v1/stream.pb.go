@@ -57,7 +57,7 @@ type Stream struct {
 	// the request asks for partition_states. Set by the node.
 	DeletedBytes uint64 `protobuf:"varint,12,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
 	// How many of the newest records of each key the stream keeps, at most 64. The key of a record without a key is its subject. Default: 0,
-	// which keeps all records. It can be changed, but not from or to 0.
+	// which keeps all records. It can be changed, but not to 0. A change from 0 needs a key in each record, and no tiering.
 	KeepLatest uint32 `protobuf:"varint,13,opt,name=keep_latest,json=keepLatest,proto3" json:"keep_latest,omitempty"`
 	// Whether the stream is being restored from a backup. Until that is done, clients cannot publish to it, and retention deletes nothing.
 	// It can be set only for a new stream. To end it, update it to false.

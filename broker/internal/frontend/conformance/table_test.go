@@ -462,7 +462,7 @@ func refusesNewKey(c *cell) {
 	c.planStore()
 	c.records = nil
 	c.build()
-	c.must(nil, ReplicaOn(c.t, c.user.node, c.stream).Latest.Advance()) // until then a client has to send its batch again
+	c.must(nil, ReplicaOn(c.t, c.user.node, c.stream).Latest().Advance()) // until then a client has to send its batch again
 	if strings.Contains(strings.ToLower(c.door.describe().ways[c.way].name), "delete") {
 		c.succeeds()
 	} else if err := c.refused(); !strings.Contains(err.Error(), "takes no new keys") || c.door == kafkaDoor && !c.isFinal(err) {

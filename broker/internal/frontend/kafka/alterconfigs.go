@@ -92,13 +92,18 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 			return err
 		}
 	}
-	if s.compacts != (st.KeepLatest > 0) {
-		return refused(kerr.InvalidConfig, "A stream keeps all records or the newest of each key, and cannot change that. Create another topic.")
-	}
 	notes, err := s.notes(state, st.Notes)
 	if err != nil {
 		return err
 	}
+	update := cluster.StreamUpdate{Retention: new(s.retention()), Notes: notes}
+	if s.compacts != (st.KeepLatest > 0) {
+		update.KeepLatest = new(s.keepLatest())
+	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
-	return f.update(st, cluster.StreamUpdate{Retention: new(s.retention()), Notes: notes}, a.check, cluster.WithETag(st.ETag()))
+	err = f.update(st, update, a.check, cluster.WithETag(st.ETag()))
+	if err != nil && update.KeepLatest != nil && codes[f.door.CodeOf(err)] == kerr.PolicyViolation && !errors.Is(err, cluster.ErrChanged) {
+		return refused(kerr.InvalidConfig, "%s cannot be %s: %v", cleanupPolicy, s.policy(), err)
+	}
+	return err
 }

@@ -146,9 +146,6 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 		if bad, is := errors.AsType[*wire.Error](wire.CheckTime(r.Time)); is {
 			return refused(kerr.InvalidTimestamp, "Record %d of this batch: %s.", i, bad.Message)
 		}
-		if st.KeepLatest > 0 && r.Key == nil {
-			return refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
-		}
 		p.emptyKey = p.emptyKey || r.Key != nil && len(r.Key) == 0
 		r.Headers = slices.DeleteFunc(r.Headers, leftOver)
 		err := v.records.Append(&v.builder, st.Name, &r)

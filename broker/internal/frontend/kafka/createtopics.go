@@ -63,9 +63,7 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*clust
 	if t.NumPartitions != byDefault {
 		spec.Partitions = uint32(t.NumPartitions)
 	}
-	if s.compacts {
-		spec.KeepLatest = 1
-	}
+	spec.KeepLatest = s.keepLatest()
 	return c.create(spec, check)
 }
 

@@ -313,9 +313,9 @@ func TestCopyKeepsTombstonesForValuesThatArriveLater(t *testing.T) {
 				return p.Raft.Log().Bounds().Settled > 0
 			})
 			store(0, "")
-			_, err = p.Latest.Pass()
+			_, err = p.Latest().Pass()
 			b.must(err)
-			if runs, err := p.Latest.Get([]byte("k"), "", 1); len(runs) == 0 {
+			if runs, err := p.Latest().Get([]byte("k"), "", 1); len(runs) == 0 {
 				t.Fatal("the tombstone is gone", err)
 			}
 		})

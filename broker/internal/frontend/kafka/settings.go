@@ -92,6 +92,14 @@ func (s *settings) policy() string {
 	return "delete"
 }
 
+// keepLatest returns the KeepLatest of a stream that gets this policy.
+func (s *settings) keepLatest() uint32 {
+	if s.compacts {
+		return 1
+	}
+	return 0
+}
+
 // parseLimit returns a limit of retention, or 0 for none. A number above most is as good as none.
 func parseLimit(name string, value *string, most int64) (uint64, error) {
 	if value == nil {

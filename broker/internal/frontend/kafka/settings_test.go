@@ -195,11 +195,16 @@ func TestCompactionLagOfATopic(t *testing.T) {
 	})
 }
 
-func (c *rawClient) setConfig(topic, name, value string) {
+func (c *rawClient) trySetConfig(topic, name, value string) kmsg.IncrementalAlterConfigsResponseResource {
 	c.t.Helper()
-	told := askRaw[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
+	return askRaw[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{
 		Resources: []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}}}}).Resources[0]
+}
+
+func (c *rawClient) setConfig(topic, name, value string) {
+	c.t.Helper()
+	told := c.trySetConfig(topic, name, value)
 	wantCode(c.t, told.ErrorCode, told.ErrorMessage, nil, "")
 }
 

@@ -99,6 +99,7 @@ func TestSettingsOfTopics(t *testing.T) {
 		wantCode(t, told.ErrorCode, told.ErrorMessage, want, "")
 	}
 	alter("a", nil, "retention.ms=90000")
+	c.stores("a", batchOf(valued("no key")...), 0)
 	alter("a", kerr.InvalidConfig, "retention.ms=1", "cleanup.policy=compact")
 	has("a", "delete 90000 5000000")
 	alter("a", nil, "retention.bytes")

@@ -13,7 +13,7 @@ import (
 
 // fetchLatest serves a FETCH for the newest records of a key.
 func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
-	if p.Latest == nil {
+	if p.Latest() == nil {
 		return &wire.Error{Code: wire.CodeUnsupported, About: p.About(""), Message: fmt.Sprintf(
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them by key", p.Stream().Name)}
@@ -84,7 +84,7 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint6
 // fetchNewest serves a FETCH for the newest record of each key.
 func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
 	switch {
-	case p.Latest == nil:
+	case p.Latest() == nil:
 		return &wire.Error{Code: wire.CodeUnsupported, About: p.About(""), Message: fmt.Sprintf(
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them", p.Stream().Name)}

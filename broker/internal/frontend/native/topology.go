@@ -137,7 +137,7 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 	long := size > describedHere
 	switch {
 	case !long && !s.server.Clustered:
-		s.topology(corr, state, replica.Matching(state, match))
+		s.topology(corr, state, env.Matching(state, match))
 		return nil
 	case long && s.describing && !s.gateway:
 		return errDescribing

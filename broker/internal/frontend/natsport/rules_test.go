@@ -128,7 +128,7 @@ func TestNATSDroppedMessagesStayDropped(t *testing.T) {
 			Erased(t, st.ID, n)
 		}, []string{"1", "4"}},
 		"fewer of each subject after a delete": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, h holder, st *cluster.Stream) {
-			if err := ReplicaOn(t, n, st).Latest.Advance(); err != nil {
+			if err := ReplicaOn(t, n, st).Latest().Advance(); err != nil {
 				t.Fatal(err)
 			}
 			h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":3,"no_erase":true}`)

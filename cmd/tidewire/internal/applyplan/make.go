@@ -176,9 +176,9 @@ func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
 			p.refuse(step.Thing, "cannot change %s from %s to %s: it is sealed", d.Key, d.From, d.To)
 		case d.Key == "partitions" && s.Partitions < has.Partitions:
 			p.refuse(step.Thing, "has %s partitions, and cannot have fewer: %s", d.From, anew)
-		case d.Key == "partitions" && has.KeepLatest > 0:
+		case d.Key == "partitions" && max(has.KeepLatest, s.KeepLatest) > 0:
 			p.refuse(step.Thing, "is compacted, so it cannot get more partitions: %s", anew)
-		case d.Key == "keep_latest" && (has.KeepLatest == 0 || s.KeepLatest == 0):
+		case d.Key == "keep_latest" && s.KeepLatest == 0:
 			p.refuse(step.Thing, "cannot change keep_latest from %s to %s: %s", d.From, d.To, anew)
 		}
 	}

@@ -153,7 +153,7 @@ func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backu
 		})
 		work := backup.Creation{Source: cl, Cluster: cn.Cluster, Version: cn.App.Version, Began: began, Streams: streams, Rules: rules, Quotas: quotas,
 			Revocations: revocations, Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done,
-			Marks: laterMarks(cn, cl, all, names, streams, note)}
+			Compacted: compactedIn(cn), Marks: laterMarks(cn, cl, all, names, streams, note)}
 		got, err := work.Create(ctx, store)
 		bar.Stop()
 		if err != nil {
@@ -277,6 +277,19 @@ func laterMarks(cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, na
 			marks[st.ID] = st.Partitions
 		}
 		return marks, err
+	}
+}
+
+// compactedIn returns backup.Creation.Compacted.
+func compactedIn(cn *cli.Connection) func(context.Context) ([]uint64, error) {
+	return func(ctx context.Context) (ids []uint64, err error) {
+		all, _, err := chosen(ctx, cn, nil, func(string) {})
+		for _, st := range all {
+			if st.KeepLatest > 0 {
+				ids = append(ids, st.Id)
+			}
+		}
+		return ids, err
 	}
 }
 

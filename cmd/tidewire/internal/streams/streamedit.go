@@ -35,6 +35,9 @@ the command fails and changes nothing.
 A lower limit permanently deletes the records beyond it. Before that, the command
 estimates how many records would be deleted, and asks.
 
+With --keep-latest, a stream becomes compacted, which cannot be undone. The nodes first read
+all records, because each needs a key. For a large stream, raise --timeout.
+
 With --remove-subject, the stream takes no more records of that filter, and another stream
 can capture it. The records that are stored stay, and so do the permissions that they need.
 
@@ -99,8 +102,11 @@ for both turns that off.`,
 					return err
 				}
 			}
-			if with.KeepLatest > 0 && with.KeepLatest < now.KeepLatest {
+			if impact.Thins(now, with) {
 				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", impact.NewestOfKey(with.KeepLatest), now.Name)
+				if now.KeepLatest == 0 {
+					question += " " + impact.Compacts
+				}
 				if err := cn.Confirm(c, now.Name, question, yes); err != nil {
 					return err
 				}

@@ -1,4 +1,4 @@
-package replica
+package env
 
 import (
 	"context"
@@ -22,14 +22,14 @@ func Matching(state *cluster.State, match func(*cluster.Stream) bool) (found []*
 
 // FindStreams is Matching, and also returns the catalog that it has used. With confirm, it tries the current catalog if
 // state has no such stream. unconfirmed says that the catalog's leader did not answer.
-func (rs *Replicas) FindStreams(ctx context.Context, state *cluster.State, confirm bool,
+func (env *Env) FindStreams(ctx context.Context, state *cluster.State, confirm bool,
 	match func(*cluster.Stream) bool) (_ *cluster.State, found []*cluster.Stream, unconfirmed bool) {
 	if found = Matching(state, match); len(found) > 0 || !confirm {
 		return state, found, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, emptyPatience)
 	defer cancel()
-	unconfirmed = rs.Catalog.Confirm(ctx) != nil
-	state = rs.Catalog.State()
+	unconfirmed = env.Catalog.Confirm(ctx) != nil
+	state = env.Catalog.State()
 	return state, Matching(state, match), unconfirmed
 }

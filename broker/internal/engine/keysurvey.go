@@ -1,0 +1,180 @@
+package engine
+
+import (
+	"context"
+	"hash/maphash"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// surveyStep is how long a leader reads for one question.
+	surveyStep = 500 * time.Millisecond
+	// surveyParallel is how many partitions are read at a time.
+	surveyParallel = 8
+	// surveyMemory is how long a leader remembers how far it has read. A large stream takes several requests.
+	surveyMemory = time.Hour
+)
+
+// surveyed is the answer to peer.AskKeySurvey, whose request is a replica.Key.
+type surveyed struct {
+	Keys    uint64  `json:"keys"`              // about how many it has found
+	Unread  uint64  `json:"unread"`            // offsets
+	Keyless *uint64 `json:"keyless,omitempty"` // the offset of a record without a key
+	Expires bool    `json:"expires,omitempty"` // records may have a TTL
+}
+
+// surveyKeys has the leaders read all records that they have admitted. It returns about how many keys each partition has,
+// or why the stream cannot become compacted. It gives up after half of the time that ctx has left, so that the client learns why.
+func (en *Engine) surveyKeys(ctx context.Context, st *cluster.Stream) ([]uint64, error) {
+	patience := env.RequestTimeout
+	if deadline, has := ctx.Deadline(); has {
+		patience = min(patience, time.Until(deadline))
+	}
+	giveUp, keys := time.Now().Add(patience/2), make([]uint64, len(st.Partitions))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(surveyParallel)
+	for i := range keys {
+		g.Go(func() error {
+			for {
+				var got surveyed
+				err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskKeySurvey, replica.Key{Stream: st.ID, Number: uint32(i)}, &got)
+				switch {
+				case err != nil:
+					return notCompactedYet(st, "the keys of partition %d cannot be checked (%v): try again", i, err)
+				case got.Keyless != nil:
+					return notCompacted(st, wire.CodeUnsupported, "the record at offset %d of partition %d has no key, and compaction would delete such records: "+
+						"purge them, or copy the others to a new stream", *got.Keyless, i)
+				case got.Expires: // replicas remove expired records at different times, so they would disagree about the newest one of a key
+					return notCompacted(st, wire.CodeUnsupported, "partition %d has had records with a TTL: copy the records to a new stream", i)
+				case got.Unread == 0:
+					keys[i] = got.Keys
+					return nil
+				case time.Now().After(giveUp):
+					return notCompactedYet(st, "each record needs a key, and partition %d has %s left to check: try again, and the check continues there",
+						i, prose.Plural(got.Unread, "record"))
+				}
+			}
+		})
+	}
+	return keys, g.Wait()
+}
+
+func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (surveyed, error) {
+	p, err := en.replicas.FindLed(key.Stream, key.Number)
+	if err != nil {
+		return surveyed{}, err
+	}
+	if err := drain(ctx, p); err != nil {
+		return surveyed{}, err
+	}
+	if p.Erasures.Expire.Load() {
+		return surveyed{Expires: true}, nil
+	}
+	return en.surveys.of(p.Group).step(p)
+}
+
+// drain waits until all batches are committed that a leader has admitted under earlier settings of its stream.
+func drain(ctx context.Context, p *replica.Partition) error {
+	p.Appending.Lock()
+	tail := uint64(p.Raft.Tail())
+	p.Appending.Unlock()
+	for {
+		Flush(p)
+		// After a change of the leader, the log may never reach the old tail.
+		if err := p.Raft.Group().Barrier(ctx); err != nil || p.High() >= min(tail, uint64(p.Raft.Tail())) {
+			return err
+		}
+	}
+}
+
+// keySurveys has what this node knows of the keys of partitions.
+type keySurveys struct {
+	byGroup sync.Map
+}
+
+func (all *keySurveys) of(group uint64) *keySurvey {
+	found, _ := all.byGroup.LoadOrStore(group, &keySurvey{sample: make(map[uint64]struct{})})
+	s := found.(*keySurvey)
+	s.idle.Store(0)
+	return s
+}
+
+// forgetUnused is called once in each keyCheckTime.
+func (all *keySurveys) forgetUnused() {
+	for group, s := range all.byGroup.Range {
+		if s.(*keySurvey).idle.Add(int64(keyCheckTime)) > int64(surveyMemory) {
+			all.byGroup.Delete(group)
+		}
+	}
+}
+
+// keySurvey is how far the records of a partition are read. All records in [start, next) have keys.
+type keySurvey struct {
+	idle atomic.Int64 // nanoseconds
+
+	mu          sync.Mutex
+	start, next uint64
+	// sample has the hashes of those keys whose lowest bits are 0 (Wegman's adaptive sampling).
+	sample map[uint64]struct{}
+	bits   uint
+}
+
+// sampledKeys is the largest size of a sample. The error of the count is about 5%.
+const sampledKeys = 512
+
+func (s *keySurvey) add(key []byte) {
+	sampled := func(hash uint64) bool { return hash&(1<<s.bits-1) == 0 }
+	if hash := maphash.Bytes(replica.KeySeed, key); sampled(hash) {
+		s.sample[hash] = struct{}{}
+	}
+	if len(s.sample) > sampledKeys {
+		s.bits++
+		maps.DeleteFunc(s.sample, func(hash uint64, _ struct{}) bool { return !sampled(hash) })
+	}
+}
+
+// step reads on, up to the high watermark or for surveyStep.
+func (s *keySurvey) step(p *replica.Partition) (got surveyed, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	high, start, began := p.High(), p.Start(), time.Now()
+	if start > s.start+(s.next-s.start)/2 { // most of the counted records are deleted
+		clear(s.sample)
+		s.start, s.next, s.bits = start, start, 0
+	}
+	reader := p.Reader(max(s.next, start))
+	defer reader.Close()
+	for reader.Position() < high && time.Since(began) < surveyStep {
+		chunk, err := reader.Next(high, replica.ChunkBytes)
+		if gap := replica.Unread(err); gap.Final() {
+			reader.Seek(gap.End)
+		} else if err != nil {
+			return got, err
+		}
+		err = chunk.While(func(r *replica.Record) bool {
+			if !r.HasKey() {
+				got.Keyless = new(r.Offset)
+				return false
+			}
+			s.add(r.Key)
+			return true
+		})
+		if err != nil || got.Keyless != nil {
+			return got, err
+		}
+		s.next = reader.Position()
+	}
+	return surveyed{Keys: uint64(len(s.sample)) << s.bits, Unread: high - min(high, reader.Position())}, nil
+}
