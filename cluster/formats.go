@@ -78,6 +78,8 @@ const (
 	FormatStarts = 20 // the time at which a consumer starts
 
 	FormatUpgrade = 21 // all that is new after version 0.2.0
+
+	FormatLarge = FormatUpgrade // large batches, and Stream.RecordLimit
 )
 
 // FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
@@ -143,6 +145,10 @@ func (c *command) format() int {
 	}
 	if c.Update != nil && c.Update.Compact {
 		format = max(format, FormatUpgrade)
+	}
+	// Before this format, no stream has a limit that an update to 0 would remove.
+	if c.Create != nil && c.Create.RecordLimit != 0 || c.Update != nil && c.Update.RecordLimit != nil && *c.Update.RecordLimit != 0 {
+		format = max(format, FormatLarge)
 	}
 	return format
 }

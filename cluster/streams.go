@@ -70,6 +70,8 @@ type Stream struct {
 
 	// IDWindow is how long the partitions remember the id of a record at least; 0: two minutes. Since format 13.
 	IDWindow time.Duration `json:"id_window,omitempty"`
+
+	RecordLimit wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
 }
 
 // ETag returns a value that differs between streams and changes with every change of the stream.
@@ -143,7 +145,8 @@ type StreamSpec struct {
 	Former  []string `json:",omitempty"` // of a restored stream; see Stream
 	Mirror  *Mirror  `json:",omitempty"` // sets Restoring too
 
-	IDWindow time.Duration `json:",omitempty"` // see Stream
+	IDWindow    time.Duration    `json:",omitempty"` // see Stream
+	RecordLimit wire.RecordLimit `json:",omitempty"`
 }
 
 // validate fills in defaults and refuses values that are invalid in every catalog.
@@ -183,7 +186,7 @@ func (s *StreamSpec) validate() error {
 	if s.Tiering != nil && s.KeepLatest > 0 {
 		return noTiering(s.Name)
 	}
-	return cmp.Or(validIDWindow(s.Name, s.IDWindow), s.Notes.validate(s.Name))
+	return cmp.Or(validIDWindow(s.Name, s.IDWindow), validRecordLimit(s.Name, s.RecordLimit), s.Notes.validate(s.Name))
 }
 
 // StreamUpdate describes a change of a stream. Nil fields stay unchanged.
@@ -206,7 +209,8 @@ type StreamUpdate struct {
 	Seal           bool     `json:"seal,omitempty"`            // sets Stream.Sealed, after the other changes
 	Former         []string `json:"former,omitempty"`          // to add to Stream.Former; only for a mirror
 
-	IDWindow *time.Duration `json:"id_window,omitempty"` // since format 13
+	IDWindow    *time.Duration    `json:"id_window,omitempty"`        // since format 13
+	RecordLimit *wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
 
 	// Compact lets KeepLatest turn on compaction. The caller has checked the records of the stream. Since format 21.
 	Compact bool `json:"compact,omitempty"`
@@ -229,6 +233,11 @@ func (u *StreamUpdate) validate(name string) error {
 			return err
 		}
 	}
+	if u.RecordLimit != nil {
+		if err := validRecordLimit(name, *u.RecordLimit); err != nil {
+			return err
+		}
+	}
 	switch {
 	case u.Replicas != nil && (*u.Replicas == 0 || *u.Replicas > wire.MaxReplicas):
 		return &StreamError{name, wire.MaxReplicas, fmt.Sprintf("cannot have %d replicas: use 1 to %d", *u.Replicas, wire.MaxReplicas), ErrLimit}
@@ -246,6 +255,13 @@ func (u *StreamUpdate) validate(name string) error {
 func validIDWindow(name string, window time.Duration) error {
 	if window != 0 && (window < wire.MinIDWindow || window > wire.MaxIDWindow) {
 		return &StreamError{name, uint64(wire.MaxIDWindow.Milliseconds()), fmt.Sprintf("can remember ids for 2 minutes to 365 days, not for %s", window), ErrLimit}
+	}
+	return nil
+}
+
+func validRecordLimit(name string, limit wire.RecordLimit) error {
+	if limit > wire.MaxRecord {
+		return &StreamError{name, wire.MaxRecord, fmt.Sprintf("max_record_bytes can be at most %d (16 MiB)", wire.MaxRecord), ErrLimit}
 	}
 	return nil
 }
@@ -281,7 +297,7 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Mirror: spec.Mirror, Replicas: spec.Replicas,
 		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering,
-		IDWindow: spec.IDWindow}
+		IDWindow: spec.IDWindow, RecordLimit: spec.RecordLimit}
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
 	}
@@ -356,6 +372,9 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	if cmd.Update.IDWindow != nil {
 		st.IDWindow = *cmd.Update.IDWindow
+	}
+	if cmd.Update.RecordLimit != nil {
+		st.RecordLimit = *cmd.Update.RecordLimit
 	}
 	if len(cmd.Update.Former) > 0 {
 		if old.Mirror == nil {

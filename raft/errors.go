@@ -38,7 +38,7 @@ var (
 	ErrUndecided = errors.New("raft: records in flight decide whether this batch may be stored")
 	// ErrRepeatedID: two records of the batch have the same id.
 	ErrRepeatedID = errors.New("raft: two records of one batch have the same id")
-	// ErrTooLarge: the batch is larger than MaxEntryBytes.
+	// ErrTooLarge: the batch is larger than wire.MaxLargeBatch, or a control entry larger than MaxEntryBytes.
 	ErrTooLarge = rpc.ErrTooLarge
 	// ErrClosed: the group or partition was stopped.
 	ErrClosed = rpc.ErrClosed

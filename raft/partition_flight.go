@@ -108,7 +108,7 @@ func (p *Partition) nextLocked() *outgoing {
 		p.open = nil
 	}
 	if o != nil {
-		p.queued -= int64(len(o.buf) - entryfmt.HeaderBytes)
+		p.queued -= counted(len(o.buf) - entryfmt.HeaderBytes)
 	}
 	return o
 }

@@ -48,10 +48,13 @@ func (p *Partition) flushLocked() {
 // travel alone and all others would wait for it. (64 producers with one batch of 128 B in flight each: 75,000 batches/s if flushed one by
 // one, 120,000 if flushed together, with half the fdatasyncs.)
 //
-// b is the batch as it will be stored and delivered, at most MaxEntryBytes. Enqueue reads only its checksum, to tell a batch that is sent
+// b is the batch as it will be stored and delivered, at most wire.MaxLargeBatch. Enqueue reads only its checksum, to tell a batch that is sent
 // again from a different one. pend describes the batch. The partition answers it through Committed, unless Enqueue returns an error. In
 // that case the batch was not accepted, and pend belongs to the caller again. If the batch was committed before, the answer has its first
 // offset. If it is still in flight, it is answered together with its entry.
+//
+// A batch above MaxEntryBytes gets an entry of its own. Its bytes count neither for QueueBytes nor for the Budget, where
+// they would crowd out all other batches: the caller limits how many such batches wait.
 //
 // The sequences of a producer count its records. They begin at 0 for a producer that is new to the partition or has a higher epoch.
 //
@@ -69,8 +72,10 @@ func (p *Partition) Enqueue(pend *Pending, b []byte) error {
 }
 
 func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
-	if len(b) == 0 || len(b) > MaxEntryBytes {
-		return fmt.Errorf("%w: a batch of %d bytes, limit %d", ErrTooLarge, len(b), MaxEntryBytes)
+	buffer := pend.Buffer
+	pend.Buffer = nil
+	if len(b) == 0 || len(b) > wire.MaxLargeBatch {
+		return fmt.Errorf("%w: a batch of %d bytes, limit %d", ErrTooLarge, len(b), wire.MaxLargeBatch)
 	}
 	if pend.Count == 0 {
 		return rpc.Malformed("batch", "no records")
@@ -119,7 +124,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		f = p.flightLocked(pend)
 	}
 	overhead := batchOverhead + int64(len(ids)/wire.IDBytes)*idOverhead
-	taken, err := p.reserveLocked(pend.Client, int64(len(b))+overhead)
+	taken, err := p.reserveLocked(pend.Client, counted(len(b))+overhead)
 	if err != nil {
 		p.releaseLocked(ids)
 		if f != nil && len(f.ranges) == 0 {
@@ -127,8 +132,8 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		}
 		return err
 	}
-	o := p.gatherLocked(pend, b, len(ids)/wire.IDBytes)
-	o.charged += int64(len(b)) + overhead
+	o := p.gatherLocked(pend, b, buffer, len(ids)/wire.IDBytes)
+	o.charged += counted(len(b)) + overhead
 	if taken.bytes > 0 {
 		o.shares = append(o.shares, taken)
 	}
@@ -313,7 +318,7 @@ func (p *Partition) retryAfterLocked() time.Duration {
 
 // gatherLocked copies the batch into the entry that is being filled, or
 // into a new one if it does not fit. The caller adds the number of records, their ids and the bytes charged.
-func (p *Partition) gatherLocked(pend *Pending, b []byte, ids int) *outgoing {
+func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer LargeBuffer, ids int) *outgoing {
 	o := p.open
 	if o != nil && (len(o.buf)-entryfmt.HeaderBytes+len(b) > MaxEntryBytes || len(o.pendings) == maxBatches ||
 		o.records+uint64(pend.Count) > maxRecords || len(o.ids)+ids > maxEntryIDs) {
@@ -329,14 +334,49 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, ids int) *outgoing {
 		if p.cfg.Observer != nil {
 			o.opened = time.Now()
 		}
-		o.buf = p.size.buffer(len(b))
 		p.open = o
 	}
-	o.buf = grow(o.buf, len(b), entryfmt.DescriptorBytes*(len(o.pendings)+1))
-	o.buf = append(o.buf, b...)
 	o.pendings = append(o.pendings, pend)
+	if len(b) > MaxEntryBytes {
+		o.buf = buffer.entryOf(b)
+		return o
+	}
+	if len(o.pendings) == 1 {
+		o.buf = p.size.buffer(len(b))
+	}
+	o.buf = grow(o.buf, len(b), entryfmt.DescriptorBytes*len(o.pendings))
+	o.buf = append(o.buf, b...)
 	p.queued += int64(len(b))
 	return o
+}
+
+// counted returns with how many bytes the batches of an entry count for the queue and the budget.
+func counted(bytes int) int64 {
+	if bytes > MaxEntryBytes {
+		return 0
+	}
+	return int64(bytes)
+}
+
+// LargeBuffer is memory for a large batch that can become its entry.
+type LargeBuffer []byte
+
+// NewLargeBuffer returns a buffer whose Bytes have this size.
+func NewLargeBuffer(size int) LargeBuffer {
+	const window = 8
+	return make(LargeBuffer, entryfmt.HeaderBytes+size, entryfmt.HeaderBytes+size+entryfmt.DescriptorBytes+entryfmt.IDBytes+window)
+}
+
+// Bytes returns the part for the batch. Other data may follow it there, which the partition overwrites.
+func (l LargeBuffer) Bytes() []byte { return l[entryfmt.HeaderBytes:] }
+
+// entryOf returns the beginning of an entry with the batch, which is in l unless that is nil.
+func (l LargeBuffer) entryOf(batch []byte) []byte {
+	if l == nil {
+		l = NewLargeBuffer(len(batch))
+		copy(l.Bytes(), batch)
+	}
+	return l[:entryfmt.HeaderBytes+len(batch)]
 }
 
 // maxRecords is the largest number of records that the entry's 32-bit count can express.
@@ -375,6 +415,9 @@ func grow(b []byte, n, tail int) []byte {
 // wastes little memory, because the log keeps the entry in memory until newer ones replace it. If the
 // old buffer was much too large, fit keeps it for the next entry, as long as large entries are likely.
 func (s *sizeHint) fit(b []byte) []byte {
+	if len(b) > 2*MaxEntryBytes { // a large batch says nothing about the next entry
+		return b
+	}
 	if len(b) > s.bytes {
 		s.bytes = len(b)
 	} else {

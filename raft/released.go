@@ -44,7 +44,7 @@ type (
 	StableError    = ballots.StableError
 )
 
-// MaxEntryBytes is the largest total size of the batches in one entry, and so the size of the largest batch.
+// MaxEntryBytes is the largest total size of the batches in one entry, unless it has only a large batch.
 const MaxEntryBytes = entryfmt.MaxEntryBytes
 
 // Descriptor describes one batch of an entry.

@@ -263,15 +263,20 @@ func (l *Log) checkOffsetLocked(offset Offset) error {
 //
 // Errors: those of FindOffset, and that of read.
 func (l *Log) EntryAt(offset Offset, read func(Entry) error) error {
+	return l.EntryWithin(offset, 0, read)
+}
+
+// EntryWithin is EntryAt with a limit like Reader.Largest.
+func (l *Log) EntryWithin(offset Offset, largest int, read func(Entry) error) error {
 	for {
-		err := l.entryAt(offset, read)
+		err := l.entryAt(offset, largest, read)
 		if !errors.Is(err, errGone) {
 			return err
 		}
 	}
 }
 
-func (l *Log) entryAt(offset Offset, read func(Entry) error) error {
+func (l *Log) entryAt(offset Offset, largest int, read func(Entry) error) error {
 	l.mu.RLock()
 	if err := l.checkOffsetLocked(offset); err != nil {
 		l.mu.RUnlock()
@@ -280,6 +285,9 @@ func (l *Log) entryAt(offset Offset, read func(Entry) error) error {
 	if i, ok := l.hot.find(offset); ok {
 		found := *l.hot.at(i)
 		l.mu.RUnlock()
+		if err := checkLargest(&found, largest); err != nil {
+			return err
+		}
 		return read(found)
 	}
 	p := l.placeOfLocked(offset)
@@ -294,7 +302,7 @@ func (l *Log) entryAt(offset Offset, read func(Entry) error) error {
 	defer l.releaseLater(s)
 	scan, err := p.scan(func(it sparseItem) bool { return it.offset <= offset })
 	window := windowPool.Get().(*[]byte)
-	scan.chunk, scan.window = indexBlock+frameBytes, (*window)[:0]
+	scan.chunk, scan.window, scan.largest = indexBlock+frameBytes, (*window)[:0], largest
 	defer func() {
 		if *window = scan.window; cap(*window) <= maxIdleWindow {
 			windowPool.Put(window)

@@ -22,6 +22,41 @@ type Reader struct {
 
 	// Older has the records before the log start. Set it before the first read. Default: there are none.
 	Older Older
+	// Largest, if above 0, is the largest payload that a read may begin with, in bytes. At a larger entry, the read
+	// fails with a *LargeError. So the caller can find memory first.
+	Largest int
+}
+
+// LargeEntry is more than the payload of any entry without a large batch, in bytes.
+const LargeEntry = 2 << 20
+
+// LargeError means that an entry exceeds Reader.Largest. The reader has not moved.
+type LargeError struct {
+	Bytes int // of the payload
+}
+
+func (e *LargeError) Error() string {
+	return fmt.Sprintf("storage: the next entry has %d bytes", e.Bytes)
+}
+
+// checkLargest returns a *LargeError if an entry exceeds a limit. 0 means none.
+func checkLargest(e *Entry, limit int) error {
+	if limit > 0 && len(e.Payload) > limit {
+		return &LargeError{Bytes: len(e.Payload)}
+	}
+	return nil
+}
+
+// within returns entries that were read from memory, from an offset on. If the first one is too large, it moves back.
+func (r *Reader) within(entries []Entry, from Offset) ([]Entry, error) {
+	if len(entries) > 0 {
+		if err := checkLargest(&entries[0], r.Largest); err != nil {
+			clear(r.entries)
+			r.position = from
+			return nil, err
+		}
+	}
+	return entries, nil
 }
 
 // Older has records that the log has deleted after they were stored elsewhere.
@@ -33,7 +68,7 @@ type Older interface {
 }
 
 // maxIdleWindow is the largest buffer that a Reader keeps when it leaves a segment, in bytes.
-const maxIdleWindow = 2 << 20
+const maxIdleWindow = LargeEntry
 
 // maxIdleEntries is how many entries a Reader keeps room for after Leave.
 const maxIdleEntries = 16
@@ -102,10 +137,11 @@ func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 		}
 		return nil, err
 	}
+	from := r.position
 	if !r.hotLocked(limit, maxBytes) {
 		return nil, ErrCold
 	}
-	return r.entries, nil
+	return r.within(r.entries, from)
 }
 
 // Next returns entries that hold records of [Position, limit), in order, and moves past them. If there is such an entry, it returns at
@@ -117,7 +153,7 @@ func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 // change them: they are in the log's memory or in the reader's buffer.
 //
 // Errors: ErrOutOfRange if Position is below the log start; *CorruptError if it lies in a damaged range (to continue, Seek to its End);
-// ErrClosed; and errors from reading the disk.
+// *LargeError; ErrClosed; and errors from reading the disk.
 func (r *Reader) Next(limit Offset, maxBytes int) ([]Entry, error) {
 	for {
 		entries, err := r.next(limit, maxBytes)
@@ -151,8 +187,9 @@ func (r *Reader) readOlder(limit Offset, maxBytes int) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+	from := r.position
 	r.position = next
-	return entries, nil
+	return r.within(entries, from)
 }
 
 // hotLocked reads from memory. It returns false if the position is not in memory.
@@ -191,10 +228,10 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 		}
 		return nil, err
 	}
-	if r.hotLocked(limit, maxBytes) {
+	if from := r.position; r.hotLocked(limit, maxBytes) {
 		l.mu.RUnlock()
 		r.leave()
-		return r.entries, nil
+		return r.within(r.entries, from)
 	}
 	p := l.placeOfLocked(r.position)
 	generation := l.generation
@@ -205,7 +242,7 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 	if err := r.goTo(p, generation); err != nil {
 		return nil, err
 	}
-	r.scan.chunk = min(max(maxBytes, scanChunk/4), 4*scanChunk)
+	r.scan.chunk, r.scan.largest = min(max(maxBytes, scanChunk/4), 4*scanChunk), r.Largest
 	return r.readCold(limit, maxBytes)
 }
 

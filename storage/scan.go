@@ -28,6 +28,8 @@ type scanner struct {
 	window []byte
 	start  int64 // position of window[0]
 
+	largest int // see Reader.Largest
+
 	thin    bool // the segment is compacted: indexes and offsets may be missing
 	lenient bool // treat unreadable blocks as damage, not as an error
 	inUse   bool // the caller still uses bytes of the window, so next must not search for the good frame after a bad one
@@ -59,7 +61,7 @@ func (s *scanner) fill(pos, n int64) error {
 	}
 	size := min(max(n, int64(s.chunk)), s.end-pos)
 	buf := s.window[:0]
-	if int64(cap(buf)) < size {
+	if oversized := cap(buf) > LargeEntry && size <= LargeEntry; int64(cap(buf)) < size || oversized {
 		buf = make([]byte, 0, size)
 	}
 	buf = append(buf, keep...)
@@ -125,6 +127,9 @@ func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, er
 	}
 	if pos+f.size() > s.end {
 		return f, nil, "the frame is longer than the rest of the segment", nil
+	}
+	if s.largest > 0 && int(f.length) > s.largest && !s.inUse { // with inUse, the window has the frame already
+		return f, nil, "", &LargeError{Bytes: int(f.length)}
 	}
 	if b, err = s.bytes(pos, f.size()); err != nil {
 		return f, nil, "", err

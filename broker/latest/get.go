@@ -24,6 +24,20 @@ func (k *Keeper) Get(key []byte, subject string, n int) ([]*wire.Run, error) {
 // GetPage returns the newest of the records that Get returns, as many as have a Size of at most maxBytes, but at least one. If it leaves older
 // ones out, next is above 0: a call with that as below returns them. below is 0 for the first page.
 func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset, maxBytes int) (runs []*wire.Run, next storage.Offset, err error) {
+	return k.Read(key, subject, Page{Count: n, Below: uint64(below), MaxBytes: maxBytes})
+}
+
+// Page has the arguments of GetPage.
+type Page struct {
+	Count    int
+	Below    uint64
+	MaxBytes int
+	Largest  int // as storage.Reader.Largest, for the newest record of the page
+}
+
+// Read is GetPage. Its errors include *storage.LargeError.
+func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, next storage.Offset, err error) {
+	n, below, maxBytes := page.Count, storage.Offset(page.Below), page.MaxBytes
 	dir, err := k.advance()
 	if err != nil {
 		return nil, 0, err
@@ -40,7 +54,11 @@ func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset
 		if below > 0 && p.offset() >= below {
 			continue
 		}
-		run, err := k.fetch(key, subject, p.offset())
+		run, err := k.fetch(key, subject, p.offset(), page.Largest)
+		if _, large := errors.AsType[*storage.LargeError](err); large && len(runs) > 0 {
+			next = oldest
+			break
+		}
 		if err != nil {
 			return nil, 0, err
 		}
@@ -58,6 +76,7 @@ func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset
 			break
 		}
 		runs, oldest = append(runs, run), p.offset()
+		page.Largest = min(page.Largest, storage.LargeEntry)
 	}
 	slices.Reverse(runs)
 	return runs, next, nil
@@ -156,7 +175,7 @@ func (k *Keeper) Find(key, subject []byte) (newest raft.Newest, known storage.Of
 }
 
 // fetch reads the record of a key at an offset. It returns nil if the record is gone.
-func (k *Keeper) fetch(key []byte, subject string, at storage.Offset) (*wire.Run, error) {
+func (k *Keeper) fetch(key []byte, subject string, at storage.Offset, largest int) (*wire.Run, error) {
 	if at < k.part.LogStart() {
 		return nil, nil
 	}
@@ -165,7 +184,7 @@ func (k *Keeper) fetch(key []byte, subject string, at storage.Offset) (*wire.Run
 		return run, nil
 	}
 	var run *wire.Run
-	err := k.part.Log().EntryAt(at, func(e storage.Entry) (err error) {
+	err := k.part.Log().EntryWithin(at, largest, func(e storage.Entry) (err error) {
 		run, err = raft.Single(e, at, func(r *wire.Record) bool {
 			has, on := KeyOf(r)
 			return bytes.Equal(has, key) && (len(key) > 0 || string(on) == subject)

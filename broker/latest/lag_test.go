@@ -128,7 +128,7 @@ func TestErasureOfLostRecordsKeepsTheLagOfLaterOnes(t *testing.T) {
 	}
 	erase.Lost = func(*storage.CorruptError) bool { return true }
 	w.must(w.keeper.Erase(erase))
-	if run, err := w.keeper.fetch([]byte("kept"), "", 1); run == nil {
+	if run, err := w.keeper.fetch([]byte("kept"), "", 1, 0); run == nil {
 		t.Fatal("the replaced record is gone", err)
 	}
 }

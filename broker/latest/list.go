@@ -16,6 +16,7 @@ type Listing struct {
 	Filter   string // of subjects
 	KeysOnly bool   // without values
 	MaxBytes int    // the result ends with the batch that reaches this size
+	Largest  int    // as storage.Reader.Largest. List fails with a *storage.LargeError only if it has not advanced
 }
 
 // lister reads records for List.
@@ -46,12 +47,16 @@ func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next,
 	l := &lister{part: k.part, Listing: what, dir: dir, from: max(from, k.part.LogStart()), high: high, now: k.cfg.Now()}
 	r := k.part.Reader(l.from)
 	defer r.Close()
+	r.Largest = what.Largest
 	for read := 0; l.from < high && l.size < what.MaxBytes && read < listBytes; {
 		entries, err := r.Next(high, min(advanceBytes, what.MaxBytes-l.size))
 		if errors.Is(err, storage.ErrOutOfRange) && k.part.LogStart() > l.from {
 			l.from = k.part.LogStart()
 			r.Seek(l.from)
 			continue
+		}
+		if _, large := errors.AsType[*storage.LargeError](err); large && read > 0 {
+			break
 		}
 		if err != nil {
 			return nil, from, high, err

@@ -46,8 +46,17 @@ type batch struct {
 	calls []completion // callbacks of PublishAsync
 }
 
-// size returns the bytes that count against the node's limits.
+// size returns the bytes of the body of its PUBLISH.
 func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes + b.extra }
+
+// counted returns the bytes that count against the node's limit for the connection. A large batch waits for memory of
+// its own, so it only has to count as something.
+func (b *batch) counted() int {
+	if b.large() {
+		return 1
+	}
+	return b.size()
+}
 
 // putHeader completes the frame in buf. It writes nothing if a batch is sent again as it was. The kernel has read the batch before the node can
 // refuse it, but the race detector notes that read only after the system call, and would report the write.
@@ -73,6 +82,9 @@ func (p *batches) get() *batch {
 func (p *batches) put(b *batch) {
 	if !reuseBatches {
 		return
+	}
+	if b.large() {
+		b.buf = nil
 	}
 	clear(b.waits)
 	clear(b.from)

@@ -13,7 +13,7 @@ type buffer struct {
 
 const (
 	minClass = 9  // 512 bytes
-	maxClass = 21 // 2 MiB, above the frame limit this client announces
+	maxClass = 21 // 2 MiB, above all frames without a large batch
 )
 
 var pools [maxClass + 1]sync.Pool

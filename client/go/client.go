@@ -35,18 +35,19 @@ type Client struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // all goroutines of the client
 
-	budget    budget
-	callbacks callbacks
-	topology  topology
-	failures  failures
-	batches   batches
-	stats     counters
-	limit     atomic.Int64  // the node's limit for a batch, in bytes
-	turn      atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
-	refusal   atomic.Pointer[refusal]
-	diskFull  atomic.Pointer[time.Time] // see outwaits
-	moves     atomic.Uint64             // counts producers that ended because their stream was deleted
-	replaced  chan struct{}             // tells supervise that another connection is the main one
+	budget     budget
+	callbacks  callbacks
+	topology   topology
+	failures   failures
+	batches    batches
+	stats      counters
+	limit      atomic.Int64  // the node's limit for a batch, in bytes
+	takesLarge atomic.Bool   // that node has wire.FeatureLarge
+	turn       atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
+	refusal    atomic.Pointer[refusal]
+	diskFull   atomic.Pointer[time.Time] // see outwaits
+	moves      atomic.Uint64             // counts producers that ended because their stream was deleted
+	replaced   chan struct{}             // tells supervise that another connection is the main one
 
 	mu            sync.Mutex
 	closing       bool                 // Close was called: nothing new begins
@@ -82,7 +83,7 @@ type Server struct {
 	Cluster    [16]byte
 	Node       uint64
 	Software   string
-	BatchLimit int // the largest batch that the node takes, in bytes; a record must be a little smaller
+	BatchLimit int // the largest batch of several records that the node takes, in bytes; see Stream.MaxRecordBytes
 }
 
 // Connect connects to the first of the addresses that answers. An address is "host:port"; commas separate several addresses.

@@ -144,7 +144,7 @@ func (cn *conn) handshake() error {
 			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 			wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-			wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth,
+			wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
@@ -177,6 +177,9 @@ func (cn *conn) handshake() error {
 		}
 		if cn.welcome.Version != wire.Version {
 			return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("the node chose protocol version %d, this client speaks %d", cn.welcome.Version, wire.Version)}
+		}
+		if cn.welcome.Features&wire.FeatureLarge != 0 {
+			cn.reader.limit += wire.MaxLargeBatch
 		}
 		return nil
 	case wire.OpError:

@@ -53,6 +53,7 @@ type producer struct {
 	inFlight     int      // batches sent and not answered
 	bytes        int      // size of the batches in flight
 	waitsForRoom bool     // this producer is in conn.waiting
+	announced    announcement
 	identity     identity
 	next         uint64 // sequence of the next record
 	expected     uint64 // sequence that the partition expects after the last ack
@@ -123,6 +124,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 	for err == wire.ErrFull {
 		if p.open == nil || p.builder.Count() == 0 {
 			p.beginLocked(int(cost))
+			p.builder.AllowLarge()
 		}
 		err = p.builder.Append(m.Subject, m.Key, m.Value, headers, ms)
 		if _, large := errors.AsType[*wire.TooLargeError](err); large && p.builder.Count() > 0 {
@@ -226,7 +228,7 @@ func (p *producer) beginLocked(cost int) {
 	}
 	limit := p.c.cfg.maxBatchBytes
 	most := int(p.c.limit.Load())
-	if cost+64 > limit { // a large record gets a batch of its own
+	if cost+framing > limit { // a large record gets a batch of its own
 		limit = most
 	}
 	if cap(p.open.buf) < max(wire.HeaderBytes, min(p.lastBytes, limit)) { // a reused buffer that is too small would grow several times
@@ -243,7 +245,9 @@ func (p *producer) sealLocked() {
 	b.first = p.next
 	b.buf = p.builder.Finish(b.first, p.c.cfg.compress || b.compress)
 	p.next += uint64(b.count)
-	p.lastBytes = len(b.buf)
+	if !b.large() {
+		p.lastBytes = len(b.buf)
+	}
 	p.queue.push(b)
 }
 
@@ -269,7 +273,7 @@ func (p *producer) sendLocked() (queued bool) {
 		return false
 	}
 	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
-	for {
+	for p.announced.batch == nil {
 		if p.sent == p.queue.len() {
 			if !p.building() || p.inFlight >= most || p.inFlight > 0 && p.open.number > p.flushTo && !p.overdue() && !p.earlyLocked(s.cn) {
 				return queued
@@ -289,7 +293,7 @@ func (p *producer) sendLocked() (queued bool) {
 		}
 		conditions := p.conditionsLocked(b, s.cn)
 		b.extra = len(conditions)
-		if !s.cn.admit(p, b.size()) {
+		if !s.cn.admit(p, b.counted()) {
 			p.waitsForRoom = true
 			return queued
 		}
@@ -301,18 +305,24 @@ func (p *producer) sendLocked() (queued bool) {
 		}
 		b.wasSent, b.resend = true, false
 		p.pipeline.sent(s.cn, b)
+		frame := b.buf
 		if conditions == nil {
 			b.putHeader(s.corr)
-			s.cn.out.add(b.buf)
 		} else {
-			s.cn.out.add(b.conditionalFrame(s.corr, conditions))
+			frame = b.conditionalFrame(s.corr, conditions)
+		}
+		if b.large() {
+			p.announceLocked(s, b, frame)
+		} else {
+			s.cn.out.add(frame)
 		}
 		p.follows = b.first + uint64(b.count)
 		p.sent++
 		p.inFlight++
-		p.bytes += b.size()
+		p.bytes += b.counted()
 		queued = true
 	}
+	return queued
 }
 
 // admit counts n bytes against the node's limit. If they exceed it,
@@ -336,8 +346,11 @@ func (cn *conn) admit(p *producer, n int) bool {
 // answeredLocked counts one batch as answered.
 func (p *producer) answeredLocked(s *session, b *batch) {
 	p.inFlight--
-	p.bytes -= b.size()
-	s.cn.unacked.Add(-int64(b.size()))
+	p.bytes -= b.counted()
+	s.cn.unacked.Add(-int64(b.counted()))
+	if p.announced.batch == b {
+		p.announced = announcement{}
+	}
 }
 
 // finishLocked reports the result of a batch to its callers. ack is that of the first record.
@@ -681,7 +694,7 @@ func (p *producer) resumeLocked() {
 // compactLocked removes the finished batches from the queue, and counts all others as not sent.
 func (p *producer) compactLocked() {
 	p.queue.compact(p.c.batches.put)
-	p.sent, p.inFlight, p.bytes = 0, 0, 0
+	p.sent, p.inFlight, p.bytes, p.announced = 0, 0, 0, announcement{}
 	p.follows = p.expected
 	p.flushedLocked()
 }
@@ -741,7 +754,7 @@ func (p *producer) failMaybeStoredLocked(err error) {
 	unsure := fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	any := false
 	for i := range p.queue.len() {
-		if b := p.queue.at(i); !b.finished && (b.maybeStored || i < p.sent && !b.resend) {
+		if b := p.queue.at(i); !b.finished && (b.maybeStored || i < p.sent && !b.resend && b != p.announced.batch) {
 			any = true
 			b.buf = nil // an outbox may still use the bytes
 			p.finishLocked(b, Ack{}, unsure)

@@ -83,7 +83,7 @@ func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, cro
 //
 // Records that one goroutine publishes stay in order within a partition. PublishAsync waits in two cases: while
 // the bytes in flight are at their limit (WithMaxInFlight, or what a quota lets pass in half a second), and while the client asks the cluster for the
-// stream of a subject, because it knows none or because that stream was deleted. ctx limits these waits and
+// stream of a subject, because it knows none, that stream was deleted, or the record seems too large for it. ctx limits these waits and
 // nothing else. If PublishAsync returns an error, the client has not taken the record and does not call done.
 //
 // One goroutine runs all callbacks, one after the other. Callbacks for the same partition
@@ -106,6 +106,9 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 			return c.notTaken(ctx, 1, context.Cause(ctx))
 		}
 		p, err := c.producerOf(ctx, m, t)
+		if err == nil {
+			err = c.checkSize(ctx, p.stream, m, cost)
+		}
 		if err != nil {
 			return c.notTaken(ctx, 1, err)
 		}

@@ -258,7 +258,7 @@ func TestRefusedByClient(t *testing.T) {
 		{"empty subject", Message{}, ErrBadName, "is empty"},
 		{"wildcard", Message{Subject: "orders.*"}, ErrBadName, "only filters may"},
 		{"long subject", Message{Subject: strings.Repeat("x", 256)}, ErrBadName, "limit 255"},
-		{"large value", Message{Subject: "orders.new", Value: make([]byte, 1<<20)}, ErrTooLarge, "split it"},
+		{"large value", Message{Subject: "orders.new", Value: make([]byte, 1<<20)}, ErrTooLarge, "max_record_bytes"},
 		{"header without name", Message{Subject: "orders.new", Headers: []Header{{}}}, ErrMalformed, "1 to 255"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

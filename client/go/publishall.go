@@ -12,7 +12,7 @@ import (
 )
 
 // PublishAll does what Publish does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or none.
-// Together they have at most 1 MiB. Messages belong to one partition if they are for one stream and have the same Key or Placement, or if the stream has
+// Two or more have at most 1 MiB together. Messages belong to one partition if they are for one stream and have the same Key or Placement, or if the stream has
 // one partition. The Ack is that of the first message, and the others have the next offsets.
 //
 // If the partition remembers the ID of any message, it stores none. Then the Ack says Duplicate, and has the offset of the earlier record with
@@ -61,6 +61,9 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 	}
 	for from := c.publisherOf(ctx); ctx.Err() == nil; {
 		p, err := c.producerOfAll(ctx, messages, &condition.terms)
+		for i := 0; i < len(messages) && err == nil; i++ {
+			err = c.checkSize(ctx, p.stream, &messages[i], c.cost(&messages[i]))
+		}
 		if err == nil {
 			err = p.reserve(ctx, from, cost, int64(len(messages)))
 		}
@@ -126,7 +129,9 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 		p.sealLocked()
 	}
 	now := p.nowLocked()
-	p.beginLocked(wire.MaxBatch)
+	if p.beginLocked(wire.MaxBatch); len(messages) == 1 {
+		p.builder.AllowLarge()
+	}
 	b := p.open
 	for i := range messages {
 		m, ms := &messages[i], int64(0)

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -40,6 +41,8 @@ func (s *session) frame(cn *conn, f wire.Frame, _ *buffer) error {
 			return err
 		}
 		return s.p.acked(s, &a)
+	case f.Op == wire.OpContinue && s.ready:
+		return cmp.Or(wire.DecodeEmpty(f), s.p.continued(s))
 	case f.Op == wire.OpDistance && s.ready:
 		var d wire.Distance
 		if err := d.Decode(f.Body); err != nil {
@@ -163,7 +166,7 @@ func (p *producer) lost(s *session, err error) {
 // they are stored. Without idempotence they fail, because they cannot be sent again.
 func (p *producer) markMaybeStoredLocked(err error) {
 	for i := range p.sent {
-		if b := p.queue.at(i); !b.finished && !b.resend {
+		if b := p.queue.at(i); !b.finished && !b.resend && b != p.announced.batch {
 			b.maybeStored = true
 			if !p.c.cfg.idempotent {
 				p.finishLocked(b, Ack{}, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))

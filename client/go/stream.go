@@ -29,6 +29,10 @@ type Stream struct {
 	MaxRecords uint64
 	Deleted    bool // the data are kept for a grace time
 	Partitions []Partition
+
+	// MaxRecordBytes is the largest size of a record's key, value and headers. 0 means the default, 1 MiB. Up to the
+	// default, a record must also fit into 1 MiB with its subject and about 50 more bytes. Package admin changes it.
+	MaxRecordBytes int
 }
 
 // Partition is one log of a stream.

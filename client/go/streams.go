@@ -210,6 +210,8 @@ func (c *Client) stream(info *wire.StreamInfo) Stream {
 		MaxRecords: info.Retention.MaxRecords,
 		Deleted:    info.Bits&wire.StreamDeleted != 0,
 		Partitions: make([]Partition, len(info.Partitions)),
+
+		MaxRecordBytes: int(info.RecordLimit),
 	}
 	for i, p := range info.Partitions {
 		out.Partitions[i] = Partition{

@@ -53,9 +53,10 @@ type stream struct {
 	created  atomic.Int64  // Unix ms; it rises if a restored stream gets the same id
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
-	scattered atomic.Bool // a node has said that keys may be in any partition
-	compacted atomic.Bool
-	spread    atomic.Uint64 // counts messages with Spread, from a random number
+	scattered   atomic.Bool // a node has said that keys may be in any partition
+	compacted   atomic.Bool
+	recordLimit atomic.Uint32
+	spread      atomic.Uint64 // counts messages with Spread, from a random number
 
 	mu         sync.Mutex
 	mapVersion uint64
@@ -118,6 +119,7 @@ func (t *topology) learn(top *wire.Topology) {
 		if info.Bits&wire.StreamCompacted != 0 {
 			st.compacted.Store(true)
 		}
+		st.recordLimit.Store(uint32(info.RecordLimit))
 		st.maxAge.Store(int64(info.Retention.MaxAge))
 		st.created.Store(max(st.created.Load(), int64(info.Created)))
 		st.learn(t.c, info, top.MapVersion)

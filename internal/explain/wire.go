@@ -10,8 +10,8 @@ var wireEntries = []Entry{
 		"Correct what the message names. If it is about bytes, another application may use this port by mistake, or the client has a bug."},
 	{Wire(3), "too large",
 		"A frame, batch or record is above the limit that the message names.",
-		"Make it smaller. A record may have 1 MiB, including its subject, key and headers. " +
-			"Or store large data elsewhere, and publish a reference to it."},
+		"A stream takes records of 1 MiB by default, and up to 16 MiB with `tidewire stream edit --max-record-bytes`. " +
+			"Store larger data elsewhere, and publish a reference to it. If a reader gets this error, update its client."},
 	{Wire(4), "not supported",
 		"The client asked for an operation, protocol version, batch format or compression that the node does not support. " +
 			"Either the client and the node have different versions, or the stream cannot do this, such as having fewer partitions.",

@@ -7,6 +7,7 @@ package streamsettings
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"strings"
 	"time"
@@ -40,6 +41,9 @@ var All = []Setting{
 		EditHelp: "compaction: keep only the newest `N` records of each key; it cannot be turned off"},
 	{Key: "id_window", Unit: Duration, Least: uint64(wire.MinIDWindow), Most: uint64(wire.MaxIDWindow),
 		Help: "how long each partition remembers the last 262,144 ids of records: 1h, 7d; none: 2m"},
+	{Key: "max_record_bytes", Unit: Bytes, Most: wire.MaxRecord,
+		Help:     "the largest record that clients may publish, at most 16MiB (default 1MiB)",
+		EditHelp: "the largest record that clients may publish, at most 16MiB; 0: 1MiB"},
 	{Key: "tier_after", path: "tiering.after", mask: "tiering", Unit: Duration, Local: true,
 		Help: "move older records to tiered storage: 24h, 7d; none: not for their age"},
 	{Key: "tier_bytes", path: "tiering.local_bytes", mask: "tiering", Unit: Bytes, Local: true,
@@ -52,7 +56,7 @@ var All = []Setting{
 type Setting struct {
 	Key         string // in the file of apply
 	Unit        Unit
-	Least, Most uint64 // of a Count or a Duration; 0: no limit. A Duration may always be 0.
+	Least, Most uint64 // 0: no limit. A Duration may always be 0.
 	Default     uint64 // of the flag of stream create
 	Help        string // of the flag; empty: stream create has none
 	EditHelp    string // of the flag of stream edit; default: Help
@@ -113,6 +117,14 @@ func (s Setting) Set(st *adminv1.Stream, n uint64) {
 	default:
 		m.Set(field, protoreflect.ValueOfUint64(n))
 	}
+}
+
+// CheckBytes checks the result of parsing a value in Bytes.
+func (s Setting) CheckBytes(n uint64, err error) (uint64, error) {
+	if err == nil && s.Most > 0 && n > s.Most {
+		err = fmt.Errorf("it is above %dMiB", s.Most>>20)
+	}
+	return n, err
 }
 
 // getter is the method Get or Mutable of a message.

@@ -31,6 +31,8 @@ const (
 	DetailRestoring      Detail = "RESTORING"       // a running restore has not reached the offset
 	DetailTokenExpired   Detail = "TOKEN_EXPIRED"   // the token was valid once
 	DetailNoCertificates Detail = "NO_CERTIFICATES" // the request needs a node with TLS
+	DetailRecordLimit    Detail = "RECORD_LIMIT"    // the record exceeds max_record_bytes of its stream
+	DetailLargeRecord    Detail = "LARGE_RECORD"    // the reader lacks FeatureLarge
 )
 
 // The details that only nodes tell each other.

@@ -15,7 +15,7 @@ import (
 //	+--------+-----+--------+------------+-------+----------+----------+---------------+---------+-- ... --+
 //
 //	Length         u32  bytes that follow this field; the whole batch has at most MaxBatch bytes, or
-//	                    MaxFilteredBatch with AttrFiltered
+//	                    MaxFilteredBatch with AttrFiltered, or MaxLargeBatch if it is large
 //	CRC            u32  CRC-32C (Castagnoli) of every byte that follows this field
 //	Format         u8   1
 //	Attributes     u8   see Attributes; undefined bits are zero
@@ -97,8 +97,8 @@ func ParseBatch(b []byte) (Batch, error) {
 		return Batch{}, ErrShort
 	}
 	size := uint64(binary.LittleEndian.Uint32(b)) + 4
-	if size > MaxFilteredBatch {
-		return Batch{}, &TooLargeError{"batch", size, MaxBatch}
+	if size > MaxLargeBatch {
+		return Batch{}, &TooLargeError{"batch", size, MaxLargeBatch}
 	}
 	if size < MinBatch {
 		return Batch{}, malformed("batch", "size %d is below %d", size, MinBatch)
@@ -128,7 +128,7 @@ func ParseBatch(b []byte) (Batch, error) {
 	}
 	h.Span = h.Count
 	switch {
-	case size > MaxBatch && !h.Filtered():
+	case h.Large() && (h.Count > 1 || h.Compressed()):
 		return Batch{}, &TooLargeError{"batch", size, MaxBatch}
 	case h.Attributes&^(AttrZstd|AttrMixed|AttrFiltered) != 0:
 		return Batch{}, malformed("batch", "undefined attributes %#x", uint8(h.Attributes))
@@ -189,7 +189,7 @@ func (h *Batch) Raw(scratch []byte) (raw []byte, err error) {
 
 // Check checks that raw, which Raw returned, is exactly Count well-formed records with valid subjects. It does not allocate.
 //
-// Errors: *MalformedError; *NameError for a subject.
+// Errors: *MalformedError; *NameError for a subject; *TooLargeError for a large batch.
 func (h *Batch) Check(raw []byte) error {
 	if !h.Mixed() {
 		if err := checkTokens("subject", h.Subject, false); err != nil {
@@ -213,6 +213,9 @@ func (h *Batch) Check(raw []byte) error {
 				return err
 			}
 		}
+	}
+	if it.Err() == nil && h.Large() {
+		return checkLarge(len(h.Bytes), len(rec.Value))
 	}
 	return it.Err()
 }

@@ -23,6 +23,7 @@ type (
 	healthBody   struct{ Health }
 	ratesBody    struct{ Rates }
 	distanceBody struct{ Distance }
+	announceBody struct{ Announce }
 	lagBody      struct{ Lag }
 	backlogBody  struct{ Backlog }
 	pingBody     struct{ Ping }
@@ -75,6 +76,7 @@ func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.A
 func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *healthBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *ratesBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
+func (b *announceBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *distanceBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *lagBody) frame(dst []byte, _ Op, corr uint32) []byte       { return b.AppendTo(dst, corr) }
 func (b *backlogBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
@@ -236,6 +238,8 @@ func newBody(op Op, version uint8) body {
 		return new(authBody)
 	case OpPing, OpPong:
 		return new(pingBody)
+	case OpAnnounce:
+		return new(announceBody)
 	case OpDistance:
 		return new(distanceBody)
 	case OpLag:
@@ -250,7 +254,7 @@ func newBody(op Op, version uint8) body {
 		return new(goawayBody)
 	case OpError:
 		return new(errorBody)
-	case OpOK, OpClose, OpUnsub:
+	case OpOK, OpContinue, OpClose, OpUnsub:
 		return new(emptyBody)
 	case OpMetadata:
 		return &metadataBody{version: version}

@@ -19,6 +19,7 @@ type Builder struct {
 	count    int
 	baseTime int64
 	limit    int
+	large    bool   // see AllowLarge
 	spare    []byte // memory for mixing and compressing
 }
 
@@ -30,6 +31,9 @@ var ErrFull = errors.New("wire: the batch is full")
 func (b *Builder) Reset(buf []byte, limit int) {
 	*b = Builder{buf: buf, start: len(buf), limit: min(limit, MaxBatch), subject: b.subject[:0], spare: b.spare[:0]}
 }
+
+// AllowLarge lets a record that exceeds MaxBatch have a large batch of its own, until the next Reset.
+func (b *Builder) AllowLarge() { b.large = true }
 
 // Count returns the number of records in the batch so far.
 func (b *Builder) Count() int { return b.count }
@@ -53,16 +57,23 @@ func (b *Builder) Append(subject string, key, value []byte, headers []Header, ti
 	if first {
 		baseTime = time
 	}
-	size := uvarintLen(uint64(len(key))) + len(key) + uvarintLen(uint64(len(headers))) + len(value)
 	for _, h := range headers {
 		if !validHeaderName(h.Name) {
 			return malformed("record", "a header name of %d bytes: it must have 1 to %d bytes of UTF-8", len(h.Name), MaxHeaderName)
 		}
-		size += uvarintLen(uint64(len(h.Name))) + len(h.Name) + uvarintLen(uint64(len(h.Value))) + len(h.Value)
 	}
-	// Alone in a batch, the record would have its subject in the batch header, and its time delta of 0 would take one byte.
-	if alone := batchFixed + len(subject) + uvarintLen(uint64(size+1)) + size + 1; alone > b.limit {
-		return &TooLargeError{"record", uint64(alone), uint64(b.limit)}
+	size, limit := fieldBytes(key, value, headers), b.limit
+	switch alone := aloneBytes(subject, size); {
+	case alone <= limit:
+	case !b.large || alone <= MaxBatch:
+		return &TooLargeError{"record", uint64(alone), uint64(limit)}
+	case !first:
+		return ErrFull
+	default:
+		if err := checkLarge(alone, len(value)); err != nil {
+			return err
+		}
+		limit = alone
 	}
 	size += uvarintLen(zigzag(time - baseTime))
 	mix := b.mixed || !first && !same // whether the batch is mixed with this record
@@ -76,7 +87,7 @@ func (b *Builder) Append(subject string, key, value []byte, headers []Header, ti
 	if mix && !b.mixed { // each earlier record grows by the subject and at most one byte of its length
 		grow += b.count * (uvarintLen(uint64(len(b.subject))) + len(b.subject) + 1)
 	}
-	if b.Size()+grow > b.limit || b.count == math.MaxUint16 {
+	if b.Size()+grow > limit || b.count == math.MaxUint16 {
 		return ErrFull
 	}
 	if first {
@@ -99,6 +110,20 @@ func (b *Builder) Append(subject string, key, value []byte, headers []Header, ti
 	b.buf = append(dst, value...)
 	b.count++
 	return nil
+}
+
+// fieldBytes returns the size of a record from its key on.
+func fieldBytes(key, value []byte, headers []Header) int {
+	size := uvarintLen(uint64(len(key))) + len(key) + uvarintLen(uint64(len(headers))) + len(value)
+	for _, h := range headers {
+		size += uvarintLen(uint64(len(h.Name))) + len(h.Name) + uvarintLen(uint64(len(h.Value))) + len(h.Value)
+	}
+	return size
+}
+
+// aloneBytes returns the size of a batch with one record. Its subject is in the header, and its time delta takes one byte.
+func aloneBytes(subject string, fields int) int {
+	return batchFixed + len(subject) + uvarintLen(uint64(fields+1)) + fields + 1
 }
 
 func (b *Builder) begin(subject string, time int64) {
@@ -132,7 +157,7 @@ func (b *Builder) mix() {
 // Finish completes the batch and returns the buffer that was given to Reset, with the batch after its earlier contents. The batch must have
 // a record. Call Reset before you use the builder again.
 //
-// If zstd is true, the records are compressed, unless that would make them longer.
+// If zstd is true, the records are compressed, unless that would make them longer or the batch is large.
 func (b *Builder) Finish(sequence uint64, zstd bool) []byte {
 	if b.count == 0 {
 		panic("wire: Finish of a batch without records")
@@ -146,7 +171,7 @@ func (b *Builder) Finish(sequence uint64, zstd bool) []byte {
 	binary.LittleEndian.PutUint16(h[10:], uint16(b.count))
 	binary.LittleEndian.PutUint64(h[12:], sequence)
 	binary.LittleEndian.PutUint64(h[20:], uint64(b.baseTime))
-	if raw := b.buf[b.base:]; zstd {
+	if raw := b.buf[b.base:]; zstd && b.Size() <= MaxBatch {
 		b.spare = Compress(b.spare[:0], raw)
 		if len(b.spare)+4 < len(raw) {
 			h[9] |= byte(AttrZstd)

@@ -50,7 +50,7 @@ func TestDocumentLimits(t *testing.T) {
 		"MaxInFlightBatches": MaxInFlightBatches, "MaxPartitions": MaxPartitions, "MaxStreamSubjects": MaxStreamSubjects,
 		"MaxReplicas": MaxReplicas, "MaxKeepLatest": MaxKeepLatest,
 		"MaxText": MaxText, "MaxMessage": MaxMessage, "MaxSubject": MaxSubject, "MaxStreamName": MaxStreamName,
-		"MaxHeaderName": MaxHeaderName, "MaxIDs": MaxIDs,
+		"MaxHeaderName": MaxHeaderName, "MaxIDs": MaxIDs, "MaxRecord": MaxRecord, "MaxLargeBatch": MaxLargeBatch,
 	} {
 		if row := fmt.Sprintf("| `%s` | %s |", name, thousands(value)); !strings.Contains(doc, row) {
 			t.Errorf("the document lacks %q", row)

@@ -109,6 +109,10 @@ var vectors = []vector{
 	{"pong", OpPong, 0, &pingBody{Ping{0x0123456789abcdef}}},
 	{"goaway", OpGoaway, 0, &goawayBody{Goaway{Code: CodeShutdown, Drain: 10 * time.Second, Address: "127.0.0.1:7421", Message: "the node is stopping"}}},
 	{"distance", OpDistance, 3, &distanceBody{Distance{Microseconds: 50_000}}},
+	{"announce", OpAnnounce, 3, &announceBody{Announce{Sequence: 42, RecordBytes: 2_000_000, BodyBytes: 2_000_041}}},
+	{"continue", OpContinue, 3, &emptyBody{}},
+	{"topology_record_limit", OpTopology, 1, &topologyBody{Topology{Version: 5, MapVersion: 12,
+		Streams: []StreamInfo{{ID: 5, Name: "a", MapVersion: 8, Replicas: 1, Subjects: []string{"a"}, RecordLimit: MaxRecord}}}}},
 	{"health", OpHealth, 0, &healthBody{Health{Sick: []SickNode{{ID: 2, Hangs: true}}}}},
 	{"rates", OpRates, 0, &ratesBody{Rates{Bytes: 1 << 20, Records: 100}}},
 	{"error", OpError, 3, &errorBody{Error{

@@ -28,6 +28,8 @@ const (
 	OpClose    Op = 36 // to node: close a producer
 	OpDups     Op = 37 // DUPLICATES; to client: records of a batch are stored already; needs FeatureConditions
 	OpDistance Op = 38 // to client: the round trip between the leader and its followers; needs FeatureLinks
+	OpAnnounce Op = 39 // to node: the producer's next batch is large; this and the next need FeatureLarge
+	OpContinue Op = 40 // to client: send the batch that was announced
 	OpFetch    Op = 48
 	OpRecords  Op = 49 // to client: answers FETCH, and carries the records of subscriptions
 	OpSub      Op = 50 // SUBSCRIBE
@@ -56,7 +58,7 @@ var opNames = [256]string{
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
 	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL",
-	OpPaused: "PAUSED", OpRaft: "RAFT", OpClaimed: "CLAIMED", OpHealth: "HEALTH",
+	OpPaused: "PAUSED", OpRaft: "RAFT", OpClaimed: "CLAIMED", OpHealth: "HEALTH", OpAnnounce: "ANNOUNCE", OpContinue: "CONTINUE",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -32,7 +32,9 @@ func AppendRenamed(dst []byte, h *Batch, rename func(subject []byte) string) ([]
 		}
 	}
 	limit := MaxBatch
-	if h.Filtered() {
+	if h.Large() {
+		limit = MaxLargeBatch
+	} else if h.Filtered() {
 		limit = MaxFilteredBatch
 	}
 	if size := len(dst) - at; size > limit {

@@ -11,7 +11,7 @@ import (
 type Selector struct {
 	Filter   string // matches subjects; several filters are separated by line ends; empty selects every record
 	From, To uint64 // wanted offsets: [From, To)
-	Limit    int    // largest size of the output, in bytes
+	Limit    int    // largest size of the output, in bytes; a first batch that is large may exceed it
 	Now      int64  // leaves out records that have expired at this time, Unix ms; 0: none
 	Deleting bool   // does not leave them out, but replaces each by its Deletion
 	// Piece is the most records to take from one batch, and leaves out those below From. If the batch has more, its Span ends before the first of
@@ -40,7 +40,7 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 		next := offset + uint64(b.Span)
 		want := next > s.From && (s.Filter == "" || b.Mixed() || matchAny(s.Filter, b.Subject))
 		if want && s.Piece == 0 && (s.Filter == "" || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
-			if s.Full = len(s.dst)+runHead+s.whole+len(b.Bytes) > s.Limit; s.Full {
+			if s.Full = !s.fits(&b, s.whole+len(b.Bytes)); s.Full {
 				break
 			}
 			if s.whole == 0 {
@@ -61,6 +61,11 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 	}
 	s.appendWhole(run.Batches[:taken])
 	return s.dst, offset, nil
+}
+
+// fits reports whether the output has room for a run of size bytes, which ends with records of b.
+func (s *Selector) fits(b *Batch, size int) bool {
+	return len(s.dst)+runHead+size <= s.Limit || s.Batches == 0 && b.Large()
 }
 
 // matchAny reports whether one of the filters, which are separated by line ends, matches the subject.
@@ -130,7 +135,7 @@ func (s *Selector) appendPart(offset uint64, b *Batch) (span uint32, err error) 
 	if err != nil || len(part) == 0 {
 		return 0, err
 	}
-	if s.Full = len(s.dst)+runHead+len(part) > s.Limit; s.Full {
+	if s.Full = !s.fits(b, len(part)); s.Full {
 		return 0, nil
 	}
 	if s.Full = span > 0; s.Full {

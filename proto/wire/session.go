@@ -82,6 +82,9 @@ const (
 	FeatureAbout Features = 67108864
 	// FeatureHealth tells a client which nodes are sick (HEALTH).
 	FeatureHealth Features = 134217728
+	// FeatureLarge adds large batches, ANNOUNCE and CONTINUE, and the RecordLimit of each stream: version 5 of TOPOLOGY.
+	// It needs FeatureLastTime.
+	FeatureLarge Features = 268435456
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.
@@ -301,7 +304,7 @@ func (p *Ping) Decode(body []byte) error {
 	return d.done()
 }
 
-// AppendEmpty appends a frame of an op that has no body: OK, CLOSE, UNSUBSCRIBE.
+// AppendEmpty appends a frame of an op that has no body: OK, CLOSE, UNSUBSCRIBE, CONTINUE.
 func AppendEmpty(dst []byte, op Op, corr uint32) []byte {
 	return appendHeader(dst, op, 0, corr, 0)
 }

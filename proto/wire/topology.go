@@ -71,7 +71,7 @@ func (m *Metadata) DecodeVersion(body []byte, version uint8) error {
 //
 //	MapVersion uvarint | nodes: uvarint count, NodeInfo… | streams: uvarint count, StreamInfo…
 type Topology struct {
-	Version    uint8  // version of the body: 0, or 1 to 4 with FeatureReplicas, FeatureSkipped, FeatureZones and FeatureLastTime; set it before encoding or decoding
+	Version    uint8  // version of the body: 0, or 1 to 5 with FeatureReplicas, FeatureSkipped, FeatureZones, FeatureLastTime and FeatureLarge; set it before encoding or decoding
 	MapVersion uint64 // version of the catalog; grows with each change
 	Nodes      []NodeInfo
 	Streams    []StreamInfo
@@ -103,6 +103,8 @@ const (
 //	ID uvarint | Name string | Bits u8 | MapVersion uvarint | Created uvarint (Unix ms) | Replicas u8 |
 //	MaxAge uvarint (ms) | MaxBytes uvarint | MaxRecords uvarint | subjects: uvarint count, string… |
 //	partitions: uvarint count, PartitionInfo…
+//
+// In version 5 of the body, RecordLimit uvarint follows.
 type StreamInfo struct {
 	ID         uint64
 	Name       string
@@ -113,6 +115,8 @@ type StreamInfo struct {
 	Retention  Retention
 	Subjects   []string        // the filters of the stream; at most MaxStreamSubjects
 	Partitions []PartitionInfo // at most MaxPartitions
+
+	RecordLimit RecordLimit // version 5
 }
 
 // StreamBits describe a stream. Undefined bits are zero.
@@ -285,6 +289,9 @@ func (s *StreamInfo) append(dst []byte, version uint8) []byte {
 			dst = binary.AppendUvarint(dst, p.LastTime)
 		}
 	}
+	if version > 4 {
+		dst = binary.AppendUvarint(dst, uint64(s.RecordLimit))
+	}
 	return dst
 }
 
@@ -355,6 +362,9 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 			p.LastTime = d.uvarint("last time")
 		}
 		s.Partitions = append(s.Partitions, p)
+	}
+	if version > 4 {
+		s.RecordLimit = RecordLimit(d.uvarint32("record limit"))
 	}
 	return s
 }

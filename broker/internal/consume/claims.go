@@ -135,19 +135,19 @@ func (p *pump) checkClaims(g *group, end uint64) {
 		return
 	}
 	c := &m.claims
-	for _, r := range p.records {
-		if c.pass(r.offset); len(c.Jobs) == 0 {
-			end = r.offset
+	for _, r := range p.Records {
+		if c.pass(r.Offset); len(c.Jobs) == 0 {
+			end = r.Offset
 			break
 		}
-		if g.queue.Offer(r.offset, r.key, now); g.queue.Unoffered() <= r.offset { // the queue is full
+		if g.queue.Offer(r.Offset, r.Key, now); g.queue.Unoffered() <= r.Offset { // the queue is full
 			c.refuseRest()
 			break
 		}
-		if r.offset < c.next() {
+		if r.Offset < c.next() {
 			continue
 		}
-		if r.stored > c.Time || !g.queue.Claim(&m.worker, r.offset, r.key, &c.Jobs[0], now, &a.commands) {
+		if r.Stored > c.Time || !g.queue.Claim(&m.worker, r.Offset, r.Key, &c.Jobs[0], now, &a.commands) {
 			c.refuse()
 		}
 	}

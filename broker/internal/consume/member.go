@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -51,6 +52,7 @@ type Member struct {
 	FrameLimit int
 	Notices    bool // the client has wire.FeatureNotices
 	Claims     bool // the client has wire.FeatureRejoin
+	Large      bool // the client has wire.FeatureLarge
 	Meter      *quota.Meter
 	Share      *prefetch.Share // nil: the member has credit for this partition alone
 
@@ -68,12 +70,14 @@ type Member struct {
 	had      uint64 // with positions: before it joined again, it may have got the records below this offset
 	settling bool   // it stands in Partition.settling
 	worker   consumers.Worker
-	inFlight int    // how many records the worker may hold
-	waits    bool   // its Share waits for a turn
-	budget   int64  // without a Share: credit of a queue's worker, less the frames that are on their way to the client
-	posted   int    // bytes of the frames that are on their way to the client
-	parked   bool   // its client has to read first
-	polled   func() // see Poll; nil: none
+	inFlight int                 // how many records the worker may hold
+	waits    bool                // its Share waits for a turn
+	budget   int64               // without a Share: credit of a queue's worker, less the frames that are on their way to the client
+	posted   int                 // bytes of the frames that are on their way to the client
+	parked   bool                // its client has to read first
+	memory   *memory.Reservation // for a large frame among those that are posted
+	tooOld   error               // it has come to a large record without Large, and ends with this when it holds no records
+	polled   func()              // see Poll; nil: none
 
 	recall      recall // at the last CheckRecall
 	recallSince time.Time
@@ -110,10 +114,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	i := slices.IndexFunc(g.members, func(other *Member) bool { return other.Name == m.Name })
 	g.members = append(g.members, m)
 	if i >= 0 {
-		other := g.members[i]
-		g.leaveLocked(other, true)
-		other.gone = true
-		other.Client.Evict(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another client has joined consumer %q as %q", c.Name, m.Name)})
+		g.members[i].evictLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another client has joined consumer %q as %q", c.Name, m.Name)}, true)
 	}
 	if c.Config.Kind != wire.KindQueue {
 		return g.joinPositionsLocked(m), nil
@@ -162,7 +163,7 @@ func (m *Member) Poll(done func()) {
 func (m *Member) Leave(lost bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	if !m.gone {
+	if m.memory.Release(); !m.gone {
 		m.gone = true
 		m.group.leaveLocked(m, lost)
 	}
@@ -195,7 +196,9 @@ func (m *Member) AddCredit(c wire.Credit) {
 func (m *Member) Delivered(bytes int, parked bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	m.posted -= bytes
+	if m.posted -= bytes; m.posted == 0 {
+		m.memory.Release()
+	}
 	if m.parked = parked; !m.gone {
 		m.pauseLocked()
 	}
@@ -209,6 +212,13 @@ func (m *Member) Returned() {
 		g.owner, m.had = nil, 0
 		g.balanceLocked()
 	}
+}
+
+// evictLocked ends a member with an error. lost is that of leaveLocked.
+func (m *Member) evictLocked(err error, lost bool) {
+	m.gone = true
+	m.group.leaveLocked(m, lost)
+	m.Client.Evict(err)
 }
 
 // leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/consume/deliver"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -63,7 +63,13 @@ func (cs *Consumers) pump(g *group) {
 		cs.pumps <- struct{}{}
 		more = p.run(g)
 		<-cs.pumps
+		if p.memory.Release(); more && p.large > 0 {
+			var err error
+			p.memory, err = cs.Memory.LargeOut.Await(cs.Ctx, p.large)
+			more = err == nil // otherwise the node stops
+		}
 	}
+	p.large, p.memory = 0, nil
 }
 
 var pumps = sync.Pool{New: func() any { return new(pump) }}
@@ -74,27 +80,19 @@ type pump struct {
 	reader  *replica.Reader
 	filters []string // of the consumer
 	high    uint64   // later records may have to match newer filters
-	skew    int64    // see Consumers.skew
-	records []found
-	bytes   int  // of their keys and values
-	delays  bool // some of them have a delay
 	taken   []consumers.Delivery
-	deliver.Builder
+	deliver.Finder
+
+	large  int                 // bytes of the entry that the next run may read
+	memory *memory.Reservation // for it
 
 	claimant *Member // the read is for its claims; nil: it is for deliveries
-}
-
-// found is a record that a queue wants.
-type found struct {
-	offset, key uint64
-	stored      uint64 // the time of its run
-	due, delay  int64  // see Queue.Delay; 0: it has no delay
 }
 
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
-	p.part, p.reader, p.skew = a.part, a.part.Reader(0), a.consumers.skew()
+	p.part, p.reader, p.Skew = a.part, a.part.Reader(0), a.consumers.skew()
 	defer func() { p.reader.Close(); p.part, p.reader, p.claimant = nil, nil, nil }()
 	for range pumpRounds {
 		a.mu.Lock()
@@ -104,13 +102,20 @@ func (p *pump) run(g *group) (more bool) {
 			return false
 		}
 		p.reader.Seek(from)
+		p.reader.Allow(p.large)
 		chunk, err := p.reader.Next(p.high, replica.ChunkBytes)
+		if p.large = memory.Needs(err); p.large > 0 {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			g.passTurnsLocked()
+			return true
+		}
 		end := p.reader.Position()
 		if err == nil && end <= from {
 			err = errNothing
 		}
 		if err == nil {
-			err = p.look(chunk, from)
+			err = p.Look(p.part, p.filters, chunk, from)
 		}
 		if err != nil {
 			if !g.unreadable(err, p.claimant) {
@@ -123,6 +128,7 @@ func (p *pump) run(g *group) (more bool) {
 		} else {
 			p.giveOut(g, from, end, chunk)
 		}
+		p.memory.Release()
 	}
 	return true
 }
@@ -150,6 +156,10 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		a.flushLocked()
 		for _, m := range g.members {
 			m.followDemandLocked()
+		}
+		if i := slices.IndexFunc(g.members, func(m *Member) bool { return m.tooOld != nil && m.worker.Held() == 0 }); i >= 0 {
+			g.members[i].evictLocked(g.members[i].tooOld, false)
+			continue
 		}
 		from, ok := g.queue.Next(now)
 		if ok && from < a.part.Start() {
@@ -195,49 +205,6 @@ func (g *group) wakeAfter(wait time.Duration) {
 	})
 }
 
-// look finds the records from offset from on that the queue wants.
-func (p *pump) look(chunk replica.Chunk, from uint64) error {
-	p.records, p.bytes, p.delays = p.records[:0], 0, false
-	for run := range chunk.Runs {
-		baseOffset := run.Base
-		for rest := run.Batches; len(rest) > 0; {
-			b, err := wire.ParseBatch(rest)
-			if err != nil {
-				return err
-			}
-			rest = rest[len(b.Bytes):]
-			end := baseOffset + uint64(b.Span)
-			if end > from && (b.Mixed() || env.Matches(p.filters, b.Subject)) {
-				if err := p.lookInto(&b, baseOffset, from, run.Time); err != nil {
-					return err
-				}
-			}
-			baseOffset = end
-		}
-	}
-	return nil
-}
-
-func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
-	raw, err := p.Open(b)
-	if err != nil {
-		return err
-	}
-	it := b.Iterate(raw)
-	for rec := (wire.Record{}); it.Next(&rec); {
-		offset := baseOffset + uint64(rec.OffsetDelta)
-		if offset < from || b.Mixed() && !env.Matches(p.filters, rec.Subject) {
-			continue
-		}
-		one := found{offset: offset, key: wire.KeyHash(rec.Key), stored: stored, delay: rec.Delay()}
-		if one.delay > 0 {
-			one.due, p.delays = p.part.StoredAt(offset, int64(stored))+one.delay+p.skew, true
-		}
-		p.records, p.bytes = append(p.records, one), p.bytes+len(rec.Key)+len(rec.Value)
-	}
-	return it.Err()
-}
-
 // giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
 func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 	a := g.partition
@@ -251,17 +218,19 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 		}
 		// Without the lock: loops wait for it.
 		to := deliver.Target{Corr: m.Corr, FrameLimit: m.FrameLimit}
-		frame, err := p.Build((*replica.Frames.Get().(*[]byte))[:0], to, &header, p.taken, chunk)
+		frame, err := p.Build(memory.Frame(), to, &header, p.taken, chunk)
 		send := false
 		a.mu.Lock()
 		switch {
 		case m.gone:
 		case err != nil:
 			a.consumers.Log.Error("records of a queue cannot be sent", zap.String("stream", a.part.Stream().Name), zap.Error(err))
-			m.gone = true
-			g.leaveLocked(m, true)
-			m.Client.Evict(err)
+			m.evictLocked(err, true)
 		default:
+			if len(frame) >= memory.LargeBytes {
+				m.memory.Release()
+				m.memory = a.consumers.Memory.LargeOut.Hold(len(frame))
+			}
 			m.budget -= int64(len(frame))
 			m.posted += len(frame)
 			if m.pauseLocked(); m.Share != nil {
@@ -286,13 +255,13 @@ func (p *pump) offer(g *group, end uint64) {
 	if g.ended || !slices.Equal(p.filters, g.filters) { // the next round reads them again
 		return
 	}
-	for _, r := range p.records {
-		more := g.queue.Offer(r.offset, r.key, now)
-		if r.due > now {
-			more = g.queue.Delay(r.offset, r.due, r.delay, now)
+	for _, r := range p.Records {
+		more := g.queue.Offer(r.Offset, r.Key, now)
+		if r.Due > now {
+			more = g.queue.Delay(r.Offset, r.Due, r.Delay, now)
 		}
 		if !more {
-			end = r.offset + 1
+			end = r.Offset + 1
 			break
 		}
 	}
@@ -307,23 +276,29 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
+		_, found := slices.BinarySearchFunc(p.Records, offset, func(r deliver.Found, at uint64) int { return cmp.Compare(r.Offset, at) })
 		return found
 	}, &g.partition.commands)
 	now := nowMs()
-	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
-		r := &p.records[i]
-		g.queue.Delay(r.offset, r.due, r.delay, now)
+	for i := 0; p.Delays && i < len(p.Records); i++ { // one may have stopped waiting for its key since offer
+		r := &p.Records[i]
+		g.queue.Delay(r.Offset, r.Due, r.Delay, now)
 	}
-	w := g.nextWorkerLocked(now, p.bytes)
+	w := g.nextWorkerLocked(now, p.Bytes)
 	if w == nil {
 		g.passTurnsLocked()
 		return nil
 	}
 	m := g.memberOf(w)
+	if p.TooOld != nil && !m.Large && len(p.Records) > 0 { // the record waits for another worker
+		m.tooOld = p.TooOld
+		m.pauseLocked()
+		g.passTurnsLocked()
+		return nil
+	}
 	w.AtOnce = 0
-	if part := m.Meter.Part(len(p.records), p.bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
-		w.AtOnce = max(1, int(part*float64(len(p.records))))
+	if part := m.Meter.Part(len(p.Records), p.Bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
+		w.AtOnce = max(1, int(part*float64(len(p.Records))))
 	}
 	if w, p.taken = g.queue.Take(r, now, p.taken[:0]); w == nil {
 		g.passTurnsLocked()
@@ -354,7 +329,7 @@ func (m *Member) pauseLocked() {
 		m.Share.SetUnsent(unsent)
 		spent = m.waits
 	}
-	paused := m.group.paused || spent || unsent >= prefetch.MostUnsent
+	paused := m.group.paused || m.tooOld != nil || spent || unsent >= prefetch.MostUnsent
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {

@@ -266,7 +266,7 @@ func (dk *Disk) lookAtDisk() error {
 	s := &dk.Space
 	began := s.beginLook()
 	// Read before free: so what is written meanwhile counts twice, and is never missed.
-	admitted := dk.Budget.Used() + dk.WAL.Stats().Buffered
+	admitted := dk.Budget.Used() + dk.Memory.LargeIn.Used() + dk.WAL.Stats().Buffered
 	free, total, err := dk.Data.Fs.Space()
 	if err != nil {
 		return err

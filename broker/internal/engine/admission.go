@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -22,7 +23,8 @@ import (
 //
 //   - The stream is not sealed.
 //   - The stream captures the subject, and the client may publish it.
-//   - A new record has a time that every protocol can express. A copy of a stored record keeps its time.
+//   - A new record has a time that every protocol can express, and is within the stream's limit. A copy of a stored
+//     record keeps its time, and may have any size: a refusal would lose it, or block its queue.
 //   - A header that removes all older records needs the right to erase them.
 //   - A key of a key-value store needs the right to publish the store's subject.
 type gate struct {
@@ -68,8 +70,10 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 	if err != nil {
 		return nil, env.BadBatch(err)
 	}
-	if err := b.CheckTimes(); err != nil && g.caller != nil && !g.restores {
-		return nil, err
+	if g.caller != nil && !g.restores {
+		if err := cmp.Or(b.CheckTimes(), checkSizes(st, b, raw)); err != nil {
+			return nil, err
+		}
 	}
 	if b.Mixed() {
 		if err := g.allowAll(w, st, b.Iterate(raw)); err != nil {
@@ -91,6 +95,26 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 		g.keys = true
 	}
 	return raw, nil
+}
+
+// checkSizes refuses the records that exceed the limit of the stream, and names them all.
+func checkSizes(st *cluster.Stream, b *wire.Batch, raw []byte) error {
+	if len(raw) <= st.RecordLimit.Bytes() && !b.Large() {
+		return nil
+	}
+	var refusal *wire.Error
+	refused, it := make([]byte, (b.Count+7)/8), b.Iterate(raw)
+	for rec := (wire.Record{}); it.Next(&rec); {
+		if e, large := errors.AsType[*wire.Error](st.RecordLimit.Check(st.Name, wire.Size{Record: rec.Size(), Batch: len(b.Bytes)})); large {
+			refusal = cmp.Or(refusal, e)
+			refused[rec.OffsetDelta/8] |= 1 << (rec.OffsetDelta % 8)
+		}
+	}
+	if refusal == nil {
+		return nil
+	}
+	refusal.Records = string(refused)
+	return refusal
 }
 
 // first returns the index of the first record for which is holds, or -1.

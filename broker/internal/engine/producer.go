@@ -37,6 +37,12 @@ type Producer struct {
 // Batch is a batch on its way to the log. It belongs to Raft from Append until the hook Committed gets it.
 type Batch = raft.Pending
 
+// LargeBuffer is memory for a large batch that Append need not copy; see Batch.Buffer.
+type LargeBuffer = raft.LargeBuffer
+
+// NewLargeBuffer returns a buffer for so many bytes.
+func NewLargeBuffer(size int) LargeBuffer { return raft.NewLargeBuffer(size) }
+
 // Open returns a Producer for a partition. If the client asks for a new id, the caller then calls Mint.
 func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 	en := c.engine
@@ -96,6 +102,15 @@ func (p *Producer) Partition() *replica.Partition { return p.part }
 // Release lets go of a partition that is gone. The producer refuses all batches from then on.
 func (p *Producer) Release() { p.part = p.part.Tombstone() }
 
+// Expect returns an error if Admit would refuse any record of this size. Call it before a large record is in memory.
+func (p *Producer) Expect(size wire.Size) error {
+	if err := p.engine.writable(p.part); err != nil {
+		return err
+	}
+	st := p.engine.LatestOf(p.part)
+	return cmp.Or(p.part.CheckLeads(), st.RecordLimit.Check(st.Name, size))
+}
+
 // Admit decides whether a batch may be stored, and sets all of into but its Owner. It reads the records once, and does not block. into is
 // valid until the next use of w.
 func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Conditions, into *Batch) error {
@@ -105,7 +120,11 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if err := b.Verify(); err != nil {
 		return err
 	}
-	raw, err := p.gate.pass(w, p.part.Stream(), b)
+	st := p.part.Stream()
+	if b.Large() { // the client may know of a higher limit before the partition does
+		st = p.engine.LatestOf(p.part)
+	}
+	raw, err := p.gate.pass(w, st, b)
 	if err != nil {
 		return err
 	}
@@ -127,6 +146,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		if conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs); len(conditions.IDs) > 0 {
 			format = max(format, cluster.FormatIDs)
 		}
+	}
+	if b.Large() {
+		format = cluster.FormatLarge
 	}
 	if err := p.admitKeys(b, raw); err != nil {
 		return err

@@ -76,6 +76,10 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 			format = max(format, cluster.FormatKafka)
 			err = needsUpgrade(st.Name, "a record with an empty key", en.Catalog.State().AllRead(cluster.FormatKafka))
 		}
+		if err == nil && b.Large() {
+			format = cluster.FormatLarge
+			err = needsUpgrade(st.Name, "a record above 1 MiB", en.Catalog.State().AllRead(format))
+		}
 		if err == nil && mayScatter && !strays {
 			strays = first(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
 		}

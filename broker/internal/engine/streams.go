@@ -61,6 +61,9 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 	if spec.IDWindow != 0 {
 		details += fmt.Sprintf(", id window %s", spec.IDWindow)
 	}
+	if spec.RecordLimit != 0 {
+		details += fmt.Sprintf(", max record bytes %d", spec.RecordLimit)
+	}
 	for _, setting := range streamnotes.DescribeKafka(spec.Notes) {
 		details += ", " + setting
 	}
@@ -149,6 +152,9 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	}
 	if u.IDWindow != nil {
 		all = append(all, fmt.Sprintf("id window %s", *u.IDWindow))
+	}
+	if u.RecordLimit != nil {
+		all = append(all, fmt.Sprintf("max record bytes %d", u.RecordLimit.Bytes()))
 	}
 	if u.Seal {
 		all = append(all, "sealed")

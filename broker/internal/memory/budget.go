@@ -17,6 +17,8 @@ type Memory struct {
 	Prefetch Budget // records that the node has read ahead for gRPC and HTTP readers
 	Index    Budget // what the node knows of the subjects of streams, for clients of NATS
 	Keys     Budget // the keys of KV buckets and other compacted streams
+	LargeIn  Line   // large batches of native producers, from their announcement to their answer
+	LargeOut Line   // large records that are being read or sent to readers
 
 	// BucketSubjects is what Index would need for all KV buckets of NATS clients that have a replica here. Only a leader
 	// has an index, but after a failover this node may lead them all.
@@ -40,6 +42,8 @@ func New(limit int64) *Memory {
 		Prefetch:    Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
 		Index:       Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
 		Keys:        Budget{name: "keys", purpose: "the keys of KV buckets", limit: limit / 4},
+		LargeIn:     Line{Budget: Budget{name: "large_in", purpose: "large records of producers", limit: limit / 8}},
+		LargeOut:    Line{Budget: Budget{name: "large_out", purpose: "large records for readers", limit: limit / 8}},
 	}
 	for _, b := range m.Budgets() {
 		b.of = m
@@ -58,7 +62,7 @@ func (m *Memory) Free() int64 {
 
 // Budgets returns all budgets.
 func (m *Memory) Budgets() []*Budget {
-	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys}
+	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys, &m.LargeIn.Budget, &m.LargeOut.Budget}
 }
 
 // Budget is the memory for one purpose.

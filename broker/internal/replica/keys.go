@@ -24,7 +24,7 @@ func (p *Partition) CheckKey(key []byte, subject string, damage *storage.Corrupt
 	}
 	key = slices.Clone(key)
 	p.replicas.learn(p, func() error {
-		_, _, err := p.History(key, subject, 1, 0, 1)
+		_, _, err := p.History(key, subject, latest.Page{Count: 1, MaxBytes: 1})
 		p.YieldIfDamaged(err)
 		if gap := Unread(err); gap.Why == Lost {
 			p.lostKeys.Store(&gap)
@@ -54,11 +54,11 @@ var KeySeed = maphash.MakeSeed()
 
 // The next three methods are those of latest.Keeper, without the records of unfinished erasures, and with the errors of a Reader.
 
-// History is latest.Keeper.GetPage.
-func (p *Partition) History(key []byte, subject string, count int, below uint64, maxBytes int) (runs []*wire.Run, next uint64, err error) {
+// History is latest.Keeper.Read.
+func (p *Partition) History(key []byte, subject string, page latest.Page) (runs []*wire.Run, next uint64, err error) {
 	p.learnMissedDeletions()
 	v := p.viewFrom(0)
-	stored, older, err := p.Latest().GetPage(key, subject, count, storage.Offset(below), maxBytes)
+	stored, older, err := p.Latest().Read(key, subject, page)
 	for i := 0; i < len(stored) && err == nil; i++ {
 		run := *stored[i] // others may have it from the cache
 		if err = v.ofKeys(&run, p.Scattered()); err == nil && p.pastMaxAge(&run) {

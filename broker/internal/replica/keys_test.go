@@ -86,7 +86,7 @@ func TestKeysWaitForGoodCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	Eventually(t, "the replica is repaired", func() bool {
-		_, _, err := p.History([]byte("ada"), "", 1, 0, 1)
+		_, _, err := p.History([]byte("ada"), "", latest.Page{Count: 1, MaxBytes: 1})
 		return err == nil
 	})
 	if got := c.Latest(st.ID, "ada", 1); len(got) != 1 || got[0] != "newer" {

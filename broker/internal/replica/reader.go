@@ -2,8 +2,8 @@ package replica
 
 import (
 	"errors"
-	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -11,10 +11,6 @@ import (
 
 // ChunkBytes is about how many bytes of batches one RECORDS carries.
 const ChunkBytes = 256 << 10
-
-// Frames are buffers for the frames that reader goroutines build, each of up to a batch and a little more. Without reuse, they would become
-// garbage faster than the collector frees it.
-var Frames = sync.Pool{New: func() any { return new([]byte) }}
 
 // Reader reads the records of a partition as clients get them: also those in the object store, and none that are erased or have expired (view).
 // If records cannot be read, it says why (ReadError), and stays where it is. It is not safe for concurrent use.
@@ -49,6 +45,9 @@ func (r *Reader) Position() uint64 { return r.next }
 
 // Seek moves to an offset. It does not touch the disk.
 func (r *Reader) Seek(offset uint64) { r.next = offset }
+
+// Allow limits reads to ordinary entries, and those of up to the bytes that the caller has reserved; see memory.Needs.
+func (r *Reader) Allow(reserved int) { r.log.Largest = memory.Allowing(reserved) }
 
 // Scanned returns how many bytes Next has looked at, with those that it has left out.
 func (r *Reader) Scanned() int64 { return r.scanned }

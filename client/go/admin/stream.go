@@ -31,6 +31,9 @@ type Stream struct {
 	TierAfter  time.Duration // older records move to tiered storage
 	TierBytes  int64         // the oldest records move there if a partition has more on disk
 
+	// MaxRecordBytes is the largest size of a record's key, value and headers: at most 16 MiB. None means the default, 1 MiB.
+	MaxRecordBytes int64
+
 	// RemoveSubjects allows Subjects to lack some that the stream captures. Without it, that is an error.
 	RemoveSubjects bool
 	// AllowMorePartitions makes Partitions a minimum, so an application still starts after an operator has added some.
@@ -96,7 +99,8 @@ func (s *Stream) applyTo(st *adminv1.Stream) (paths []string, _ error) {
 	}
 	values := map[string]int64{"partitions": int64(s.Partitions), "replicas": int64(s.Replicas),
 		"keep_latest": int64(s.KeepLatest), "max_age": int64(s.MaxAge), "max_bytes": s.MaxBytes, "max_records": s.MaxRecords,
-		"id_window": int64(s.IDWindow), "tier_after": int64(s.TierAfter), "tier_bytes": s.TierBytes}
+		"id_window": int64(s.IDWindow), "tier_after": int64(s.TierAfter), "tier_bytes": s.TierBytes,
+		"max_record_bytes": s.MaxRecordBytes}
 	if s.AllowMorePartitions {
 		values["partitions"] = max(values["partitions"], int64(st.Partitions))
 	}

@@ -95,8 +95,11 @@ type Stream struct {
 	// The topic configs that Kafka clients have asked for, each as NAME=VALUE, except for cleanup.policy and the limits that are in
 	// retention. Set by the node. CreateStream takes them only with restoring.
 	KafkaSettings []string `protobuf:"bytes,26,rep,name=kafka_settings,json=kafkaSettings,proto3" json:"kafka_settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The largest record that clients may publish, in bytes of its key, value and headers: at most 16 MiB. Default: 0, which means 1 MiB.
+	// Up to 1 MiB, a record must also fit into that size with its subject and about 50 more bytes. A change does not affect stored records.
+	MaxRecordBytes uint32 `protobuf:"varint,27,opt,name=max_record_bytes,json=maxRecordBytes,proto3" json:"max_record_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -309,6 +312,13 @@ func (x *Stream) GetKafkaSettings() []string {
 		return x.KafkaSettings
 	}
 	return nil
+}
+
+func (x *Stream) GetMaxRecordBytes() uint32 {
+	if x != nil {
+		return x.MaxRecordBytes
+	}
+	return 0
 }
 
 // Mirror says which stream a mirror follows. The node does not read these texts.
@@ -1138,7 +1148,7 @@ type UpdateStreamRequest struct {
 	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
-	// id_window, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
+	// id_window, max_record_bytes, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
 	// mirror.origin (no effect unless the stream is a mirror). Without a mask, all fields that are set in stream, except
 	// the last four. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
@@ -2314,7 +2324,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc8\b\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf2\b\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2348,7 +2358,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\tid_window\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bidWindow\x120\n" +
 	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\x12'\n" +
 	"\x0frestore_lineage\x18\x19 \x01(\tR\x0erestoreLineage\x12%\n" +
-	"\x0ekafka_settings\x18\x1a \x03(\tR\rkafkaSettings\"T\n" +
+	"\x0ekafka_settings\x18\x1a \x03(\tR\rkafkaSettings\x12(\n" +
+	"\x10max_record_bytes\x18\x1b \x01(\rR\x0emaxRecordBytes\"T\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +

@@ -11,7 +11,7 @@ import (
 
 // Sizes of the parts of an entry (see the package comment), in bytes.
 const (
-	// MaxEntryBytes is the largest total size of the batches in one entry, and so the size of the largest batch.
+	// MaxEntryBytes is the largest total size of the batches in one entry, unless it has only a large batch.
 	MaxEntryBytes = 1 << 20
 
 	HeaderBytes     = rpc.EntryHeaderBytes
@@ -141,7 +141,7 @@ func ParseHeader(b []byte) (Header, error) {
 	}
 	switch h.Kind {
 	case KindData, KindIDs, KindWindow:
-		if h.Region > MaxEntryBytes {
+		if !h.regionWithin(MaxEntryBytes) {
 			return Header{}, rpc.Malformed("entry", "batches of %d bytes, limit %d", h.Region, MaxEntryBytes)
 		}
 		if h.Term == 0 || h.Number == 0 || h.Follows >= h.Number || h.Batches == 0 || h.Records < h.Batches {
@@ -172,12 +172,17 @@ func ParseHeader(b []byte) (Header, error) {
 		}
 		return h, nil
 	case KindRestored:
-		if h.Term != 0 || h.Follows != 0 || h.Records == 0 || h.Region > maxRestoredBytes || uint64(len(b)) != HeaderBytes+uint64(h.Region) {
+		if h.Term != 0 || h.Follows != 0 || h.Records == 0 || !h.regionWithin(maxRestoredBytes) || uint64(len(b)) != HeaderBytes+uint64(h.Region) {
 			return Header{}, rpc.Malformed("entry", "impossible header %+v of %d bytes", h, len(b))
 		}
 		return h, nil
 	}
 	return Header{}, rpc.Malformed("entry", "kind %d", h.Kind)
+}
+
+// regionWithin reports whether the batches have at most limit bytes, or are one large batch.
+func (h *Header) regionWithin(limit uint32) bool {
+	return h.Region <= limit || h.Batches == 1 && h.Region <= wire.MaxLargeBatch
 }
 
 // checkDescriptors checks that no batch is empty and that the counts add up, because offsets are calculated from them. It also checks that

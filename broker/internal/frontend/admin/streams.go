@@ -40,7 +40,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	p := &adminv1.Stream{Name: st.Name, Id: st.ID, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
-	p.Sealed, p.FormerSubjects = st.Sealed, st.Former
+	p.Sealed, p.FormerSubjects, p.MaxRecordBytes = st.Sealed, st.Former, uint32(st.RecordLimit)
 	if m := st.Mirror; m != nil {
 		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings}
 	}
@@ -185,7 +185,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		return nil, err
 	}
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
-	spec.IDWindow = in.IdWindow.AsDuration()
+	spec.IDWindow, spec.RecordLimit = in.IdWindow.AsDuration(), wire.RecordLimit(in.MaxRecordBytes)
 	if m := in.Mirror; m != nil {
 		spec.Mirror = &cluster.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
 	}
@@ -279,6 +279,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		if in.IdWindow != nil {
 			paths = append(paths, "id_window")
 		}
+		if in.MaxRecordBytes != 0 {
+			paths = append(paths, "max_record_bytes")
+		}
 		if in.Tiering != nil {
 			paths = append(paths, "tiering")
 		}
@@ -309,6 +312,8 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.KeepLatest = &in.KeepLatest
 		case "id_window":
 			update.IDWindow = new(in.IdWindow.AsDuration())
+		case "max_record_bytes":
+			update.RecordLimit = new(wire.RecordLimit(in.MaxRecordBytes))
 		case "tiering":
 			if update.Tiering = tiers; tiers == nil {
 				update.Tiering = &cluster.Tiering{} // nothing more moves

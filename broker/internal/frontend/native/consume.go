@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
@@ -123,7 +124,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.rebalance = cmp.Or(q.Rebalance, m.patience)
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
-		Claims: s.features&wire.FeatureRejoin != 0, Meter: s.reads, Identity: &s.identity}
+		Claims: s.features&wire.FeatureRejoin != 0, Large: s.knowsLarge(), Meter: s.reads, Identity: &s.identity}
 	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
 		s.spend(m.credit)
 		return err
@@ -196,9 +197,11 @@ func (m *consumption) Warn(err *wire.Error) {
 // Deliver implements Client.
 func (m *consumption) Deliver(frame []byte, records uint64) {
 	m.post(func() {
-		defer replica.Frames.Put(&frame)
 		s := m.session
-		s.write(frame)
+		if !s.writeLarge(frame) {
+			s.write(frame)
+			memory.ReuseFrame(frame)
+		}
 		m.spend(len(frame))
 		s.account()
 		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))

@@ -7,6 +7,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/frames"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -61,12 +63,14 @@ type cursor struct {
 	whole      bool   // the client wants no pieces of batches
 	state      cursorState
 	start      wire.Start
-	located    bool   // start has been resolved, so next is known
-	next       uint64 // first offset not yet sent or filtered out
-	announced  uint64 // the next offset that the last RECORDS told the client
-	frameEnd   uint64 // what next will be when the frame that is being built is sent
-	gaveWay    bool   // the loop will call feed
-	watchIndex int    // in watch.cursors, while the cursor waits there
+	located    bool                // start has been resolved, so next is known
+	next       uint64              // first offset not yet sent or filtered out
+	announced  uint64              // the next offset that the last RECORDS told the client
+	frameEnd   uint64              // what next will be when the frame that is being built is sent
+	gaveWay    bool                // the loop will call feed
+	large      int                 // bytes of the entry at next, if that needs memory of its own; otherwise 0
+	memory     *memory.Reservation // for it, during the read
+	watchIndex int                 // in watch.cursors, while the cursor waits there
 
 	// While a reader goroutine has the cursor (state cursorReading), it alone uses these fields.
 	reader    *replica.Reader
@@ -80,9 +84,23 @@ type cursor struct {
 	err       error
 }
 
-// announceEvery is how many offsets may be filtered out before the client gets a RECORDS without records. That tells the client how far the
-// cursor is, so that it does not resume far behind.
-const announceEvery = 1 << 16
+// nextFrame describes the frame that ends where the reader is.
+func (c *cursor) nextFrame() frames.Frame {
+	s := c.session
+	f := frames.Frame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
+		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
+	if fetched, ok := c.sink.(*fetch); ok {
+		f.Check = fetched.check
+	}
+	return f
+}
+
+// build appends the frame to dst, and notes what it has.
+func (c *cursor) build(dst []byte, f frames.Frame, chunk replica.Chunk, high uint64) ([]byte, error) {
+	dst, err := f.Build(dst, chunk, high)
+	c.frameEnd, c.batches, c.records = f.End, f.Batches, f.Records
+	return dst, err
+}
 
 func (c *cursor) readable() bool { return c.next < c.part.High() }
 
@@ -137,7 +155,7 @@ func (c *cursor) feed() {
 		case !c.sink.open():
 			c.wait(cursorStarved)
 			return
-		case !s.mayRead():
+		case !s.mayRead(), c.large > 0 && s.readsLarge:
 			c.wait(cursorParked)
 			return
 		case c.located && !c.readable():
@@ -151,20 +169,22 @@ func (c *cursor) feed() {
 			c.wait(cursorStarved)
 			return
 		}
-		if !c.located {
+		if !c.located || c.large > 0 {
 			c.read(room)
 			return
 		}
 		limit := c.part.High()
 		c.reader.Seek(c.next)
+		c.reader.Allow(0)
 		chunk, hot := c.reader.NextHot(limit, min(room, replica.ChunkBytes))
-		if !hot || c.cutNeeded(chunk) {
+		frame := c.nextFrame()
+		if !hot || frame.CutNeeded(chunk) {
 			c.read(room)
 			return
 		}
 		at := len(s.output())
 		var err error
-		s.out, err = c.build(s.out, chunk, limit)
+		s.out, err = c.build(s.out, frame, chunk, limit)
 		c.deliver(len(s.out)-at, err)
 	}
 }
@@ -316,7 +336,7 @@ func (c *cursor) hold(bytes int64) {
 func (c *cursor) closeReader() {
 	c.hold(0)
 	if c.reader != nil && c.cold {
-		c.session.server.readers.submit(job{close: c.reader})
+		c.session.server.readers.Submit(job{close: c.reader})
 	} else if c.reader != nil {
 		c.reader.Close()
 	}
@@ -326,9 +346,7 @@ func (c *cursor) closeReader() {
 
 // releaseFrame returns the frame's buffer for reuse.
 func (c *cursor) releaseFrame() {
-	if b := c.frame; b != nil {
-		replica.Frames.Put(&b)
-	}
+	memory.ReuseFrame(c.frame)
 	c.frame = nil
 }
 
@@ -336,17 +354,31 @@ func (c *cursor) releaseFrame() {
 func (c *cursor) read(room int) {
 	c.ask = min(room, replica.ChunkBytes)
 	c.sink.reserve(c.ask)
+	if s := c.session; c.large > 0 {
+		c.state, s.readsLarge = cursorReading, true
+		c.memory = s.server.Memory.LargeOut.Reserve(c.large, func() { s.loop.post(func() { c.contained((*cursor).readLarge) }) })
+		return
+	}
 	c.hold(wire.MaxBatch) // a read returns one whole entry, however few bytes it asks for
+	c.submit()
+}
+
+// readLarge goes on with read when there is memory.
+func (c *cursor) readLarge() {
+	if c.state == cursorEnded {
+		c.readDone()
+		return
+	}
 	c.submit()
 }
 
 func (c *cursor) submit() {
 	c.state = cursorReading
 	if c.distant() {
-		c.session.server.storeReaders.submit(job{cursor: c})
+		c.session.server.storeReaders.Submit(job{cursor: c})
 		return
 	}
-	c.session.server.readers.submit(job{cursor: c})
+	c.session.server.readers.Submit(job{cursor: c})
 }
 
 // run does the cursor's work off the loop. A panic becomes the error of this read.
@@ -363,7 +395,7 @@ func (c *cursor) run() {
 		return
 	}
 	if c.frame == nil {
-		c.frame = *replica.Frames.Get().(*[]byte)
+		c.frame = memory.Frame()
 	}
 	c.frame = c.frame[:0]
 	c.err = c.readFrame()
@@ -378,17 +410,25 @@ func (c *cursor) readFrame() error {
 	}
 	limit := c.part.High()
 	c.reader.Seek(c.next)
+	c.reader.Allow(c.large)
 	chunk, err := c.reader.Next(limit, c.ask)
-	c.cold = c.reader.Holds()
 	if err == nil {
-		c.frame, err = c.build(c.frame, chunk, limit)
+		c.frame, err = c.build(c.frame, c.nextFrame(), chunk, limit)
 	}
+	if c.large > 0 {
+		c.reader.Leave() // it would keep a copy of the entry
+	}
+	c.cold = c.reader.Holds()
 	return err
 }
 
 // readDone takes the cursor back from its reader goroutine. It runs on the loop.
 func (c *cursor) readDone() {
 	c.sink.release(c.ask)
+	if reserved := c.memory; reserved != nil {
+		c.memory, c.session.readsLarge = nil, false
+		defer reserved.Release() // after the output has its own reservation
+	}
 	c.ask = 0
 	if c.state == cursorEnded || c.session.state == stateClosed {
 		c.state = cursorEnded
@@ -404,7 +444,9 @@ func (c *cursor) readDone() {
 	case c.releasing:
 		c.releasing = false
 	case c.err != nil:
-		c.fail(c.err)
+		if c.large = memory.Needs(c.err); c.large == 0 {
+			c.fail(c.err)
+		}
 	case !c.located:
 		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
 	case len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
@@ -420,7 +462,9 @@ func (c *cursor) readDone() {
 // sendFrame adds the frame that a reader goroutine has built to the session's output.
 func (c *cursor) sendFrame() {
 	s, size := c.session, len(c.frame)
-	if out := s.output(); len(out) == 0 {
+	if c.large = 0; s.writeLarge(c.frame) {
+		c.frame = nil
+	} else if out := s.output(); len(out) == 0 {
 		s.out, c.frame = c.frame, out // swapped, not copied
 	} else {
 		s.out = append(out, c.frame...)

@@ -24,7 +24,8 @@ const (
 // progress is what checkDeadlines remembers about a session.
 type progress struct {
 	frameBegan  time.Time // when the frame that is arriving began; zero if none is
-	written     int64     // bytes ever given to gnet
+	consumed    int64     // bytes ever taken from gnet
+	written     int64     // bytes ever given to gnet, or to outbound.queue
 	taken       int64     // of written, the bytes that the client had taken at takenAt
 	takenAt     time.Time // zero while nothing waits
 	takenBefore int64     // of written, the bytes that the client had taken when tookNothing was last called
@@ -70,7 +71,7 @@ func (s *session) checkDeadlines(now time.Time) {
 		}
 	case silent > s.idleTimeout():
 		s.timeOut(env.ClosedIdle, "nothing came for %s: send PING if there is nothing else to send", s.idleTimeout())
-	case s.frameLate(now, silent, cfg.FrameTimeout):
+	case s.frameLate(now, silent, cfg.FrameTimeout), s.uploadLate(now, cfg.FrameTimeout):
 		s.timeOut(env.ClosedFrame, "a frame has not arrived completely within %s: send it without pauses", cfg.FrameTimeout)
 	}
 }
@@ -79,11 +80,17 @@ func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
 	if s.progress.frameBegan.IsZero() {
 		return false
 	}
-	age, slowest := now.Sub(s.progress.frameBegan), float64(slowestFrame)
-	if s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2 { // the others need the memory
+	needed := s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2
+	return tooSlow(int64(s.conn.InboundBuffered()), now.Sub(s.progress.frameBegan), silent, limit, needed)
+}
+
+// tooSlow judges a frame of which so many bytes have arrived. needed says that others need its memory.
+func tooSlow(got int64, age, silent, limit time.Duration, needed bool) bool {
+	slowest := float64(slowestFrame)
+	if needed {
 		limit, slowest = limit/8, slowest*8
 	}
-	return silent > limit || age > limit && float64(s.conn.InboundBuffered()) < slowest*age.Seconds()
+	return silent > limit || age > limit && float64(got) < slowest*age.Seconds()
 }
 
 // stuck reports whether the client has left its output for too long. Bytes that the kernel holds count as not taken: gnet sees that a
@@ -95,7 +102,7 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 		p.takenAt = time.Time{}
 		return false
 	}
-	if s.server.Outbound.Load() > s.server.Config().OutboundMemory { // the others need the memory
+	if s.server.Outbound.Load() > s.server.Config().OutboundMemory || s.queue.Large() > 0 && s.server.Memory.LargeOut.Crowded() { // the others need the memory
 		limit /= 8
 	}
 	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/frames"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -16,8 +18,8 @@ import (
 type fetch struct {
 	request
 	cursor   *cursor
-	filter   string     // that the client gave; empty: it reads all subjects of the stream
-	check    *readCheck // only without a filter
+	filter   string        // that the client gave; empty: it reads all subjects of the stream
+	check    *frames.Check // only without a filter
 	maxBytes int
 	deadline time.Time
 	timer    *time.Timer
@@ -80,12 +82,20 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 	return p.Stream().AllSubjects()
 }
 
+// newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
+func (s *session) newReadCheck(allowed *cluster.Stream) *frames.Check {
+	if s.caller.ReadsAll() {
+		return nil
+	}
+	return &frames.Check{Guard: s.server.guard, Who: s.identity, Allowed: allowed}
+}
+
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.
 func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) error {
 	if p.Gone.Load() { // since a moment ago, and session.forget has not seen this fetch
 		return s.server.replicas.GoneError(p)
 	}
-	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
+	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
 	c := &cursor{session: s, part: p, corr: corr, start: q.Start, whole: q.MaxBytes == wire.WholeBatches}

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -19,7 +20,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 				"of each key can find them by key", p.Stream().Name)}
 	}
 	wanted, least := q.Read, q.MinOffset
-	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
+	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
 	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), q.Below, s.frameLimit-frameHead
@@ -29,7 +30,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	if s.conversations[corr] == nil && !behind() && below == 0 {
 		high := p.High() // read first, so the answer has all records of the key below it
 		if runs, ok := p.CachedHistory([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {
-			s.sendLatest(corr, p, high, 0, runs)
+			s.sendLatest(corr, p, high, 0, runs...)
 			return nil
 		}
 	}
@@ -47,22 +48,24 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: high,
 				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", least, high)}
 		}
-		runs, next, err = p.History(key, subject, count, below, room)
-		return err
+		return s.server.Memory.LargeOut.Read(ctx, func(largest int) (err error) {
+			runs, next, err = p.History(key, subject, latest.Page{Count: count, Below: below, MaxBytes: room, Largest: largest})
+			return err
+		})
 	}, func() {
 		if err := s.authorize(auth.Read, "", p.Stream().AllSubjects()...); err != nil { // the rules may have changed
 			s.refuseRequest(corr, err)
 			return
 		}
-		s.sendLatest(corr, p, high, next, runs)
+		s.sendLatest(corr, p, high, next, runs...)
 	})
 }
 
 // sendLatest answers a FETCH for the newest records of a key. next is that of latest.Keeper.GetPage.
-func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint64, runs []*wire.Run) {
+func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint64, runs ...*wire.Run) {
 	check := s.newReadCheck(p.Stream())
 	for _, run := range runs {
-		if err := check.batches(run.Batches); err != nil {
+		if err := check.Batches(run.Batches); err != nil {
 			s.refuseRequest(corr, err)
 			return
 		}
@@ -74,11 +77,7 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint6
 	if s.features&wire.FeatureScattered != 0 && p.Scattered() {
 		h.Next = wire.NextScattered
 	}
-	out, at := wire.BeginRecords(s.output(), corr, &h)
-	for _, run := range runs {
-		out = s.appendRun(out, run)
-	}
-	s.out = wire.EndRecords(out, at)
+	s.sendRuns(corr, p, &h, runs)
 }
 
 // fetchNewest serves a FETCH for the newest record of each key.
@@ -91,7 +90,7 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	case q.Start.From != wire.FromFirst && q.Start.From != wire.FromOffset:
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the newest records of all keys are read from the first record or an offset"}
 	}
-	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
+	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
 	from, read, least := q.Start.Value, q.Read, q.MinOffset
@@ -104,7 +103,11 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 				return err
 			}
 		}
-		if runs, next, high, err = p.Newest(from, what); err != nil {
+		if err := s.server.Memory.LargeOut.Read(ctx, func(largest int) (err error) {
+			what.Largest = largest
+			runs, next, high, err = p.Newest(from, what)
+			return err
+		}); err != nil {
 			return err
 		}
 		if from > high || read == wire.ReadMinOffset && high <= least {
@@ -119,25 +122,43 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		}
 		h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: p.Start(), HighWatermark: high,
 			First: min(from, next), Next: next}
-		out, at := wire.BeginRecords(s.output(), corr, &h)
+		all := make([]*wire.Run, len(runs))
 		for i := range runs {
-			out = s.appendRun(out, &runs[i])
+			all[i] = &runs[i]
 		}
-		s.out = wire.EndRecords(out, at)
+		s.sendRuns(corr, p, &h, all)
 	})
 }
 
-// appendRun appends a run to a RECORDS frame, and counts it for the client.
-func (s *session) appendRun(out []byte, run *wire.Run) []byte {
-	for rest := run.Batches; len(rest) > 0; {
-		b, err := wire.ParseBatch(rest)
-		if err != nil { // the client reports it
-			break
+// sendRuns answers with a RECORDS frame, and counts it for the client.
+func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHeader, runs []*wire.Run) {
+	for _, run := range runs {
+		if at, large := run.FirstLarge(); large && !s.knowsLarge() {
+			s.refuseRequest(corr, wire.TooOld(p.About(""), at))
+			return
 		}
-		s.countRead(int(b.Count), len(b.Bytes))
-		rest = rest[len(b.Bytes):]
 	}
-	return run.AppendTo(out)
+	out, large := s.output(), latest.Size(runs...) >= memory.LargeBytes
+	if large {
+		out = nil
+	}
+	out, at := wire.BeginRecords(out, corr, h)
+	for _, run := range runs {
+		for rest := run.Batches; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil { // the client reports it
+				break
+			}
+			s.countRead(int(b.Count), len(b.Bytes))
+			rest = rest[len(b.Bytes):]
+		}
+		out = run.AppendTo(out)
+	}
+	if out = wire.EndRecords(out, at); !large {
+		s.out = out
+	} else if !s.writeLarge(out) {
+		s.write(out)
+	}
 }
 
 // frameHead is more than a RECORDS frame has besides its runs.

@@ -54,7 +54,7 @@ func (s *session) traffic() {
 		}
 		if used > 0 { // gnet takes 0 for everything
 			_, _ = s.conn.Discard(used)
-			moved = true
+			moved, s.progress.consumed = true, s.progress.consumed+int64(used)
 		}
 		if over {
 			s.giveWay()
@@ -125,19 +125,25 @@ func (s *session) step(b []byte) (n int, err error) {
 	if s.state == stateSniff {
 		return s.sniff(b)
 	}
+	if s.need = 1; s.missing > 0 {
+		return s.receive(b)
+	}
+	if frameSize(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
+		if n, err := s.beginUpload(b); n > 0 || err != nil {
+			return n, err
+		}
+	}
 	limit := wire.MaxHelloFrame
 	if s.state != stateHello {
 		limit = wire.DefaultFrameLimit
 	}
 	f, n, err := wire.Decode(b, limit)
 	if err != nil {
-		s.need = 1
 		if errors.Is(err, wire.ErrShort) {
 			s.need = frameSize(b)
 		}
 		return 0, err
 	}
-	s.need = 1
 	if s.state == stateHello {
 		return n, s.hello(f)
 	}
@@ -202,4 +208,4 @@ func (s *session) discard() {
 }
 
 // mostIgnored is how many bytes a client may send after it was refused: twice what a producer may have in flight, at least 8 MiB.
-func (s *session) mostIgnored() int64 { return max(2*s.inFlightLimit(), 8<<20) }
+func (s *session) mostIgnored() int64 { return max(2*s.inFlightLimit(), 8<<20) + int64(s.missing) }

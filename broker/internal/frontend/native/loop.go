@@ -239,7 +239,7 @@ func (l *Loop) buffer() []byte {
 }
 
 func (l *Loop) release(b []byte) {
-	if l.freeSize+cap(b) <= int(min(freeBytes, l.server.Config().OutboundMemory/8)) {
+	if b != nil && l.freeSize+cap(b) <= int(min(freeBytes, l.server.Config().OutboundMemory/8)) {
 		l.free = append(l.free, b[:0])
 		l.freeSize += cap(b)
 	}

@@ -24,7 +24,7 @@ type metering struct {
 	told         wire.Rates   // in the last RATES
 }
 
-// slowed is a PUBLISH that waits for the rate of a quota.
+// slowed is a PUBLISH or an ANNOUNCE that waits for the rate of a quota.
 type slowed struct {
 	producer *producer
 	frame    wire.Frame
@@ -46,7 +46,7 @@ func (s *session) tellRates(first bool) {
 }
 
 // slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now.
-func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
+func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64) bool {
 	if len(s.slowed) == 0 && s.meter.Delay(quota.Store) == 0 {
 		return false
 	}
@@ -64,7 +64,7 @@ func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
 		}
 	}
 	if err != nil {
-		p.refuseBatch(b, size, err)
+		p.refuseBatch(sequence, size, err)
 		return true
 	}
 	f.Body = bytes.Clone(f.Body)
@@ -115,12 +115,16 @@ func (s *session) serveSlowed() {
 		s.inFlight -= int64(len(w.frame.Body))
 		p.waiting--
 		if open {
-			b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
 			var refusal error
 			if s.state == stateDraining {
 				refusal = env.ErrDraining
 			}
-			p.store(&b, conditions, int64(len(w.frame.Body)), refusal)
+			if a := (wire.Announce{}); w.frame.Op == wire.OpAnnounce && a.Decode(w.frame.Body) == nil {
+				p.expect(a, p.open())
+			} else {
+				b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
+				p.store(&b, conditions, int64(len(w.frame.Body)), nil, refusal)
+			}
 			if p.closing && p.waiting == 0 {
 				p.finish()
 			}

@@ -4,16 +4,19 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/trickle"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 // outbound is what a session knows of the bytes that go to its client.
 type outbound struct {
-	out       []byte // not yet given to gnet
-	touched   bool   // the session stands in loop.touched: flush will be called
-	final     int    // bytes of out up to the end of the error that ends the connection
-	accounted int64  // bytes of this session in Env.Outbound
-	fast      bool   // the client takes what is sent, so the kernel may buffer more for it
+	out       []byte        // not yet given to gnet
+	queue     trickle.Queue // output before out that gnet gets later, because it has a large frame
+	touched   bool          // the session stands in loop.touched: flush will be called
+	final     int           // bytes of out up to the end of the error that ends the connection
+	accounted int64         // bytes of this session in Env.Outbound
+	fast      bool          // the client takes what is sent, so the kernel may buffer more for it
 }
 
 // output is the session's output, to append to.
@@ -26,6 +29,38 @@ func (s *session) output() []byte {
 }
 
 func (s *session) write(b []byte) { s.out = append(s.output(), b...) }
+
+// writeLarge adds a frame to the output, and takes it over, if the frame is large. It reports whether it was.
+func (s *session) writeLarge(frame []byte) bool {
+	if len(frame) < memory.LargeBytes {
+		return false
+	}
+	if s.touch(); s.state < stateClosing {
+		s.progress.written += int64(len(s.out) + len(frame))
+		s.queue.Append(s.out)
+		s.queue.Keep(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
+		s.out = s.out[:0]
+	}
+	return true
+}
+
+// trickle writes as much of the queue as the socket takes. Then the loop comes back for the rest.
+func (s *session) trickle() {
+	for s.queue.Len() > 0 && s.conn.OutboundBuffered() == 0 {
+		before := s.queue.Len()
+		n, err := s.queue.WritePiece(s.conn)
+		if err != nil || s.state == stateClosed {
+			return
+		}
+		if s.progress.written += int64(n - (before - s.queue.Len())); s.loop.over() { // TLS adds bytes
+			s.loop.yield(func() { s.contained((*session).touch); s.loop.flush() })
+			return
+		}
+	}
+	if s.queue.Len() > 0 {
+		s.unparkLater()
+	}
+}
 
 func (s *session) touch() {
 	if !s.touched {
@@ -55,12 +90,9 @@ func (s *session) flush() {
 		// Later answers are dropped: after a write to a client that has closed, TCP would discard the error that the client has yet to read.
 		s.out, s.final = s.out[:s.final], 0
 	}
-	if out := s.out; len(out) > 0 {
+	if out := s.out; len(out)+s.queue.Len() > 0 {
 		s.out = nil
-		n, err := s.conn.Write(out) // may close the session before it returns
-		s.progress.written += int64(n)
-		s.loop.release(out)
-		if err != nil || s.state == stateClosed {
+		if err := s.send(out); err != nil || s.state == stateClosed {
 			return
 		}
 		s.account()
@@ -77,6 +109,20 @@ func (s *session) flush() {
 		s.discard()
 		s.shut()
 	}
+}
+
+// send writes out after the queue, and releases it. It may close the session.
+func (s *session) send(out []byte) (err error) {
+	n := len(out)
+	if s.queue.Len() == 0 {
+		n, err = s.conn.Write(out)
+	} else {
+		s.queue.Append(out)
+		s.trickle()
+	}
+	s.progress.written += int64(n)
+	s.loop.release(out)
+	return err
 }
 
 // closeAfterOutput has the connection end when the client has what is in the output now.
@@ -109,15 +155,18 @@ func (s *session) shut() {
 // lingering is how long a client may take to close after the node's direction has ended.
 const lingering = 2 * time.Second
 
-// unsent is how many bytes gnet keeps that the client has not taken.
-func (s *session) unsent() int { return s.conn.OutboundBuffered() }
+// unsent is how many bytes of flushed output the client has not taken.
+func (s *session) unsent() int { return s.conn.OutboundBuffered() + s.queue.Len() }
+
+// outboundBytes is how many bytes of the session count in Env.Outbound. Large frames have their own budget.
+func (s *session) outboundBytes() int64 { return int64(s.backlog()-s.queue.Large()) + s.held }
 
 // backlog is the bytes of answers that the client has not taken.
 func (s *session) backlog() int { return len(s.out) + s.unsent() }
 
 // leavesMuch reports whether the client has left more than it may.
 func (s *session) leavesMuch() bool {
-	return int64(s.unsent()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
+	return int64(s.unsent()-s.queue.Large()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
 }
 
 // account brings the node's count of unsent bytes up to date with this session's.
@@ -125,7 +174,7 @@ func (s *session) account() {
 	if s.state == stateClosed {
 		return
 	}
-	s.charge(int64(s.backlog()) + s.held)
+	s.charge(s.outboundBytes())
 }
 
 // charge has Env.Outbound count so many bytes for this session.

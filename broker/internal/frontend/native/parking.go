@@ -16,12 +16,17 @@ type reading struct {
 	parked     []*cursor // wait for the client to read, or for memory
 	ended      int       // of parked, have ended meanwhile
 	unparking  bool      // the session stands in loop.parked
+	readsLarge bool      // a cursor reads a large entry, or waits for its memory: the others wait with theirs
 	budgets    prefetch.Budgets
 }
 
 // park has the cursor wait until its client has read something, or the node has memory again.
 func (s *session) park(c *cursor) {
 	s.parked = append(s.parked, c)
+	s.unparkLater()
+}
+
+func (s *session) unparkLater() {
 	if !s.unparking {
 		s.unparking = true
 		s.loop.park(s)
@@ -33,6 +38,9 @@ func (s *session) unpark() {
 	if s.state == stateClosed {
 		s.parked = nil
 		return
+	}
+	if s.queue.Len() > 0 {
+		s.touch() // flush writes more of it
 	}
 	for range len(s.parked) {
 		if len(s.parked) == 0 || s.state >= stateClosing || s.loop.over() || !s.mayRead() {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
@@ -20,9 +21,10 @@ type producer struct {
 	corr    uint32
 	*engine.Producer
 
-	closing bool // CLOSE came: OK follows the last answer
-	waiting int  // batches not yet answered
-	overrun bool // a batch had no room to wait for the rate of a quota
+	closing bool    // CLOSE came: OK follows the last answer
+	waiting int     // batches not yet answered
+	overrun bool    // a batch had no room to wait for the rate of a quota
+	upload  *upload // nil: no batch is announced
 	ack     wire.Ack
 	gather  bool // ack holds a range that is not written yet
 
@@ -34,7 +36,8 @@ type publication struct {
 	engine.Batch
 	producer *producer
 	bytes    int64
-	span     *telemetry.Span // nil: not traced
+	memory   *memory.Reservation // of a large batch, which does not count in session.inFlight
+	span     *telemetry.Span     // nil: not traced
 }
 
 // contained calls done. A panic in it ends the producer's session, and no other.
@@ -47,7 +50,9 @@ func (p *producer) contained(pub *publication) {
 // or when the next range does not continue it.
 func (p *producer) done(pub *publication) {
 	s := p.session
-	s.inFlight -= pub.bytes
+	if pub.memory.Release(); pub.memory == nil {
+		s.inFlight -= pub.bytes
+	}
 	p.waiting--
 	p.count(pub)
 	if pub.Err != nil {
@@ -132,6 +137,7 @@ func (p *producer) refuse(sequence uint64, err error) {
 
 // end implements conversation.
 func (p *producer) end() {
+	p.dropUpload()
 	p.session.loop.count.Producers.Add(-1)
 	if p.session.last == p {
 		p.session.last = nil
@@ -141,6 +147,10 @@ func (p *producer) end() {
 // close serves CLOSE. OK follows the answers to the batches in flight.
 func (p *producer) close() {
 	p.closing = true
+	if u := p.upload; u != nil {
+		p.dropUpload()
+		p.refuseBatch(u.Sequence, int64(u.BodyBytes), p.open())
+	}
 	if p.waiting == 0 {
 		p.finish()
 	}
@@ -156,51 +166,69 @@ func (p *producer) finish() {
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, p.corr)
 }
 
-// publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is answered on the producer.
-func (s *session) publish(f wire.Frame) error {
-	p := s.last
-	if p == nil || s.lastCorr != f.Corr {
-		var ok bool
-		if p, ok = s.conversations[f.Corr].(*producer); !ok {
-			// The connection goes on: a client may send batches before it has read that its OPEN was refused.
+// producerOf returns the producer that a frame is for. If there is none, it tells the client. The connection goes on: a
+// client may send batches before it has read that its OPEN was refused.
+func (s *session) producerOf(f wire.Frame) *producer {
+	if s.last == nil || s.lastCorr != f.Corr {
+		p, ok := s.conversations[f.Corr].(*producer)
+		if !ok {
 			s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
-				Message: fmt.Sprintf("PUBLISH on Corr %d: no producer is open there", f.Corr)})
+				Message: fmt.Sprintf("%s on Corr %d: no producer is open there", f.Op, f.Corr)})
 			return nil
 		}
 		s.last, s.lastCorr = p, f.Corr
 	}
+	return s.last
+}
+
+// publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is answered on the producer.
+func (s *session) publish(f wire.Frame) error {
+	p := s.producerOf(f)
+	if p == nil {
+		return nil
+	}
 	b, conditions, err := parsePublish(f)
+	uploaded := s.arriving.Body != nil
+	if err == nil && b.Large() && !uploaded {
+		err = &wire.TooLargeError{What: "batch", Size: uint64(len(b.Bytes)), Limit: wire.MaxBatch}
+	}
 	if err != nil {
 		return err
 	}
 	s.client.Published(int(b.Count), len(f.Body))
 	s.tellRates(false)
-	if size := int64(len(f.Body)); !s.slowDown(p, f, &b) {
-		p.store(&b, conditions, size, p.takes(size))
+	if size := int64(len(f.Body)); uploaded { // its ANNOUNCE has waited for the rate
+		p.store(&b, conditions, size, p.takeUpload(), p.open())
+	} else if !s.slowDown(p, f, b.Sequence) {
+		p.store(&b, conditions, size, nil, p.takes(size))
 	}
 	return nil
 }
 
 // refuseBatch answers a batch that does not get to the log.
-func (p *producer) refuseBatch(b *wire.Batch, size int64, err error) {
+func (p *producer) refuseBatch(sequence uint64, size int64, err error) {
 	s := p.session
 	s.costly = true
 	s.loop.count.RefusedBatch(s.server.CodeOf(err), size)
 	p.flushAck() // the answers keep the order of the sequences
-	p.refuse(b.Sequence, err)
+	p.refuse(sequence, err)
 }
 
-// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine.
-func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64, refusal error) {
+// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine. u may be nil.
+func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64, u *upload, refusal error) {
 	s := p.session
 	pub := s.server.publications.Get().(*publication)
 	if refusal == nil {
 		refusal = p.admit(b, conditions, &pub.Batch)
 	}
+	if u != nil {
+		pub.memory, pub.Buffer = u.memory, u.buffer
+	}
 	if refusal != nil {
+		pub.memory.Release()
 		*pub = publication{}
 		s.server.publications.Put(pub)
-		p.refuseBatch(b, size, refusal)
+		p.refuseBatch(b.Sequence, size, refusal)
 		return
 	}
 	s.meter.Charge(quota.Store, int(b.Count), int(size))
@@ -210,7 +238,9 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 		pub.span = s.server.Tracer.Publish(p.Partition().Stream().Name, p.Partition().Number, b.Count, len(b.Bytes))
 		pub.Times = &pub.span.Times
 	}
-	s.inFlight += pub.bytes
+	if u == nil {
+		s.inFlight += pub.bytes
+	}
 	p.waiting++
 	s.loop.shared = true
 	err := p.Append(&pub.Batch, b.Bytes)
@@ -233,15 +263,22 @@ func parsePublish(f wire.Frame) (wire.Batch, *wire.Conditions, error) {
 	return b, &conditions, err
 }
 
-// takes returns an error unless the connection takes one more batch.
-func (p *producer) takes(size int64) error {
-	s := p.session
+// open returns an error if the producer or its connection is about to end.
+func (p *producer) open() error {
 	switch {
 	case p.closing:
 		return &wire.Error{Code: wire.CodeState, Message: "PUBLISH after CLOSE"}
-	case s.state == stateDraining:
+	case p.session.state == stateDraining:
 		return env.ErrDraining
+	}
+	return nil
+}
 
+// takes returns an error unless the connection takes one more batch.
+func (p *producer) takes(size int64) error {
+	switch s, err := p.session, p.open(); {
+	case err != nil:
+		return err
 	case p.waiting >= wire.MaxInFlightBatches:
 		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: wire.MaxInFlightBatches,
 			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.waiting, wire.MaxInFlightBatches)}

@@ -82,6 +82,7 @@ type session struct {
 	inFlight int64       // bytes of batches that are not answered
 
 	inbound
+	uploads
 	outbound
 	reading
 	metering
@@ -231,7 +232,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth)
+		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -307,7 +308,7 @@ func (s *session) knowsVersion(f wire.Frame) bool {
 
 // frame serves one frame after WELCOME. If it returns an error, the error ends the connection.
 func (s *session) frame(f wire.Frame) error {
-	if !f.Op.Known() || f.Version != 0 && !s.knowsVersion(f) {
+	if !f.Op.Known() || f.Op == wire.OpAnnounce && !s.knowsLarge() || f.Version != 0 && !s.knowsVersion(f) {
 		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr,
 			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version)})
 		return nil
@@ -322,6 +323,8 @@ func (s *session) frame(f wire.Frame) error {
 	switch f.Op { // first the frames of the connection itself and of open conversations
 	case wire.OpPublish:
 		return s.publish(f)
+	case wire.OpAnnounce:
+		return s.announce(f)
 	case wire.OpCredit:
 		return s.creditFrame(f)
 	case wire.OpPing:
@@ -421,6 +424,7 @@ func (s *session) closed(err error) {
 	}
 	s.state = stateClosed
 	s.out = nil
+	s.queue.Clear()
 	delete(s.loop.sessions, s)
 	s.uncount()
 	s.client.Remove()

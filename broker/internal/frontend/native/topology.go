@@ -81,7 +81,7 @@ func (s *session) topologyWith(state *cluster.State, streams []*cluster.Stream, 
 	return s.server.topologyWith(s.side, s.topologyVersion(), s.features, state, streams, looked)
 }
 
-const newestTopology = 4
+const newestTopology = 5
 
 // topologyVersion is the version of the TOPOLOGY frames that the client gets.
 func (s *session) topologyVersion() uint8 {
@@ -94,6 +94,8 @@ func (s *session) topologyVersion() uint8 {
 		return 2
 	case s.features&wire.FeatureLastTime == 0:
 		return 3
+	case !s.knowsLarge():
+		return 4
 	}
 	return newestTopology
 }
@@ -103,6 +105,7 @@ func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Feat
 	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
 		info := srv.replicas.Describe(st, looked)
+		info.RecordLimit = st.RecordLimit
 		if version > 2 && features&wire.FeatureScattered != 0 && replica.Scattered(st) {
 			info.Bits |= wire.StreamScattered
 		}

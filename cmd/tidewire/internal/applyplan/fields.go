@@ -42,7 +42,7 @@ func (s *Stream) field(setting streamsettings.Setting) (f field) {
 	case streamsettings.Count:
 		f = count(setting.Key, &n, setting.Least, cmp.Or(setting.Most, math.MaxUint64))
 	case streamsettings.Bytes:
-		f = single(setting.Key, &n, parseBytes, bytesText)
+		f = single(setting.Key, &n, func(text string) (uint64, error) { return setting.CheckBytes(parseBytes(text)) }, bytesText)
 	case streamsettings.Duration:
 		f = single(setting.Key, &n, func(text string) (uint64, error) {
 			d, err := parseDuration(text, cmp.Or(time.Duration(setting.Most), math.MaxInt64))

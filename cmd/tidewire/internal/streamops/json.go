@@ -1,6 +1,7 @@
 package streamops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -27,6 +28,7 @@ type StreamJSON struct {
 	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
 	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
+	RecordSize uint32          `json:"max_record_bytes,omitempty" doc:"the largest record that clients may publish; missing: 1 MiB"`
 	Kafka      []string        `json:"kafka_settings,omitempty" doc:"topic configs that Kafka clients have asked for, each as NAME=VALUE"`
 	NATSName   string          `json:"nats_name,omitempty" doc:"the name by which NATS clients know the stream, if it is another one"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
@@ -76,7 +78,7 @@ type ReplicaJSON struct {
 
 func ToJSON(st *client.Stream) StreamJSON {
 	out := StreamJSON{Name: st.Name, ID: st.ID, Subjects: st.Subjects, Created: st.Created.UTC(), Replicas: st.Replicas,
-		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted,
+		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted, RecordSize: uint32(st.MaxRecordBytes),
 		Records: st.Records(), Bytes: st.Bytes(), Unknown: UnknownPartitions(st), Partitions: []PartitionJSON{}}
 	for _, p := range st.Partitions {
 		out.Partitions = append(out.Partitions, PartitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, p.Skipped, nil})
@@ -87,7 +89,8 @@ func ToJSON(st *client.Stream) StreamJSON {
 // FromAdmin is a stream of the admin API as the client's.
 func FromAdmin(s *adminv1.Stream) client.Stream {
 	st := client.Stream{Name: s.Name, ID: s.Id, Subjects: s.Subjects, Created: s.CreateTime.AsTime(), Replicas: int(s.Replicas),
-		MaxAge: s.Retention.GetMaxAge().AsDuration(), MaxBytes: s.Retention.GetMaxBytes(), MaxRecords: s.Retention.GetMaxRecords(), Deleted: s.DeleteTime != nil}
+		MaxAge: s.Retention.GetMaxAge().AsDuration(), MaxBytes: s.Retention.GetMaxBytes(), MaxRecords: s.Retention.GetMaxRecords(), Deleted: s.DeleteTime != nil,
+		MaxRecordBytes: int(s.MaxRecordBytes)}
 	for _, p := range s.PartitionStates {
 		st.Partitions = append(st.Partitions, client.Partition{Number: p.Number, Leader: p.Leader, Epoch: p.Epoch,
 			LogStart: p.StartOffset, HighWatermark: p.HighWatermark, Bytes: p.Bytes, Skipped: p.SkippedOffsets})
@@ -112,7 +115,7 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 // SetSettings fills in the settings that only the admin API tells. s may be nil.
 func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	j.KeepLatest, j.KeepsWhenFull, j.Kafka = s.GetKeepLatest(), s.GetKeepsWhenFull(), s.GetKafkaSettings()
-	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
+	j.IDWindow, j.RecordSize = s.GetIdWindow().AsDuration().Seconds(), cmp.Or(s.GetMaxRecordBytes(), j.RecordSize)
 	if name := importnames.NATSName(s.GetName(), s.GetNatsSettings()); name != s.GetName() {
 		j.NATSName = name
 	}
@@ -125,6 +128,9 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 	}
 	if window := time.Duration(j.IDWindow * float64(time.Second)); window > 0 {
 		facts = append(facts, []string{"ids", "it remembers ids for " + prose.Duration(window)})
+	}
+	if j.RecordSize > 0 {
+		facts = append(facts, []string{"record size", "it takes records of up to " + prose.Size(uint64(j.RecordSize))})
 	}
 	topic, _ := kafkatopic.Parse(j.Kafka) // a newer node may know more of them
 	if lag := topic.CompactionLag(); lag > 0 && j.KeepLatest > 0 {

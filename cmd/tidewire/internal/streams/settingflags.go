@@ -81,7 +81,7 @@ func (f *settingFlag) Set(text string) (err error) {
 	case streamsettings.Count:
 		f.value, err = config.ParseCount(text)
 	case streamsettings.Bytes:
-		f.value, err = config.ParseBytes(text)
+		f.value, err = f.CheckBytes(config.ParseBytes(text))
 	case streamsettings.Duration:
 		f.value, err = f.parseDuration(text)
 	case streamsettings.Switch:

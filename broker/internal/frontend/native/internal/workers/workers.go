@@ -1,0 +1,61 @@
+// Package workers runs jobs in a fixed number of goroutines.
+package workers
+
+import "sync"
+
+// Pool runs jobs in the order of their arrival. The caller bounds how many wait.
+type Pool[Job any] struct {
+	mu    sync.Mutex // guards queue and close
+	more  sync.Cond
+	queue []Job
+	close bool
+	wg    sync.WaitGroup
+}
+
+// Start starts n goroutines. Each calls begin once, and then run for its jobs.
+func Start[Job any](n int, begin func(), run func(Job)) *Pool[Job] {
+	p := &Pool[Job]{}
+	p.more.L = &p.mu
+	for range n {
+		p.wg.Go(func() {
+			begin()
+			for j, ok := p.next(); ok; j, ok = p.next() {
+				run(j)
+			}
+		})
+	}
+	return p
+}
+
+// Submit queues a job. It never blocks.
+func (p *Pool[Job]) Submit(j Job) {
+	p.mu.Lock()
+	p.queue = append(p.queue, j)
+	p.mu.Unlock()
+	p.more.Signal()
+}
+
+func (p *Pool[Job]) next() (j Job, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.queue) == 0 && !p.close {
+		p.more.Wait()
+	}
+	if len(p.queue) == 0 {
+		return j, false
+	}
+	j, p.queue[0] = p.queue[0], j
+	if p.queue = p.queue[1:]; len(p.queue) == 0 {
+		p.queue = nil
+	}
+	return j, true
+}
+
+// Stop ends the goroutines once the queue is empty.
+func (p *Pool[Job]) Stop() {
+	p.mu.Lock()
+	p.close = true
+	p.mu.Unlock()
+	p.more.Broadcast()
+	p.wg.Wait()
+}

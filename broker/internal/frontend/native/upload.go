@@ -1,0 +1,152 @@
+package native
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// uploads are the large batches that a client has announced. gnet reads whatever a client sends, so the client waits
+// with each until the node has memory for it. They arrive one at a time, each in the buffer that becomes its entry.
+type uploads struct {
+	announced []*upload  // oldest first; only the first can have memory
+	arriving  wire.Frame // its Body has the bytes so far; nil if the node drops them
+	missing   int        // bytes of that body that have yet to arrive
+}
+
+type upload struct {
+	wire.Announce
+	producer *producer
+	memory   *memory.Reservation // until the batch has its answer
+	buffer   engine.LargeBuffer  // nil before CONTINUE
+	since    time.Time           // when the client could have begun to send
+	consumed int64               // progress.consumed at that time
+}
+
+func (s *session) knowsLarge() bool { return s.features&wire.FeatureLarge != 0 }
+
+// announce serves ANNOUNCE. An error that it returns ends the connection.
+func (s *session) announce(f wire.Frame) error {
+	var a wire.Announce
+	if err := a.Decode(f.Body); err != nil {
+		return err
+	}
+	if p := s.producerOf(f); p != nil && !s.slowDown(p, f, a.Sequence) {
+		p.expect(a, p.takes(0))
+	}
+	return nil
+}
+
+// expect has a large batch wait for memory, unless there is a refusal for it.
+func (p *producer) expect(a wire.Announce, refusal error) {
+	if refusal == nil && p.upload != nil {
+		refusal = &wire.Error{Code: wire.CodeState, Message: "ANNOUNCE before the batch of the last one"}
+	}
+	if err := cmp.Or(refusal, p.mayUpload(a)); err != nil {
+		p.refuseBatch(a.Sequence, int64(a.BodyBytes), err)
+		return
+	}
+	p.waiting++
+	p.upload = &upload{Announce: a, producer: p}
+	p.session.announced = append(p.session.announced, p.upload)
+	p.session.reserveUpload()
+}
+
+func (p *producer) mayUpload(a wire.Announce) error {
+	return cmp.Or(p.session.meter.MayStore(), p.Expect(wire.Size{Record: int(a.RecordBytes), Batch: int(a.BodyBytes)}))
+}
+
+// reserveUpload asks for the memory of the first upload, unless it has done so.
+func (s *session) reserveUpload() {
+	if len(s.announced) == 0 || s.announced[0].memory != nil || s.state >= stateClosing {
+		return
+	}
+	u := s.announced[0]
+	u.memory = s.server.Memory.LargeIn.Reserve(int(u.BodyBytes), func() {
+		go func() { // clearing the buffer takes milliseconds
+			buffer := engine.NewLargeBuffer(int(u.BodyBytes))
+			s.loop.post(func() { s.contained(func(*session) { u.allow(buffer) }) })
+		}()
+	})
+}
+
+// allow sends CONTINUE, unless the batch can no longer be stored.
+func (u *upload) allow(buffer engine.LargeBuffer) {
+	p, s := u.producer, u.producer.session
+	if p.upload != u || s.state >= stateClosing {
+		return
+	}
+	if err := cmp.Or(p.open(), p.mayUpload(u.Announce)); err != nil {
+		p.dropUpload()
+		p.refuseBatch(u.Sequence, int64(u.BodyBytes), err)
+		return
+	}
+	u.buffer, u.since, u.consumed = buffer, time.Now(), s.progress.consumed
+	s.out = wire.AppendEmpty(s.output(), wire.OpContinue, p.corr)
+}
+
+// takeUpload removes the producer's upload from the session, and lets the next one begin.
+func (p *producer) takeUpload() *upload {
+	s, u := p.session, p.upload
+	if s.announced[0] == u {
+		s.arriving.Body = nil
+	}
+	p.upload, p.waiting = nil, p.waiting-1
+	s.announced = slices.DeleteFunc(s.announced, func(other *upload) bool { return other == u })
+	s.reserveUpload()
+	return u
+}
+
+// dropUpload gives up the producer's upload, if it has one. The client may still send the batch.
+func (p *producer) dropUpload() {
+	if p.upload != nil {
+		p.takeUpload().memory.Release()
+	}
+}
+
+// beginUpload takes the header of a PUBLISH that was allowed, or whose producer has ended. It takes no other frame.
+func (s *session) beginUpload(b []byte) (n int, err error) {
+	f, body, err := wire.DecodeHeader(b, wire.DefaultFrameLimit+wire.MaxLargeBatch)
+	if err != nil || f.Op != wire.OpPublish {
+		return 0, err
+	}
+	if p, open := s.conversations[f.Corr].(*producer); open {
+		if p.upload == nil || p.upload.buffer == nil || body > int(p.upload.BodyBytes) {
+			return 0, nil
+		}
+		f.Body = p.upload.buffer.Bytes()[:0]
+	}
+	s.arriving, s.missing = f, body
+	return wire.HeaderBytes, nil
+}
+
+// receive takes the next bytes of the frame that beginUpload has begun, and serves the frame when it is complete.
+func (s *session) receive(b []byte) (n int, err error) {
+	if n = min(len(b), s.missing); n == 0 {
+		return 0, wire.ErrShort
+	}
+	if s.arriving.Body != nil {
+		s.arriving.Body = append(s.arriving.Body, b[:n]...)
+	}
+	if s.missing -= n; s.missing > 0 {
+		return n, nil
+	}
+	return n, s.frame(s.arriving)
+}
+
+// uploadLate reports whether the client leaves the memory of an upload unused. Other frames may be ahead of the batch.
+func (s *session) uploadLate(now time.Time, limit time.Duration) bool {
+	if len(s.announced) == 0 || s.announced[0].buffer == nil {
+		return false
+	}
+	u := s.announced[0]
+	if s.missing == 0 && s.unsent() > 0 { // CONTINUE may not have arrived
+		u.since, u.consumed = now, s.progress.consumed
+	}
+	got := min(s.progress.consumed-u.consumed, int64(u.BodyBytes)+s.inFlightLimit())
+	return tooSlow(got, now.Sub(u.since), min(now.Sub(s.heard), now.Sub(u.since)), limit, s.server.Memory.LargeIn.Crowded())
+}

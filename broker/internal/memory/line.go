@@ -1,0 +1,109 @@
+package memory
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// Line is a budget for large records. Only a few of them fit, so callers wait for room, first come, first served. A
+// record that is larger than the whole budget gets it alone.
+type Line struct {
+	Budget
+
+	mu      sync.Mutex // guards waiting, the state of the reservations, and the changes of Budget
+	waiting []*Reservation
+}
+
+// Reservation is a place in a Line, and then its memory.
+type Reservation struct {
+	line    *Line
+	bytes   int64
+	granted func()
+	held    bool
+}
+
+// Reserve calls granted when the bytes are the caller's, which may be before it returns. Any goroutine may make that
+// call, so granted must not block.
+func (l *Line) Reserve(bytes int, granted func()) *Reservation {
+	r := &Reservation{line: l, bytes: int64(bytes), granted: granted}
+	l.mu.Lock()
+	l.waiting = append(l.waiting, r)
+	l.grantAndUnlock()
+	return r
+}
+
+// Await is Reserve, but waits until ctx ends. Error: *FullError.
+func (l *Line) Await(ctx context.Context, bytes int) (*Reservation, error) {
+	granted := make(chan struct{})
+	r := l.Reserve(bytes, func() { close(granted) })
+	select {
+	case <-granted:
+		return r, nil
+	case <-ctx.Done():
+		r.Release()
+		return nil, l.Full()
+	}
+}
+
+// Read takes the steps of a read for a client. It passes read the limit to use. The last reservation lasts until ctx ends.
+func (l *Line) Read(ctx context.Context, read func(largest int) error) (err error) {
+	var r *Reservation
+	for err = read(Allowing(0)); Needs(err) > 0; err = read(Allowing(int(r.bytes))) {
+		r.Release()
+		if r, err = l.Await(ctx, Needs(err)); err != nil {
+			return err
+		}
+	}
+	if r != nil {
+		context.AfterFunc(ctx, r.Release)
+	}
+	return err
+}
+
+// Hold counts bytes that are in use already. Call it before you release the reservation under which they were made.
+func (l *Line) Hold(bytes int) *Reservation {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.Add(int64(bytes))
+	return &Reservation{line: l, bytes: int64(bytes), held: true}
+}
+
+// Crowded reports whether a caller waits.
+func (l *Line) Crowded() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.waiting) > 0
+}
+
+// Release gives the memory back, or leaves the line. It does nothing the second time, or if r is nil. A call of granted
+// that has begun may still follow.
+func (r *Reservation) Release() {
+	if r == nil {
+		return
+	}
+	l := r.line
+	l.mu.Lock()
+	if r.held {
+		l.Add(-r.bytes)
+	} else {
+		l.waiting = slices.DeleteFunc(l.waiting, func(other *Reservation) bool { return other == r })
+	}
+	r.held = false
+	l.grantAndUnlock()
+}
+
+// grantAndUnlock serves the callers at the front that fit. If one does not, a reservation is held, so a Release follows.
+func (l *Line) grantAndUnlock() {
+	var served []*Reservation
+	for len(l.waiting) > 0 && (l.Used() == 0 || l.waiting[0].bytes <= l.Free()) {
+		r := l.waiting[0]
+		l.waiting = slices.Delete(l.waiting, 0, 1)
+		l.Add(r.bytes)
+		r.held, served = true, append(served, r)
+	}
+	l.mu.Unlock()
+	for _, r := range served {
+		r.granted()
+	}
+}
