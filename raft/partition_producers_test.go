@@ -222,7 +222,7 @@ func TestPublishErrorsAndResends(t *testing.T) {
 			t.Fatalf("%s: it was written", c.name)
 		}
 	}
-	wantErr(t, s.p.Publish(&Pending{Count: 1}, make([]byte, MaxEntryBytes+1)), ErrTooLarge)
+	wantErr(t, s.p.Publish(&Pending{Count: 1}, make([]byte, wire.MaxLargeBatch+1)), ErrTooLarge)
 	wantErr(t, s.p.Publish(&Pending{Count: 1}, nil), ErrTooLarge)
 
 	// Batches that are sent again are answered with their first offset.

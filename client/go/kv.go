@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -284,9 +285,14 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 			return nil, 0, err
 		}
 		var page []placedEntry
+		var size int64
 		for i := range records.Records {
 			r := &records.Records[i]
 			page = append(page, placedEntry{st.entryOf(r), st.versionOf(r)})
+			size += int64(len(r.Value))
+		}
+		if err := link.TakePage(ctx, size); err != nil {
+			return nil, 0, err
 		}
 		if all = append(page, all...); m.Below == 0 {
 			end = got.HighWatermark

@@ -24,3 +24,19 @@ func MemoryOf(ctx context.Context) Memory {
 	m, _ := ctx.Value(memoryKey{}).(Memory)
 	return m
 }
+
+type pagesKey struct{}
+
+// WithPages returns a context for KV.History of the Go client. take gets the bytes of the values of each page that has
+// arrived. Its error ends the call.
+func WithPages(ctx context.Context, take func(bytes int64) error) context.Context {
+	return context.WithValue(ctx, pagesKey{}, take)
+}
+
+// TakePage calls the argument of WithPages, if there is one.
+func TakePage(ctx context.Context, bytes int64) error {
+	if take, ok := ctx.Value(pagesKey{}).(func(int64) error); ok {
+		return take(bytes)
+	}
+	return nil
+}

@@ -24,7 +24,8 @@ type Account struct {
 
 	mu     sync.Mutex // guards the fields below; taken before that of whole
 	owner  string
-	held   int64
+	held   int64   // without what large covers
+	large  *credit // nil: it has no reservation
 	closed bool
 }
 
@@ -82,16 +83,20 @@ func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
 func (a *Account) TakeForRequest(bytes int64) error {
 	err := a.Take(bytes)
 	if most := a.budget.Largest() / 16 * 15; err != nil && a.Held()+bytes > most { // a node is never quite idle
-		return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(most), Message: fmt.Sprintf(
-			"this request needs more than the %d bytes of memory that one request can get: split it, or raise memory.limit", most)}
+		return tooLarge(most)
 	}
 	return err
+}
+
+func tooLarge(most int64) error {
+	return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(most), Message: fmt.Sprintf(
+		"this request needs more than the %d bytes of memory that one request can get: split it, or raise memory.limit", most)}
 }
 
 // Add counts bytes that cannot be refused. A negative number gives bytes back.
 func (a *Account) Add(bytes int64) { _ = a.change(bytes, forced) }
 
-// Held is how many bytes the account has.
+// Held is how many bytes the account has of its budget.
 func (a *Account) Held() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -109,6 +114,10 @@ func (a *Account) Set(bytes int64) {
 func (a *Account) Close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.large != nil {
+		a.large.used = 0
+		a.endLargeLocked()
+	}
 	_ = a.changeLocked(-a.held, forced)
 	a.closed = true
 }
@@ -116,6 +125,9 @@ func (a *Account) Close() {
 func (a *Account) change(bytes int64, n need) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.large != nil {
+		bytes = a.coverLocked(bytes)
+	}
 	return a.changeLocked(bytes, n)
 }
 

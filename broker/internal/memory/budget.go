@@ -19,6 +19,9 @@ type Memory struct {
 	Keys     Budget // the keys of KV buckets and other compacted streams
 	LargeIn  Line   // large batches of native producers, from their announcement to their answer
 	LargeOut Line   // large records that are being read or sent to readers
+	// LargeTransit has what would be in Transit, for large records. Its holders wait for LargeIn and LargeOut, so it must
+	// be a line of its own.
+	LargeTransit Line
 
 	// BucketSubjects is what Index would need for all KV buckets of NATS clients that have a replica here. Only a leader
 	// has an index, but after a failover this node may lead them all.
@@ -35,15 +38,16 @@ const leastTransit = 8 << 20
 // New returns the budgets of a node that may use limit bytes.
 func New(limit int64) *Memory {
 	m := &Memory{
-		Total:       limit / 12 * 7,
-		Connections: func() int64 { return 0 },
-		State:       Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 3},
-		Transit:     Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
-		Prefetch:    Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
-		Index:       Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
-		Keys:        Budget{name: "keys", purpose: "the keys of KV buckets", limit: limit / 4},
-		LargeIn:     Line{Budget: Budget{name: "large_in", purpose: "large records of producers", limit: limit / 8}},
-		LargeOut:    Line{Budget: Budget{name: "large_out", purpose: "large records for readers", limit: limit / 8}},
+		Total:        limit / 12 * 7,
+		Connections:  func() int64 { return 0 },
+		State:        Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 3},
+		Transit:      Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
+		Prefetch:     Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
+		Index:        Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
+		Keys:         Budget{name: "keys", purpose: "the keys of KV buckets", limit: limit / 4},
+		LargeIn:      Line{Budget: Budget{name: "large_in", purpose: "large records of producers", limit: limit / 8}},
+		LargeOut:     Line{Budget: Budget{name: "large_out", purpose: "large records for readers", limit: limit / 8}},
+		LargeTransit: Line{Budget: Budget{name: "large_transit", purpose: "large records in transit", limit: limit / 6}},
 	}
 	for _, b := range m.Budgets() {
 		b.of = m
@@ -62,7 +66,7 @@ func (m *Memory) Free() int64 {
 
 // Budgets returns all budgets.
 func (m *Memory) Budgets() []*Budget {
-	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys, &m.LargeIn.Budget, &m.LargeOut.Budget}
+	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys, &m.LargeIn.Budget, &m.LargeOut.Budget, &m.LargeTransit.Budget}
 }
 
 // Budget is the memory for one purpose.

@@ -41,6 +41,11 @@ func (l *Line) Await(ctx context.Context, bytes int) (*Reservation, error) {
 	case <-granted:
 		return r, nil
 	case <-ctx.Done():
+	}
+	select {
+	case <-granted: // a caller whose ctx has ended gets what is free at once
+		return r, nil
+	default:
 		r.Release()
 		return nil, l.Full()
 	}

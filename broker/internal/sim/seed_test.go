@@ -92,7 +92,7 @@ func (r *trial) bootRandomCluster() {
 	r.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.TieringStore = segmentBytes, objects }
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
-	r.upgraded = pick(true, false)
+	r.upgraded = pick(true, false) && !r.huge() // older formats have no large batches
 	r.t.Logf("%d nodes, upgraded %t, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.upgraded, r.link.Delay, r.syncTime, segmentBytes, r.shape)
 	r.boot(r.nodes)
 	for _, m := range r.machines {

@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // These flags replace choices of the seed.
@@ -29,6 +31,8 @@ const (
 	smallValueBytes = 400
 	// A write of half that size bypasses the write-ahead log.
 	largeValueBytes = 128 << 10
+	// Values of half that size to that size need a large batch, and most of them memory of their own.
+	hugeValueBytes = 3 << 20
 )
 
 var usualShape = shape{replicas: 3, largestValue: smallValueBytes}
@@ -50,10 +54,12 @@ func (r *trial) chooseShape(mode string) {
 			"one replica needs -mode safety", *flagNodes, *flagReplicas)
 	}
 	chosen := pick(choices...)
+	sizes := slices.Repeat([]int{smallValueBytes, smallValueBytes, 8 << 10, largeValueBytes}, 4)
+	sizes[len(sizes)-1] = hugeValueBytes
 	r.shape = shape{
 		replicas:       chosen[0],
 		manyPartitions: cmp.Or(uint32(*flagPartitions), pick[uint32](0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12, 24)),
-		largestValue:   cmp.Or(int(*flagBytes), pick(smallValueBytes, smallValueBytes, 8<<10, largeValueBytes)),
+		largestValue:   cmp.Or(int(*flagBytes), pick(sizes...)),
 	}
 	r.nodes = chosen[1]
 }
@@ -66,11 +72,29 @@ func (s *shape) takePartitions(few uint32) (n uint32) {
 
 // value is valueOf, but some values have at least half of the largest size.
 func (s *shape) value(id string) []byte {
+	if s.huge() && rand.N(40) == 0 {
+		return valueNear(id, s.largestValue)
+	}
+	return s.ordinaryValue(id)
+}
+
+// ordinaryValue is value for a stream with the default limit.
+func (s *shape) ordinaryValue(id string) []byte {
 	if s.largestValue <= smallValueBytes || rand.N(12) > 0 {
 		return valueOf(id)
 	}
-	return []byte(id + " " + strings.Repeat("x", s.largestValue-rand.N(s.largestValue/2)))
+	if s.huge() {
+		return valueNear(id, largeValueBytes)
+	}
+	return valueNear(id, s.largestValue)
 }
+
+func valueNear(id string, size int) []byte {
+	return []byte(id + " " + strings.Repeat("x", size-rand.N(size/2)))
+}
+
+// huge reports whether the streams need a higher limit for their records.
+func (s *shape) huge() bool { return s.largestValue > wire.MaxBatch-smallValueBytes }
 
 // losingFaults lose synced data, so each stream needs several replicas.
 var losingFaults = []string{"wipe", "flip", "badwal", "oldcopy"}

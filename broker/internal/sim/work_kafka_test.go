@@ -45,7 +45,7 @@ func (r *trial) kafkaWork() {
 	acked, seen := ledger{}, ledger{}
 	r.goWriter("the Kafka producer", func() {
 		for i := 0; r.pause(200 * time.Millisecond); i++ {
-			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%(keys*int(partitions))), Value: r.value(fmt.Sprint(i))}
+			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%(keys*int(partitions))), Value: r.ordinaryValue(fmt.Sprint(i))}
 			producer.Produce(r.ctx, record, func(record *kgo.Record, err error) {
 				if r.ok(err, "Kafka produce") {
 					acked.addKafka(record)

@@ -119,7 +119,7 @@ func (r *trial) streamsWork() {
 				continue
 			}
 			r.counts["streams"]++
-			_, err = other.Publish(r.ctx, client.Message{Subject: name, Value: r.value(name)})
+			_, err = other.Publish(r.ctx, client.Message{Subject: name, Value: r.ordinaryValue(name)})
 			if r.pause(time.Second); r.ok(err, "publish to "+name) && !r.read(c, name, 1).has(name) && !r.t.Failed() {
 				r.fail("lost", "the record of %s", name)
 			}

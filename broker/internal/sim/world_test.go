@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // These flags only print. They do not change the course of a run.
@@ -209,6 +210,9 @@ func (w *world) create(s *adminv1.Stream) {
 	w.t.Helper()
 	if s.Replicas == 0 {
 		s.Replicas = uint32(min(w.replicas, len(w.machines)))
+	}
+	if w.huge() {
+		s.MaxRecordBytes = wire.MaxRecord
 	}
 	err := w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
 		_, err := adminv1.NewStreamServiceClient(c).CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: s})

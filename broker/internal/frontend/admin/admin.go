@@ -171,6 +171,8 @@ func New(node Node, gate *calls.Gate, services Services) *Server {
 		grpc.ChainStreamInterceptor(s.stream),
 		grpc.StatsHandler(connEnds{h2flow.Sizes{Handler: telemetry.ServerHandler()}}),
 		grpc.ForceServerCodecV2(h2flow.NewCodec()),
+		//lint:ignore SA1019 the replacement is global, and knows no call
+		grpc.RPCDecompressor(h2flow.KeepGzip{}),
 		grpc.MaxRecvMsgSize(h2flow.MaxReceive),
 		grpc.StaticStreamWindowSize(h2flow.GRPCWindow),
 		grpc.StaticConnWindowSize(connWindow),

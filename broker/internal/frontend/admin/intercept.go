@@ -43,7 +43,11 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 	gated := s.gated(ctx, method, request)
 	err = s.gate.Serve(ctx, gated, func(ctx context.Context) (err error) {
 		gated.Received(request)
-		answer, err = handler(ctx, request)
+		if c := h2flow.CallOf(ctx); c != nil && readsRecords(request) {
+			answer, err = c.Read(ctx, func() (any, error) { return handler(ctx, request) })
+		} else {
+			answer, err = handler(ctx, request)
+		}
 		s.acted(calls.Caller(ctx), method, request, err)
 		if c := h2flow.CallOf(ctx); c != nil && err == nil {
 			err = c.Answers(answer, !onlyLooks(access[method]))
@@ -78,7 +82,7 @@ type watching struct {
 func (w *watching) Context() context.Context { return w.ctx }
 
 func (w *watching) RecvMsg(m any) error {
-	return w.afterEnd(h2flow.CallOf(w.ctx).Receive(w.ServerStream.RecvMsg, m.(proto.Message), nil))
+	return w.afterEnd(h2flow.CallOf(w.ctx).Receive(w.ctx, w.ServerStream.RecvMsg, m.(proto.Message), nil))
 }
 
 func (w *watching) SendMsg(m any) error {

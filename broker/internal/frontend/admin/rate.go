@@ -51,6 +51,7 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	if err != nil {
 		return nil, s.finish(ctx, method, nil, began, err)
 	}
+	c.TakesLarge = func(ctx context.Context, size int) error { return s.takesLarge(ctx, method, size) }
 	return h2flow.WithCall(ctx, c), nil
 }
 

@@ -23,7 +23,7 @@ func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 				began := time.Now()
 				err := s.gate.Authenticate(ctx, *s.gated(ctx, method, nil), false)
 				if err == nil {
-					err = h2flow.CallOf(ctx).Receive(take, request.(proto.Message), time.Tick(calls.Deadline))
+					err = h2flow.CallOf(ctx).Receive(ctx, take, request.(proto.Message), time.Tick(calls.Deadline))
 				}
 				if err != nil {
 					err = s.finish(ctx, method, nil, began, err)

@@ -23,14 +23,20 @@ import (
 // Call is the memory of one call over gRPC, from its first frame to its last one. Only memory limits how many calls a connection has: at a
 // limit of HTTP/2, clients would wait without a word.
 type Call struct {
+	// TakesLarge returns an error unless the call may have a request of this size, which is above OrdinaryBytes. Set it
+	// before Receive.
+	TakesLarge func(ctx context.Context, size int) error
+
 	state   *memory.Account
 	transit *memory.Account // requests from their first byte until the handler wants the next one, and answers until they are written
 	window  window
 
-	refused chan struct{} // closed when data have found no room
-	why     error         // set before that
-	frames  atomic.Int64  // that have arrived since the last whole request
-	request int64         // size of the last request; only the goroutine that receives uses it
+	refused  chan struct{} // closed when data have found no room
+	why      error         // set before that
+	frames   atomic.Int64  // that have arrived since the last whole request
+	sent     atomic.Int64  // bytes of answers that have left
+	reserved bool          // the request that is being received has memory for large messages
+	request  int64         // size of the last request; only the goroutine that receives uses it
 }
 
 // About how many bytes a call keeps.
@@ -65,7 +71,9 @@ func WithCall(ctx context.Context, c *Call) context.Context {
 }
 
 // Unmetered returns a call that does not come over HTTP/2. The caller calls Sent for each answer, and closes transit.
-func Unmetered(transit *memory.Account) *Call { return &Call{transit: transit} }
+func Unmetered(transit *memory.Account) *Call {
+	return &Call{transit: transit, TakesLarge: func(context.Context, int) error { return nil }}
+}
 
 // Sent releases the memory of an answer of an unmetered call.
 func (c *Call) Sent(answer proto.Message) { c.transit.Add(-int64(prefixBytes + proto.Size(answer))) }
@@ -100,7 +108,7 @@ const leastArrival = 8 << 10
 
 // Receive reads and decodes the next request. take is gRPC's function for that. At each tick of late, which
 // may be nil, the request must have made progress.
-func (c *Call) Receive(take func(any) error, request proto.Message, late <-chan time.Time) error {
+func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.Message, late <-chan time.Time) error {
 	c.transit.Add(-c.request)
 	c.request = 0
 	select {
@@ -112,7 +120,12 @@ func (c *Call) Receive(take func(any) error, request proto.Message, late <-chan 
 	var b Body
 	taken := make(chan error, 1)
 	go func() { taken <- take(&b) }() // ends with the call at the latest
-	if err := c.await(taken, late); err != nil {
+	defer c.endRequest()
+	err := c.await(ctx, taken, late)
+	if err != nil {
+		return err
+	}
+	if b, err = c.unpack(ctx, b); err != nil {
 		return err
 	}
 	size := int64(len(b)) + elementBytes*elements(b, request.ProtoReflect().Descriptor())
@@ -126,13 +139,21 @@ func (c *Call) Receive(take func(any) error, request proto.Message, late <-chan 
 	return nil
 }
 
-func (c *Call) await(taken <-chan error, late <-chan time.Time) error {
+func (c *Call) await(ctx context.Context, taken <-chan error, late <-chan time.Time) error {
 	for before := int64(0); ; before = c.window.position() {
 		select {
 		case err := <-taken:
 			return err
 		case <-c.refused:
 			return c.why
+		case r := <-c.window.large:
+			if err := c.receiveLarge(ctx, r); err != nil {
+				return err
+			}
+			select {
+			case <-late: // the wait was not the client's
+			default:
+			}
 		case <-late:
 			if c.window.position()-before < leastArrival {
 				return errLate
@@ -162,9 +183,25 @@ func elements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
 	return count
 }
 
+// answerCopies is how often the node holds a large answer at once: decoded and encoded.
+const answerCopies = 2
+
+// Read returns the answer of a handler that reads records. It may call the handler again, after a wait for memory.
+func (c *Call) Read(ctx context.Context, handle func() (any, error)) (any, error) {
+	return memory.ReadLarge(ctx, c.transit, answerCopies, func() (answer any, size int, err error) {
+		if answer, err = handle(); err == nil {
+			size = proto.Size(answer.(proto.Message))
+		}
+		return answer, size, err
+	})
+}
+
 // Answers counts an answer before it is sent. It refuses only a large one of a call that has changed nothing.
 func (c *Call) Answers(answer any, changed bool) error {
 	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
+	if size >= memory.LargeBytes && c.window.meter != nil {
+		c.watchAnswer(size)
+	}
 	if changed || size <= smallAnswer {
 		c.transit.Add(size)
 		return nil
@@ -179,6 +216,13 @@ func (c *Call) Streams(ctx context.Context, answer any) error {
 	if read, _ := answer.(*logv1.ConsumeStreamResponse); size <= smallAnswer && len(read.GetRecords()) == 0 {
 		c.transit.Add(size)
 		return nil
+	}
+	if size >= memory.LargeBytes && c.window.meter != nil {
+		if err := c.transit.AwaitLarge(ctx, int(size)); err != nil {
+			return err
+		}
+		defer c.transit.EndLarge()
+		c.watchAnswer(size)
 	}
 	if c.transit.TakeShare(size) == nil {
 		return nil

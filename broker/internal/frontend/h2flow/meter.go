@@ -133,6 +133,11 @@ func (m *Meter) nextFrame() error {
 // Close also gives back what the calls have.
 func (m *Meter) Close() error {
 	m.Ended()
+	m.mu.Lock()
+	for _, c := range m.calls {
+		c.transit.Close() // it may have memory for a large message, beside that of the connection
+	}
+	m.mu.Unlock()
 	m.state.Close()
 	m.transit.Close()
 	return m.Conn.Close()
@@ -143,7 +148,8 @@ func (m *Meter) Close() error {
 func (m *Meter) Begin(client string, header metadata.MD) (*Call, error) {
 	bytes := sizeOfCall(header)
 	c := &Call{state: m.state.For(client).Part(), transit: m.transit.For(client).Part(), refused: make(chan struct{})}
-	c.window = window{meter: m, stream: m.opening, room: c.state, size: streamWindow, granted: streamWindow, grantedAt: time.Now()}
+	c.window = window{meter: m, stream: m.opening, room: c.state, size: streamWindow, granted: streamWindow, grantedAt: time.Now(),
+		large: make(chan announced, 1)}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.calls) < freeCalls {

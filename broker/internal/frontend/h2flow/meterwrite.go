@@ -87,6 +87,7 @@ func (m *Meter) frameLeavesLocked() {
 		m.end(stream)
 	} else if c := m.call(stream); c != nil && kind == frameData {
 		c.transit.Add(-int64(length))
+		c.sent.Add(int64(length))
 	}
 }
 

@@ -30,6 +30,15 @@ type window struct {
 
 	start, end int64 // of the last request whose prefix has arrived
 	prefix     [prefixBytes]byte
+	large      chan announced // gets a request above OrdinaryBytes that the handler waits for; has room for one
+	told       int64          // the end of the last one
+}
+
+// announced is a request whose prefix has arrived.
+type announced struct {
+	size       int
+	end        int64
+	compressed bool
 }
 
 // reassureAfter is how long a request may arrive before the node sends something. On a narrow link, the client's
@@ -75,15 +84,31 @@ func (w *window) took(bytes int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.taken, w.wanted = w.taken+bytes, false
+	select {
+	case <-w.large: // the window had room for all of it
+	default:
+	}
 	if w.gauge.Limits(bytes, w.size, time.Duration(w.meter.roundTrip.Load())) && w.room.TakeSpare(w.size) {
 		w.size *= 2
 	}
 	w.renewLocked()
 }
 
+// allow lets the client send the rest of the request that was announced.
+func (w *window) allow() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.told > w.granted {
+		w.grantLocked(w.told + w.size)
+	}
+}
+
 func (w *window) renewLocked() {
-	switch {
-	case w.wanted && w.start == w.taken && w.end > w.granted && w.end-w.start <= prefixBytes+MaxReceive:
+	switch next, size := w.wanted && w.start == w.taken, int(w.end-w.start-prefixBytes); {
+	case next && size > OrdinaryBytes && w.told < w.end:
+		w.told = w.end
+		w.large <- announced{size, w.end, w.prefix[0] != 0}
+	case next && w.end > w.granted && size <= OrdinaryBytes:
 		w.grantLocked(w.end + w.size) // a request may be larger than the window
 	case w.taken+w.size-w.granted > w.size/4:
 		w.grantLocked(w.taken + w.size)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -125,7 +126,7 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 		if p.StreamCreateTime == nil {
 			p.StreamCreateTime = e.records.CreateTime(p.StreamId)
 		}
-		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
+		if err := e.record(record); err != nil {
 			return err
 		}
 	}
@@ -157,6 +158,17 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 	return e.wrote(http.NewResponseController(e.w).Flush())
 }
 
+// record writes the event of a record.
+func (e *events) record(r *logv1.Record) error {
+	if size := len(r.Value); size >= memory.LargeBytes {
+		if err := e.held.AwaitLarge(e.call, (answerCopies-1)*size); err != nil { // the record itself is prefetched
+			return err
+		}
+		defer e.held.EndLarge()
+	}
+	return e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), r) })
+}
+
 // event writes the present id, and the lines that fields appends.
 func (e *events) event(fields func([]byte) []byte) error {
 	const name = "id: "
@@ -169,12 +181,18 @@ func (e *events) event(fields func([]byte) []byte) error {
 		e.buffer = b
 	}
 	e.start()
-	e.allowTime(len(b))
-	if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline of allowed
-		_ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime))
-		return context.Cause(e.call)
+	for piece := range slices.Chunk(b, writePiece) {
+		e.allowTime(len(piece))
+		if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline of allowed
+			_ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime))
+			e.broken = &piece[0] != &b[0] // a further event would continue this one
+			return context.Cause(e.call)
+		}
+		if err := e.wrote(e.write(piece)); err != nil {
+			return err
+		}
 	}
-	return e.wrote(e.write(b))
+	return nil
 }
 
 // wrote notes the result of a write. A client that has gone or does not read has cancelled its call.

@@ -82,7 +82,11 @@ func change[R, A any](x *exchange, method string, do func(context.Context, R) (A
 // read makes a call that reads records. The client pays for the part of the answer that sent returns.
 func read[R, A proto.Message](x *exchange, method string, do func(context.Context, R) (A, error), r R, sent func(A) A) (answer A, err error) {
 	err = x.pass(x.r.Context(), method, false, func(ctx context.Context) (err error) {
-		if answer, err = do(ctx, r); err == nil {
+		answer, err = memory.ReadLarge(ctx, x.held, answerCopies, func() (A, int, error) {
+			answer, err := do(ctx, r)
+			return answer, proto.Size(answer), err
+		})
+		if err == nil {
 			err = x.held.Take(max(0, int64(proto.Size(answer))-x.held.Held()))
 		}
 		if err != nil {
@@ -95,9 +99,8 @@ func read[R, A proto.Message](x *exchange, method string, do func(context.Contex
 }
 
 // body returns the body of the request, which may have so many bytes. What it reads counts as memory until the request ends.
-func (x *exchange) body(limit int64, todo string) (io.Reader, error) {
-	b := &body{x: x, from: http.MaxBytesReader(x.w, x.r.Body, limit),
-		tooLarge: &wire.Error{Code: wire.CodeTooLarge, Message: fmt.Sprintf("the body has more than %s bytes: %s", prose.Count(limit), todo)}}
+func (x *exchange) body(limit int64, lines bool, tooLarge error) (io.Reader, error) {
+	b := &body{x: x, from: http.MaxBytesReader(x.w, x.r.Body, limit), tooLarge: tooLarge, limit: limit, lines: lines}
 	if coding := x.r.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		return nil, refusal(http.StatusUnsupportedMediaType, wire.CodeUnsupported, "the node decodes no Content-Encoding: send the body without it")
 	}
@@ -114,17 +117,29 @@ type body struct {
 	x        *exchange
 	from     io.Reader
 	tooLarge error
-	arrived  int // bytes since the deadline was set
+	limit    int64
+	reserved bool
+	lines    bool // each line is a record; otherwise the body is one
+	record   int  // bytes of the last record so far
+	arrived  int  // bytes since the deadline was set
 }
 
 func (b *body) Read(p []byte) (int, error) {
-	n, err := b.from.Read(p)
-	if full := b.x.held.TakeForRequest(2 * int64(n)); full != nil { // the bytes, and the records that are made of them
+	if err := b.reserve(); err != nil {
+		return 0, err
+	}
+	n, err := b.from.Read(p[:min(len(p), writePiece)])
+	if i := bytes.LastIndexByte(p[:n], '\n'); b.lines && i >= 0 {
+		b.record = n - i
+	} else {
+		b.record += n
+	}
+	if full := b.x.held.TakeForRequest(bodyCopies * int64(n)); full != nil {
 		return 0, full
 	}
 	if b.arrived += n; b.arrived >= link.Piece && err == nil {
 		b.arrived = 0
-		_ = b.x.conn.SetReadDeadline(time.Now().Add(bodyTime))
+		_ = b.x.conn.SetReadDeadline(time.Now().Add(b.x.patience(bodyTime)))
 	}
 	_, large := errors.AsType[*http.MaxBytesError](err)
 	switch {
@@ -133,28 +148,14 @@ func (b *body) Read(p []byte) (int, error) {
 	case large:
 		return 0, b.tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return 0, refusal(http.StatusRequestTimeout, wire.CodeIdle, fmt.Sprintf("neither the rest of the body nor 64 KiB of it have arrived within %s", prose.Duration(bodyTime)))
+		return 0, refusal(http.StatusRequestTimeout, wire.CodeIdle, fmt.Sprintf("neither the rest of the body nor 64 KiB of it have arrived within %s", prose.Duration(b.x.patience(bodyTime))))
 	}
 	return 0, malformed("the body has not arrived whole: %v", err)
 }
 
-// value returns the body as the value of one record, for a call of method. It reads nothing from an unknown sender.
-func (x *exchange) value(method string) ([]byte, error) {
-	began, c := time.Now(), x.from
-	c.Method = method
-	if err := x.gate.Authenticate(x.r.Context(), c, true); err != nil {
-		return nil, x.finish(method, began, err)
-	}
-	from, err := x.body(wire.MaxBatch, "a record has room in 1 MiB, with its subject, key and headers")
-	if err != nil {
-		return nil, err
-	}
-	return io.ReadAll(from)
-}
-
 // allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
 func (x *exchange) allowTime(bytes int) {
-	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, x.env.Config().SlowConsumerTimeout)))
+	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, x.patience(x.env.Config().SlowConsumerTimeout))))
 }
 
 // begin sends the header of the answer.

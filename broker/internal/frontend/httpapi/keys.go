@@ -126,7 +126,7 @@ func putKey(x *exchange) (err error) {
 	if x.query.err != nil {
 		return x.query.err
 	}
-	if r.Value, err = x.value(logv1.LogService_PutValue_FullMethodName); err != nil {
+	if r.Value, err = x.value(logv1.LogService_PutValue_FullMethodName, r.Stream); err != nil {
 		return err
 	}
 	return x.changeKey(func(conditional bool, e *logv1.Entry) error {

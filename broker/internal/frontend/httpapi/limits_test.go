@@ -26,7 +26,7 @@ func TestWhatNeverFitsIsRefusedForGood(t *testing.T) {
 		u.do(400, "POST /v1/publish/a?delay=2h", "x").has("LIMIT"),
 		u.do(400, "POST /v1/publish?subject=a&delay=2m&ttl=1m", line).has("LIMIT"),
 		u.do(413, "POST /v1/publish?subject=a&id=monday", strings.Repeat(line, replica.MaxIDs+1)).has("262,144 ids"),
-		u.do(413, "POST /v1/publish?subject=a", strings.Repeat(" ", 8<<20)+line).has("memory.limit"),
+		u.do(413, "POST /v1/publish?subject=a", strings.Repeat(strings.Repeat(" ", 1<<20)+line, 8)).has("memory.limit"),
 	} {
 		if got.header.Get("Retry-After") != "" {
 			t.Errorf("%s says to try again", got.body)

@@ -27,8 +27,8 @@ import (
 )
 
 const (
-	// mostLinesBytes limits a body of JSON Lines. It has room for the longest line.
-	mostLinesBytes = 16 << 20
+	// mostLinesBytes limits a body of JSON Lines. It has room for the largest record in base64.
+	mostLinesBytes = 24 << 20
 	// chunkBytes is about how many bytes of records are decoded at once.
 	chunkBytes = 64 << 10
 	// objectBytes is about what a record or a header needs besides its contents.
@@ -78,7 +78,7 @@ func publishLines(x *exchange) error {
 	defer u.late.Stop()
 	err = x.pass(ctx, logv1.LogService_ProduceStream_FullMethodName, true, func(ctx context.Context) error {
 		u.late.Stop() // the body has its own deadline
-		from, err := x.body(mostLinesBytes, "send the lines in several requests")
+		from, err := x.body(mostLinesBytes, true, errLongBody)
 		if err == nil {
 			err = u.parse(from, x.held)
 		}
@@ -97,6 +97,9 @@ func publishLines(x *exchange) error {
 	}{len(u.lines), u.duplicates})
 	return nil
 }
+
+var errLongBody = &wire.Error{Code: wire.CodeTooLarge, Message: fmt.Sprintf(
+	"the body has more than %s bytes: send the lines in several requests", prose.Count(mostLinesBytes))}
 
 var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: replica.MaxIDs, Message: fmt.Sprintf(
 	"a partition remembers %s ids, so a request with an id and more records would be stored again if you repeat it: "+

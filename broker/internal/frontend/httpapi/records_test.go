@@ -86,7 +86,7 @@ func testRefusals(t *testing.T, n *node.Node, u *user) {
 		u.do(x.status, x.request, "").has(x.says)
 	}
 	u.do(413, "POST /v1/publish/no", strings.Repeat("x", 1<<20)).has("TOO_LARGE")
-	u.do(413, "POST /v1/publish", strings.Repeat("x", 16<<20+1), "Expect", "100-continue").has("several requests")
+	u.do(413, "POST /v1/publish", strings.Repeat("x", 24<<20+1), "Expect", "100-continue").has("several requests")
 	u.finish(413, u.send("POST /v1/publish/no", io.MultiReader(strings.NewReader(strings.Repeat("x", 1<<20+1))))) // of unknown length
 	u.do(415, "POST /v1/publish/no", "x", "Content-Encoding", "gzip")
 	u.do(200, "GET /v1/records/no/0", "").values()

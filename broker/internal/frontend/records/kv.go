@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -112,17 +113,13 @@ func (s *Service) DeleteValue(ctx context.Context, r *logv1.DeleteValueRequest) 
 // GetHistory sends the values of a key. Each has its own answer, because many gRPC clients take only 4 MiB.
 func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to func(*logv1.GetHistoryResponse) error) error {
 	return s.withKey(ctx, auth.Read, r, func(store *client.KV, key string) error {
-		all, err := store.History(ctx, key)
+		held := account(ctx, &s.memory.Prefetch)
+		defer held.Close()
+		all, err := store.History(link.WithPages(ctx, held.TakeForRequest), key)
 		if err != nil {
 			return err
 		}
 		calls.Of(ctx).Served(r)
-		held, size := account(ctx, &s.memory.Prefetch), 0
-		defer held.Close()
-		for i := range all {
-			size += len(all[i].Value)
-		}
-		err = held.TakeForRequest(int64(size))
 		for i := 0; i < len(all) && err == nil; i++ {
 			err = send(ctx, to, &logv1.GetHistoryResponse{Entry: entryOf(&all[i])})
 		}

@@ -27,6 +27,7 @@ type prefetch struct {
 
 	mu      sync.Mutex  // guards the fields below
 	held    int64       // by frames
+	large   int64       // of held, by large frames
 	grown   int64       // the largest window
 	prepaid *time.Timer // frames has room for the next one, until the timer fires; nil: it has not
 	since   time.Time   // from when on it has held frames
@@ -35,7 +36,7 @@ type prefetch struct {
 const (
 	// littleBytes is how much a subscription may hold without waiting its turn.
 	littleBytes = 8 << 10
-	// memberBytes is with how much a member counts at most. Each node can send a frame beyond the window, and an older
+	// memberBytes is with how much a member counts at most, besides its large frames. Each node can send a frame beyond the window, and an older
 	// node one for each partition, so a member might never fit otherwise.
 	memberBytes = 2 * window
 	// turn is how long a subscription keeps its records while others wait. It reads them again later.
@@ -105,7 +106,8 @@ func (p *prefetch) room(size int64) bool {
 func (p *prefetch) Take(bytes int64) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch more := p.counted(p.held+bytes) - p.frames.Held(); {
+	large := p.large + largePart(bytes)
+	switch more := p.counted(p.held+bytes, large) - p.frames.Held(); {
 	case p.prepaid != nil:
 		p.prepaid.Stop()
 		p.streams.look() // from now on, the nodes send their notices again
@@ -124,24 +126,31 @@ func (p *prefetch) Take(bytes int64) (err error) {
 		if p.held == 0 {
 			p.since = time.Now()
 		}
-		p.held, p.prepaid = p.held+bytes, nil
+		p.held, p.large, p.prepaid = p.held+bytes, large, nil
 	}
 	return err
 }
 
-func (p *prefetch) counted(held int64) int64 {
+func (p *prefetch) counted(held, large int64) int64 {
 	if p.member {
-		return min(held, max(memberBytes, p.grown))
+		return large + min(held-large, max(memberBytes, p.grown))
 	}
 	return held
+}
+
+func largePart(frame int64) int64 {
+	if frame < memory.LargeBytes+wire.MaxBatch { // with its largest batch after decompression
+		return 0
+	}
+	return frame
 }
 
 // Release implements link.Memory.
 func (p *prefetch) Release(bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held -= bytes
-	p.frames.Set(p.counted(p.held))
+	p.held, p.large = p.held-bytes, p.large-largePart(bytes)
+	p.frames.Set(p.counted(p.held, p.large))
 }
 
 // Await implements link.Memory. The first in line gives up if slow readers have had time to end, and there is still no room.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -86,6 +87,31 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 		return nil
 	})
 	return out, err
+}
+
+// RecordLimit returns the limit of the stream that captures a subject; the default if there is none.
+func (s *Service) RecordLimit(subject string) wire.RecordLimit {
+	if st := s.node.State().StreamOf(subject); st != nil {
+		return st.RecordLimit
+	}
+	return 0
+}
+
+// RefuseSize returns the error for a record that has at least size bytes, which is above the limit.
+func (s *Service) RefuseSize(ctx context.Context, subject string, limit wire.RecordLimit, size int) error {
+	who := calls.Caller(ctx)
+	if err := wire.ValidSubject(subject); err != nil {
+		return publishError(err)
+	}
+	if err := s.node.Rights(who)(auth.Publish, "", subject); err != nil { // the client may not even know the stream
+		s.node.Refused(who, auth.Publish, err)
+		return err
+	}
+	name, _, _ := strings.Cut(subject, ".") // what a node in dev mode would create
+	if st := s.node.State().StreamOf(subject); st != nil {
+		name = st.Name
+	}
+	return limit.Check(name, wire.Size{Record: size})
 }
 
 // mostUnanswered is how many bytes and records a ProduceStream may have without an answer. At the limit the node reads no more requests.
@@ -211,6 +237,10 @@ func (p *production) read(ctx context.Context, c *client.Client, stream Publishe
 // publish publishes one record when there is room for it. It returns false if the call takes no more.
 func (p *production) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
 	size := proto.Size(m)
+	large := size >= memory.LargeBytes
+	if large { // its request has the memory for it, until the next one is read
+		size = 0
+	}
 	if !p.begin(ctx, size) {
 		return false
 	}
@@ -224,7 +254,24 @@ func (p *production) publish(ctx context.Context, c *client.Client, number uint6
 	if err != nil {
 		p.answered(number, size, nil, err)
 	}
-	return true
+	return !large || p.awaitAnswers(ctx)
+}
+
+// awaitAnswers waits until all records have their answers. It returns false if ctx ends first.
+func (p *production) awaitAnswers(ctx context.Context) bool {
+	for {
+		p.mu.Lock()
+		unanswered := p.unanswered
+		p.mu.Unlock()
+		if unanswered == 0 {
+			return true
+		}
+		select {
+		case <-p.room:
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // begin waits until there is room for a record. It waits only for this call's records, and for its client to read their acknowledgements.

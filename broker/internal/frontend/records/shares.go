@@ -55,7 +55,11 @@ func (s *shares) ticket(action auth.Action, transit int64) *ticket {
 
 // recordTicket is for a call with one record, which the node holds both encoded and decoded.
 func (s *shares) recordTicket(action auth.Action, request proto.Message) *ticket {
-	return s.ticket(action, 2*int64(proto.Size(request)))
+	size := int64(proto.Size(request))
+	if size >= memory.LargeBytes { // it is not in transit
+		size = 0
+	}
+	return s.ticket(action, 2*size)
 }
 
 // enter counts the call for a partition. A call beyond the share first waits, for at most answerTime, until the

@@ -1,0 +1,113 @@
+package h2flow
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/link"
+)
+
+// requestCopies is how often the node holds a large request at once: encoded and decoded, or decoded and as a batch.
+const requestCopies = 2
+
+// largePatience is for how long a large request or answer may advance by less than a link.Piece, while others wait for
+// its memory.
+const largePatience = 4 * time.Second
+
+// reserve decides about a request above OrdinaryBytes, and waits for its memory.
+func (c *Call) reserve(ctx context.Context, size int) error {
+	if err := c.TakesLarge(ctx, size); err != nil {
+		return err
+	}
+	return c.awaitRequest(ctx, size)
+}
+
+func (c *Call) awaitRequest(ctx context.Context, size int) error {
+	c.reserved = true
+	return c.transit.AwaitLarge(ctx, requestCopies*size)
+}
+
+// endRequest has the reservation of a request end with the request.
+func (c *Call) endRequest() {
+	if c.reserved {
+		c.reserved = false
+		c.transit.EndLarge()
+	}
+}
+
+// receiveLarge lets the request arrive whose prefix the window has seen.
+func (c *Call) receiveLarge(ctx context.Context, r announced) error {
+	if err := c.TakesLarge(ctx, r.size); err != nil {
+		return err
+	}
+	if r.compressed { // its real size is at its end
+		r.size = LargestBytes
+	}
+	if err := c.awaitRequest(ctx, r.size); err != nil {
+		return err
+	}
+	c.window.allow()
+	c.watchLarge(func() (int64, bool) { return c.window.position(), c.window.position() >= r.end })
+	return nil
+}
+
+// watchLarge closes the connection if the call keeps others from the memory for large messages, and hardly advances.
+// gRPC has no other way to drop a message that it has begun.
+func (c *Call) watchLarge(progress func() (bytes int64, complete bool)) {
+	before, _ := progress()
+	time.AfterFunc(largePatience, func() {
+		now, complete := progress()
+		switch has, blocks := c.transit.HasLarge(); {
+		case complete || !has:
+		case blocks && now-before < link.Piece:
+			_ = c.window.meter.Close()
+		default:
+			c.watchLarge(progress)
+		}
+	})
+}
+
+// watchAnswer is watchLarge for an answer of this size, which is about to be sent.
+func (c *Call) watchAnswer(size int64) {
+	end := c.sent.Load() + size
+	c.watchLarge(func() (int64, bool) { return c.sent.Load(), c.sent.Load() >= end })
+}
+
+// KeepGzip is a decompressor for gRPC that leaves the work to Call.Receive, which first finds the memory for the result.
+type KeepGzip struct{}
+
+// Type implements grpc.Decompressor.
+func (KeepGzip) Type() string { return "gzip" }
+
+// Do implements grpc.Decompressor.
+func (KeepGzip) Do(r io.Reader) ([]byte, error) { return io.ReadAll(r) }
+
+// gzipMagic begins no message of protobuf: the first byte would be a tag with an invalid type.
+const gzipMagic = "\x1f\x8b"
+
+// unpack returns a request without its compression. The last four bytes of gzip have the size.
+func (c *Call) unpack(ctx context.Context, b Body) (Body, error) {
+	if !bytes.HasPrefix(b, []byte(gzipMagic)) || len(b) < 4 {
+		return b, nil
+	}
+	size := int(binary.LittleEndian.Uint32(b[len(b)-4:]))
+	if size > OrdinaryBytes {
+		if err := c.reserve(ctx, size); err != nil {
+			return nil, err
+		}
+	}
+	out := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	r, err := gzip.NewReader(bytes.NewReader(b))
+	if err == nil {
+		_, err = out.ReadFrom(io.LimitReader(r, int64(size)+1))
+	}
+	if err != nil || out.Len() != size {
+		return nil, fmt.Errorf("%w: it is not one whole member of gzip", ErrUndecodable)
+	}
+	return out.Bytes(), nil
+}
