@@ -143,7 +143,7 @@ func (c *command) format() int {
 	if c.Create != nil && c.Create.IDWindow != 0 || c.Update != nil && c.Update.IDWindow != nil {
 		format = max(format, FormatDelays)
 	}
-	if c.Update != nil && c.Update.Compact {
+	if c.Update != nil && (c.Update.Compact || c.Update.Uncompact) {
 		format = max(format, FormatUpgrade)
 	}
 	// Before this format, no stream has a limit that an update to 0 would remove.

@@ -214,6 +214,8 @@ type StreamUpdate struct {
 
 	// Compact lets KeepLatest turn on compaction. The caller has checked the records of the stream. Since format 21.
 	Compact bool `json:"compact,omitempty"`
+	// Uncompact turns off compaction. The caller has removed all replaced records, which replicas may still have. Since format 21.
+	Uncompact bool `json:"uncompact,omitempty"`
 }
 
 // validate refuses values that are invalid in every catalog.
@@ -369,6 +371,9 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 			return nil, nil, err
 		}
 		st.KeepLatest = *cmd.Update.KeepLatest
+	}
+	if cmd.Update.Uncompact {
+		st.KeepLatest = 0
 	}
 	if cmd.Update.IDWindow != nil {
 		st.IDWindow = *cmd.Update.IDWindow

@@ -82,7 +82,7 @@ func TestConsumeUnusualStreamName(t *testing.T) {
 
 func TestClusterMirrorsUnusualStreamName(t *testing.T) {
 	m, ctx := newMoving(t, 1), limited(t)
-	s, err := m.from.CreateStream(ctx, jetstream.StreamConfig{Name: "shop:events", Subjects: []string{"shop.>"}})
+	s, err := m.from.CreateStream(ctx, jetstream.StreamConfig{Name: "shop:events", Subjects: []string{"shop.>"}, MaxMsgsPerSubject: 100})
 	must(t, err)
 	m.publish("shop.a", 3)
 	billing, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "billing"})
@@ -93,6 +93,9 @@ func TestClusterMirrorsUnusualStreamName(t *testing.T) {
 	m.ends(m.start("tidewire mirror promote shop:events --yes"+sides), 0, "no record is missing")
 	m.same("shop:events")
 	m.ends(m.start("tidewire stream show "+own+" --server new:7420"), 0, `"shop:events"`)
+	for _, command := range []string{"show " + own, "ls"} {
+		m.ends(m.start("tidewire stream "+command+" --server new:7420"), 0, "only the newest 100 records of each subject")
+	}
 	m.ends(m.start("tidewire consumer pause "+own+".billing --server new:7420"), 0, "")
 	m.ends(m.start("tidewire consumer resume "+own+".billing --server new:7420"), 0, "")
 	billing, err = m.to.Consumer(ctx, "shop:events", "billing")

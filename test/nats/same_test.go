@@ -103,6 +103,8 @@ type twin struct {
 	last    int                    // about the last sequence
 	readers map[string][][2]string // the consumers, with the ack subjects of the messages that they have not answered
 	history []string
+	// The stream gets max_msgs_per_subject in updates, and loses it again. So it is not compacted.
+	trimmed bool
 	// After a rollup of all or a purge of several subjects has removed exactly one message, a NATS server counts it as pending until its next start.
 	miscounts bool
 	// It may also wait for the acks of messages that a purge or a rollup has removed, or forget others. These consumers may have such messages.
@@ -120,13 +122,18 @@ func newTwin(p *pair, seed uint64) *twin {
 	}
 	w.chooseLimits()
 	w.api("STREAM.CREATE."+w.name, w.config, "config.max_msgs", "config.retention")
+	w.trimmed = seed/9%2 == 0 && seed%2 == 1
 	return w
 }
 
 // chooseLimits avoids the two cases in which Tidewire keeps more; see the guide.
 func (w *twin) chooseLimits() {
-	_, perSubject := w.config["max_msgs_per_subject"]
-	if perSubject {
+	perSubject := w.config["max_msgs_per_subject"] != nil && !w.trimmed
+	switch {
+	case w.trimmed && w.random.IntN(2) == 0: // alone: a NATS server would apply lower limits first, and so drop more than it has to
+		w.config["max_msgs_per_subject"] = pick(w, -1, 1, 2, 3, 100)
+		return
+	case perSubject:
 		w.config["max_msgs_per_subject"] = 1 + w.random.IntN(4)
 	}
 	for _, limit := range []struct {

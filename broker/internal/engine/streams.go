@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -150,6 +151,9 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	if u.KeepLatest != nil {
 		all = append(all, fmt.Sprintf("keep latest %d", *u.KeepLatest))
 	}
+	if u.Uncompact {
+		all = append(all, "compaction off")
+	}
 	if u.IDWindow != nil {
 		all = append(all, fmt.Sprintf("id window %s", *u.IDWindow))
 	}
@@ -212,14 +216,20 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	}
 	en.replicas.StreamUpdated(st) // the catalog calls it too; whichever call comes first, the change is served when this one returns
 	en.updateElsewhere(ctx, st)
+	if update.Uncompact {
+		en.jobs.EndCompaction(ctx, st, en.othersWith(st))
+	}
 	if update.Partitions != nil {
 		en.replicas.AwaitLeaders(ctx, st, had)
 	}
 	return st, nil
 }
 
-// mayCopyConfigs refuses a restore or a mirror with Kafka topic configs that the cluster cannot enforce yet.
+// mayCopyConfigs refuses a restore or a mirror with Kafka topic configs or NATS settings that the cluster cannot enforce yet.
 func (en *Engine) mayCopyConfigs(spec *cluster.StreamSpec) error {
+	if streamrules.RulesOf(&cluster.Stream{KeepLatest: spec.KeepLatest, Notes: spec.Notes}).Trims() {
+		return needsUpgrade(spec.Name, "max_msgs_per_subject without compaction", en.Catalog.State().AllRead(cluster.FormatUpgrade))
+	}
 	names := streamnotes.Kafka(spec.Notes).Enforced()
 	if len(names) == 0 || !spec.Restoring && spec.Mirror == nil {
 		return nil

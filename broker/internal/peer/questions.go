@@ -74,6 +74,9 @@ const (
 	AskKeyRoom   Question = 76 // a stream and its keys; the memory for them, when the node serves the stream as it is at present
 )
 
+// AskUncompact has the id of a stream whose compaction has ended. Its answer is nothing, when the node has opened its replica again.
+const AskUncompact Question = 85
+
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.
 const StatusTime = 2 * time.Second
 

@@ -1,6 +1,6 @@
 // Package streamrules decides which records a stream with one partition holds, as clients of NATS count them, and stores that for all readers.
 //
-// A Stream reads the log into an index, and applies the Rules to each record in the order of the log: the limits, rollups, times to live and
+// A Stream reads the log into an index, and applies the Rules to each record in the order of the log: the limits (also for each subject), rollups, times to live and
 // interest. So a node that reads the same log with the same rules finds the same records, and what the rules drop need not be stored at once.
 //
 // That ends when a record is removed or a rule changes: a new reading would have room for a record that a limit has dropped. So the leader first

@@ -66,7 +66,7 @@ func (s *Stream) mayFit() bool {
 
 // dense reports whether the stream holds a record at each offset after its oldest one. start is that of the log.
 func (s *Stream) dense(r *Rules, start uint64) bool {
-	return r.stream.KeepLatest == 0 && !r.Rollups && !r.TTL && r.Policy != Interest && !s.log.HasGaps() &&
+	return r.perSubject() == 0 && !r.Rollups && !r.TTL && r.Policy != Interest && !s.log.HasGaps() &&
 		!slices.ContainsFunc(r.stream.Partitions[0].Losses, func(l cluster.Loss) bool { return l.End > start })
 }
 

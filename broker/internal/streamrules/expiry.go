@@ -86,7 +86,7 @@ func (s *Stream) expect(r *Rules, rec *Record, subject *subjectindex.Subject, h 
 		ms = rec.TTL()
 	}
 	if ttl, ok := ParseTTL(string(h.ttl)); ok && r.TTL && ttl > 0 && ttl != Never {
-		if r.stream.KeepLatest != 1 { // otherwise a marker could outlast the newer record that replaces it
+		if r.perSubject() != 1 { // otherwise a marker could outlast the newer record that replaces it
 			ttl = max(ttl, r.Markers.Truncate(time.Second))
 		}
 		if ms == 0 || ttl.Milliseconds() < ms {

@@ -59,7 +59,7 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 func (way *room) refusal(r *Rules, x *subjectindex.Index, subject string, size uint64, rollsUp bool) error {
 	replaced, freed := x.Replaced(subject)
 	switch {
-	case r.DiscardPer && !rollsUp && x.Names[x.ByName[subject]].Count+way.subjects[subject] >= uint64(r.stream.KeepLatest):
+	case r.DiscardPer && !rollsUp && x.Names[x.ByName[subject]].Count+way.subjects[subject] >= uint64(r.perSubject()):
 		return ErrPerSubject
 	case replaced == 0 && r.exceeds(x.Seen+way.messages+1, 0):
 		return ErrMessages

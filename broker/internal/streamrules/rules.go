@@ -19,6 +19,7 @@ const (
 type Rules struct {
 	Policy     string        `json:"retention"`
 	Discard    string        `json:"discard"`
+	MaxPer     int64         `json:"max_msgs_per_subject"` // see perSubject
 	DiscardPer bool          `json:"discard_new_per_subject"`
 	Rollups    bool          `json:"allow_rollup_hdrs"`
 	TTL        bool          `json:"allow_msg_ttl"`
@@ -51,6 +52,19 @@ func (r *Rules) Stores() bool {
 // Consumed reports whether records go when consumers have finished them.
 func (r *Rules) Consumed() bool { return r.Policy == WorkQueue || r.Policy == Interest }
 
+// perSubject returns how many records of each subject the stream holds; 0: all. In a compacted stream, that is the number of its catalog
+// entry, which other clients can change too.
+func (r *Rules) perSubject() int {
+	if r.stream.KeepLatest > 0 {
+		return int(r.stream.KeepLatest)
+	}
+	return int(max(r.MaxPer, 0))
+}
+
+// Trims reports whether the stream has a limit for each subject without being compacted. The leader then removes the older records, as for
+// any other rule. Nodes obey that since cluster.FormatUpgrade.
+func (r *Rules) Trims() bool { return r.stream.KeepLatest == 0 && r.MaxPer > 0 }
+
 // marks reports whether a subject gets a marker when its last record expires. A mirror gets those of its source.
 func (r *Rules) marks(subject string) bool {
 	return r.Markers > 0 && r.Stores() && !r.stream.Restoring && r.stream.Captures(subject)
@@ -64,7 +78,7 @@ func (r *Rules) KeepsWhenFull() bool { return r.stream.KeepLatest > 0 || r.Disca
 
 // Tended reports whether the stream needs Stream.Tend even if no client uses it. Tend then applies the limits by size and number to the disk.
 func (r *Rules) Tended() bool {
-	return r.Stores() && (r.TTL || r.Rollups || r.Consumed() || r.limited() && r.stream.KeepLatest == 0)
+	return r.Stores() && (r.TTL || r.Rollups || r.Consumed() || r.Trims() || r.limited() && r.stream.KeepLatest == 0)
 }
 
 // thins reports whether Stream.thin may drop records. It is the only rule by which older records decide about newer ones.
@@ -73,7 +87,7 @@ func (r *Rules) thins() bool { return r.stream.KeepLatest > 1 && r.Discard != "n
 // removalNeeds returns from which offset on the leader has to store what was dropped, before it removes a record. That
 // is 0 if records displace older ones, which could come back.
 func (r *Rules) removalNeeds() uint64 {
-	if r.stream.KeepLatest > 0 || r.Rollups || r.Markers > 0 || r.limited() && !r.KeepsWhenFull() {
+	if r.perSubject() > 0 || r.Rollups || r.Markers > 0 || r.limited() && !r.KeepsWhenFull() {
 		return 0
 	}
 	return End
@@ -94,11 +108,12 @@ func Raises(st *cluster.Stream, u *cluster.StreamUpdate) bool {
 	if note := streamnotes.NATS.In(u.Notes); note != "" {
 		var was, next Rules
 		_, _ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
-		if was != next {
+		more := above(uint64(max(next.MaxPer, 0)), uint64(max(was.MaxPer, 0)))
+		if was.MaxPer = next.MaxPer; more || was != next {
 			return true
 		}
 	}
-	return u.Seal || u.KeepLatest != nil && *u.KeepLatest > st.KeepLatest
+	return u.Seal || u.Uncompact || u.KeepLatest != nil && *u.KeepLatest > st.KeepLatest
 }
 
 // Size returns how many bytes a message counts against the limits, as in the files of nats-server. headers is the sum of HeaderSize.

@@ -2,10 +2,12 @@ package streamrules
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // dropped is what the rules have dropped, and the log still shows.
@@ -94,6 +96,34 @@ func (s *Stream) Remove(records offsets.Set, remove func(offsets.Set) error) err
 	}
 	d.records = offsets.Union(d.records, records)
 	return s.save(d, remove)
+}
+
+// The errors of StoreReplaced.
+var (
+	errKeyed = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+		"other clients use the stream as a KV bucket or a compacted topic, so max_msgs_per_subject stays between 1 and %d: use a new stream", wire.MaxKeepLatest)}
+	errClock = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+		Message: "the stream was not changed, because its leader does not trust its clock: `tidewire why` says more"}
+)
+
+// StoreReplaced removes all records that a compacted stream does not hold. The leader calls it before compaction ends.
+//
+// Each replica compacts by itself. So another one may still have a record that is gone here, and would show it afterwards. The index
+// has never seen such a record, and StoreDropped does not know it.
+func (s *Stream) StoreReplaced() error {
+	if _, trusted := s.log.Now(); !trusted { // the index may lack records that have not expired
+		return errClock
+	}
+	var gone offsets.Set
+	stores := false
+	err := s.Look(func(x *subjectindex.Index) { stores, gone = s.storesLocked(s.Rules()), x.Absent() })
+	if err != nil {
+		return err
+	}
+	if !stores {
+		return errKeyed
+	}
+	return s.Remove(gone, s.log.Remove)
 }
 
 // TendEvery is how often the leader calls Tend.

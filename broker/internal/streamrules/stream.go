@@ -82,7 +82,8 @@ func (r *removed) add(records offsets.Set) {
 
 // open returns a Stream whose index will begin at an offset. It reads nothing yet.
 func open(log Store, budget *memory.Budget, from uint64) *Stream {
-	s := &Stream{log: log, term: log.Term(), compacted: log.Stream().KeepLatest > 0, budget: budget, Index: subjectindex.New(0, int(log.Stream().KeepLatest)),
+	st := log.Stream()
+	s := &Stream{log: log, term: log.Term(), compacted: st.KeepLatest > 0, budget: budget, Index: subjectindex.New(0, RulesOf(st).perSubject()),
 		scan: scan{memory: budget.Open(), removed: new(removed)}}
 	s.from.Store(from)
 	return s
@@ -103,7 +104,7 @@ func (s *Stream) close() {
 }
 
 // Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, a wrong clock was set back,
-// the stream has become compacted, or nobody has used this one for long.
+// compaction was turned on or off, or nobody has used this one for long.
 func (s *Stream) Stale() bool {
 	if s.doubted.Load() != 0 {
 		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {
@@ -256,7 +257,9 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	}
 	s.from.Store(x.From)
 	x.Pass(x.From)
-	x.Keep(int(r.stream.KeepLatest))
+	if s.compacted == (r.stream.KeepLatest > 0) { // otherwise the Stream is stale, and may not have looked for keys
+		s.due = x.Keep(r.perSubject()) && r.Trims() || s.due
+	}
 	if x.Next < end {
 		s.learnInterest(r)
 	}
@@ -332,7 +335,9 @@ func (s *Stream) add(r *Rules, rec *Record) {
 		x.Skip(rec.Offset)
 		s.due = true
 	} else {
+		had := x.Seen
 		s.expect(r, rec, x.Add(rec.Offset, rec.Subject, Size(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))), &h)
+		s.due = s.due || r.Trims() && x.Seen == had
 		s.limit(r)
 	}
 	switch {

@@ -17,7 +17,7 @@ func goesWith(x *subjectindex.Index, offset uint64, tombstone bool) []uint64 {
 // Delete is Remove for the one record that a client has chosen.
 func (s *Stream) Delete(offset uint64, remove func(offsets.Set) error) error {
 	tombstone := false
-	if s.log.Stream().KeepLatest > 1 {
+	if s.Rules().perSubject() > 1 {
 		if _, err := s.log.At(offset, func(rec *Record) { tombstone = headersOf(rec).tombstone }); err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ type Index struct {
 	Seen   uint64   // records that clients can see
 	Bytes  uint64   // their size
 	per    int      // how many records of each subject they can see; 0: all
+	all    bool     // see KeepAll
 
 	nameBytes  int64 // of the names of all subjects
 	blockBytes int64
@@ -44,6 +45,9 @@ type Subject struct {
 
 // SubjectBytes is about how much memory a subject needs, without its name.
 const SubjectBytes = 200
+
+// shortList is up to which length Subject.recent moves its offsets when the oldest one goes, and so needs no new memory.
+const shortList = 64
 
 // New returns an index that begins at an offset, and keeps per records of each subject; 0: all.
 func New(first uint64, per int) *Index {
@@ -141,7 +145,9 @@ func (x *Index) Hide(offset uint64) {
 		x.shed(number)
 	}
 	s := &x.Names[id]
-	if at, found := slices.BinarySearch(s.recent, offset); found {
+	if at, found := slices.BinarySearch(s.recent, offset); found && at == 0 && len(s.recent) > shortList {
+		s.recent = s.recent[1:]
+	} else if found {
 		s.recent = slices.Delete(s.recent, at, at+1)
 	}
 	s.Count--
@@ -171,28 +177,34 @@ func (x *Index) HideRange(from, to uint64) {
 	}
 }
 
-// Keep sets how many records of each subject clients can see.
-func (x *Index) Keep(per int) {
-	if per == x.per || x.per == 0 {
-		return
+// Keep sets how many records of each subject clients can see; 0: all. It reports whether it has dropped some.
+func (x *Index) Keep(per int) (dropped bool) {
+	if per == x.per || x.all {
+		return false
+	}
+	if x.per == 0 {
+		for at := range x.In(0, x.Next) {
+			s := &x.Names[x.At(at)]
+			s.recent = append(s.recent, at)
+		}
 	}
 	x.per = per
+	had := x.Seen
 	for id := range x.Names {
+		if per == 0 {
+			x.Names[id].recent = nil
+		}
 		for len(x.Names[id].recent) > per {
 			x.Drop(x.Names[id].recent[0])
 		}
 	}
+	return x.Seen < had
 }
 
 // KeepAll ends the limit for each subject. Keep has no effect afterwards.
 func (x *Index) KeepAll() {
-	if x.per == 0 {
-		return
-	}
-	x.per = 0
-	for id := range x.Names {
-		x.Names[id].recent = nil
-	}
+	x.Keep(0)
+	x.all = true
 }
 
 // Kept returns how many records of each subject clients can see; 0: all.

@@ -54,6 +54,22 @@ func (x *Index) Unstored() (all offsets.Set) {
 	return all
 }
 
+// Absent returns the offsets that the index has read and has no record for, except for deleted, lost and skipped ones.
+func (x *Index) Absent() offsets.Set {
+	from := max(x.From, x.Deleted)
+	if from >= x.Next {
+		return nil
+	}
+	var held, lost offsets.Set
+	for at := range x.In(from, x.Next) {
+		held.Append(offsets.Range{Start: at, End: at + 1})
+	}
+	for _, l := range x.lost {
+		lost.Append(offsets.Range{Start: l.Start, End: l.End})
+	}
+	return x.Skipped.Used(from, x.Next).Without(held).Without(lost)
+}
+
 // Stored notes that the log shows none of these records any more, and hides them.
 func (x *Index) Stored(r offsets.Range) {
 	x.HideRange(r.Start, r.End)

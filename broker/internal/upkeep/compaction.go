@@ -19,6 +19,12 @@ func (jb *Jobs) KeepLatest() {
 	jb.LowerPriority()
 	for range jb.Every(passInterval) {
 		for _, p := range jb.replicas.Partitions.All() {
+			if jb.uncompacted(p) { // this node has missed EndCompaction
+				if err := jb.reopenUncompacted(p); err != nil && jb.Ctx.Err() == nil {
+					p.TaskFailed("replica_start", err)
+				}
+				continue
+			}
 			if now := jb.disk.Trusted.Load(); now != nil && jb.Ctx.Err() == nil {
 				jb.replicas.ExpireRecords(p, *now)
 			}

@@ -49,6 +49,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, 
 		}
 		return a, nil
 	})
+	peer.Handle(jb.peers, peer.AskUncompact, jb.answerUncompact)
 	peer.Handle(jb.peers, peer.AskStoreDropped, func(_ context.Context, stream uint64) (peer.Nothing, error) {
 		return peer.Nothing{}, jb.StoreDropped(jb.Catalog.State().Streams[stream])
 	})

@@ -138,7 +138,7 @@ func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 // update that would bring records back. With check it stores nothing.
 func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
 	note := streamnotes.NATS.In(u.Notes)
-	sameFields := u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal
+	sameFields := u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && !u.Uncompact
 	sameNote := note == "" || note == streamnotes.NATS.In(st.Notes)
 	if sameFields && sameNote {
 		return nil
@@ -149,6 +149,9 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster
 	}
 	if rules.TTL && u.Tiering.Moves() {
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiered storage"}
+	}
+	if rules.Trims() && u.Tiering.Moves() {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the older messages of each subject (max_msgs_per_subject), so it cannot have tiered storage"}
 	}
 	if !check && endsExpiry(st, u) {
 		return jb.purgeExpired(ctx, st)

@@ -77,5 +77,5 @@ func (p *publication) publishChecked(s *stream, expected []jsapi.Expectations) {
 		}
 	}
 	p.answer(client.Ack{}, jsapi.Refuse(503, 10077, "other messages kept coming between the comparison and this one: try again. "+
-		"That does not happen in a stream with max_msgs_per_subject"))
+		"That does not happen in a stream that was created with a max_msgs_per_subject of up to 64"))
 }

@@ -87,6 +87,12 @@ func (q *call) updateStream() (any, error) {
 	}
 	policy := jsapi.ConfigOf(st).Retention
 	change, err := c.Update(q.server.node.Catalog(), st)
+	if err == nil && change.Uncompact {
+		var s *stream
+		if s, err = q.server.openStream(st); err == nil {
+			err = s.held.StoreReplaced()
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

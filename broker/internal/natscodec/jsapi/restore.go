@@ -77,7 +77,7 @@ func Adopt(spec *cluster.StreamSpec, config string) error {
 	if err != nil {
 		return err
 	}
-	spec.Retention, spec.KeepLatest = c.NativeRetention(), uint32(Positive(c.MaxPer))
+	spec.Retention, spec.KeepLatest = c.NativeRetention(), c.keepLatest(nil)
 	spec.Notes, err = c.Notes()
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/importnames"
 )
@@ -30,7 +31,7 @@ func (c *StreamConfig) Spec(catalog *cluster.State) (cluster.StreamSpec, error) 
 	}
 	notes, err := c.Notes()
 	return cluster.StreamSpec{Name: name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
-		Retention: c.NativeRetention(), KeepLatest: uint32(Positive(c.MaxPer)), Notes: notes}, cmp.Or(err, c.Possible(catalog, nil))
+		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), Notes: notes}, cmp.Or(err, c.Possible(catalog, nil))
 }
 
 // Finds returns an error unless an existing stream is the one that a client asks to create.
@@ -67,9 +68,16 @@ func (c *StreamConfig) Update(catalog *cluster.State, st *cluster.Stream) (chang
 		}
 		change.Replicas = new(uint8(c.Replicas))
 	}
-	if per := uint32(Positive(c.MaxPer)); per != st.KeepLatest {
-		change.KeepLatest = &per
+	if change.Notes, err = c.Notes(); err != nil {
+		return change, err
 	}
-	change.Notes, err = c.Notes()
+	switch per := c.keepLatest(st); {
+	case per == st.KeepLatest:
+	case per > 0:
+		change.KeepLatest = &per
+	default:
+		change.Uncompact, change.Notes = true, streamnotes.KafkaPolicy.Set(change.Notes, "")
+		err = catalog.AllRead(cluster.FormatUpgrade)
+	}
 	return change, err
 }

@@ -182,8 +182,6 @@ func (c *StreamConfig) Complete() error {
 	switch badName := importnames.ValidNATSName(c.Name); {
 	case badName != nil:
 		return Refuse(400, 10052, "%v", badName)
-	case c.MaxPer > wire.MaxKeepLatest:
-		return Refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
 	case c.MaxAge > 0 && c.MaxAge < time.Millisecond:
 		return Refuse(400, 10052, "max_age is %s, and must be at least 1ms: its unit is nanoseconds", c.MaxAge)
 	case c.MaxAge < 0 || c.Duplicates < 0 || c.Replicas < 0:
@@ -204,6 +202,16 @@ func Positive(n int64) uint64 { return uint64(max(n, 0)) }
 
 func (c *StreamConfig) NativeRetention() wire.Retention {
 	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: Positive(c.MaxBytes), MaxRecords: Positive(c.MaxMsgs)}
+}
+
+// keepLatest returns cluster.Stream.KeepLatest for a stream that gets these settings; st is nil for a new one. Compaction is the cheapest
+// way to limit each subject, so a stream has it from its start for as long as the limit is low enough. Otherwise streamrules removes the
+// older messages.
+func (c *StreamConfig) keepLatest(st *cluster.Stream) uint32 {
+	if c.MaxPer > wire.MaxKeepLatest || st != nil && st.KeepLatest == 0 {
+		return 0
+	}
+	return uint32(Positive(c.MaxPer))
 }
 
 // notedConfig is the JSON of streamnotes.NATS.
@@ -237,7 +245,10 @@ func ConfigOf(st *cluster.Stream) *StreamConfig {
 		return int64(n)
 	}
 	c.Name, c.Subjects, c.Replicas, c.Sealed = NameOf(st), st.Subjects, int(st.Replicas), st.Sealed
-	c.MaxMsgs, c.MaxBytes, c.MaxPer = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes), limit(uint64(st.KeepLatest))
+	c.MaxMsgs, c.MaxBytes = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes)
+	if st.KeepLatest > 0 {
+		c.MaxPer = int64(st.KeepLatest)
+	}
 	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
 		c.MaxAge = st.Retention.MaxAge
 	}

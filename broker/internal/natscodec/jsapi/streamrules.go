@@ -47,15 +47,19 @@ func (c *StreamConfig) Changes(next *StreamConfig) error {
 		rule{c.DenyDelete && !next.DenyDelete, update + "cancel deny message deletes"},
 		rule{c.DenyPurge && !next.DenyPurge, update + "cancel deny purge"},
 		rule{c.AllowTTL && !next.AllowTTL, "message TTL status can not be disabled"},
-		rule{c.MaxPer > 0 && next.MaxPer <= 0, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0"},
+		rule{c.Sealed && c.MaxPer != next.MaxPer, update + "change max msgs per subject of a sealed stream"},
 	)
 }
 
 // Possible returns an error if the settings need something that an older node or the stream cannot do. st is nil for a new stream.
 func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) error {
-	switch removes := c.AllowTTL || c.Retention != "limits"; {
+	switch removes, trims := c.AllowTTL || c.Retention != "limits", c.MaxPer > 0 && c.keepLatest(st) == 0; {
 	case c.Sealed && st == nil:
 		return Refuse(500, 10052, "stream configuration for create can not be sealed")
+	case trims && st != nil && st.Tiering != nil:
+		return Refuse(400, 10052, "a stream with tiered storage removes no single messages, so it has no max_msgs_per_subject")
+	case trims:
+		return catalog.AllRead(cluster.FormatUpgrade)
 	case !removes && !c.NoAck && c.Duplicates <= LongestWindow:
 		return nil
 	case removes && st != nil && st.Tiering != nil:

@@ -31,6 +31,7 @@ type StreamJSON struct {
 	RecordSize uint32          `json:"max_record_bytes,omitempty" doc:"the largest record that clients may publish; missing: 1 MiB"`
 	Kafka      []string        `json:"kafka_settings,omitempty" doc:"topic configs that Kafka clients have asked for, each as NAME=VALUE"`
 	NATSName   string          `json:"nats_name,omitempty" doc:"the name by which NATS clients know the stream, if it is another one"`
+	PerSubject int64           `json:"max_msgs_per_subject,omitempty" doc:"the stream is not compacted, and a NATS client has limited it to this many of the newest records of each subject"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
 	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have acked, and the field records counts them until their segment is deleted"`
 	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
@@ -119,6 +120,7 @@ func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	if name := importnames.NATSName(s.GetName(), s.GetNatsSettings()); name != s.GetName() {
 		j.NATSName = name
 	}
+	j.PerSubject = PerSubject(s)
 }
 
 // SettingFacts returns a label and a sentence for each setting that is set, except for retention and tiering.

@@ -1,12 +1,14 @@
 package streamops
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // KeepsOf describes a stream's retention. latest and keepsWhenFull are KeepLatest and KeepsWhenFull of the admin API.
@@ -34,6 +36,25 @@ func KeepsOf(st *client.Stream, latest uint32, keepsWhenFull bool) string {
 		text += fmt.Sprintf(atLimit, strings.Join(limits, " or "))
 	}
 	return text
+}
+
+// PerSubject returns the max_msgs_per_subject of a NATS stream that is not compacted; 0 if it has none. s may be nil.
+func PerSubject(s *adminv1.Stream) int64 {
+	var nats struct {
+		PerSubject int64 `json:"max_msgs_per_subject"`
+	}
+	if s.GetKeepLatest() > 0 || json.Unmarshal([]byte(s.GetNatsSettings()), &nats) != nil {
+		return 0
+	}
+	return max(nats.PerSubject, 0)
+}
+
+// OfEachSubject follows KeepsOf and UntilFinished. count is PerSubject.
+func OfEachSubject(count int64) string {
+	if count == 0 {
+		return ""
+	}
+	return ", but only the newest " + prose.Plural(count, "record") + " of each subject"
 }
 
 // UntilFinished follows KeepsOf. policy is RemovesFinished of the admin API.

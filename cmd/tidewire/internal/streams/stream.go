@@ -121,7 +121,8 @@ func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, w
 	for i := range streams {
 		st, more := &streams[i], described[streams[i].ID]
 		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st),
-			streamops.KeepsOf(st, more.GetKeepLatest(), more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished())}
+			streamops.KeepsOf(st, more.GetKeepLatest(), more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished()) +
+				streamops.OfEachSubject(streamops.PerSubject(more))}
 		if wide {
 			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))
 		}

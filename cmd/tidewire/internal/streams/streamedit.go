@@ -142,7 +142,7 @@ for both turns that off.`,
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
-				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull)+streamops.UntilFinished(now.RemovesFinished),
+				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull)+streamops.UntilFinished(now.RemovesFinished)+streamops.OfEachSubject(streamops.PerSubject(now)),
 					settingsText(&j))
 				if now.Sealed {
 					fmt.Fprintln(a.Out, "it is sealed, and takes no more records")

@@ -91,7 +91,7 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 		{"name", name},
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
-		{"keeps", streamops.KeepsOf(st, j.KeepLatest, j.KeepsWhenFull) + streamops.UntilFinished(j.Finished)},
+		{"keeps", streamops.KeepsOf(st, j.KeepLatest, j.KeepsWhenFull) + streamops.UntilFinished(j.Finished) + streamops.OfEachSubject(j.PerSubject)},
 		{"records", records},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
