@@ -27,6 +27,10 @@ func TestNATSGetsObeyDenyRules(t *testing.T) {
 		head := "NATS/1.0\r\n" + header + "\r\n\r\n"
 		c.Say(fmt.Sprintf("HPUB %s %s %d %d\r\n%s%s\r\n", subject, c.Inbox, len(head), len(head)+len(body), head, body))
 		_, text := c.Message()
+		for several := strings.Contains(text, "Nats-Num-Pending"); several && !strings.Contains(text, "NATS/1.0 "); { // until its status
+			_, more := c.Message()
+			text += more
+		}
 		return text
 	}
 	root, app := as("admin"), as("app")
@@ -37,12 +41,15 @@ func TestNATSGetsObeyDenyRules(t *testing.T) {
 	if got := send(app, "$JS.API.DIRECT.GET.cfg", "A: b", `{"last_by_subj":"cfg.color"}`); !strings.HasSuffix(got, "blue") {
 		t.Errorf("the client may read the color, and gets %q", got)
 	}
+	if got := send(app, "$JS.API.DIRECT.GET.cfg", "A: b", `{"multi_last":["cfg.color"]}`); !strings.Contains(got, "blue") {
+		t.Errorf("the client may read the color, and gets %q", got)
+	}
 	for _, function := range []string{"DIRECT.GET", "STREAM.MSG.GET"} {
 		for _, request := range []string{
 			`{"last_by_subj":"cfg.password"}`, `{"last_by_subj":"cfg.*"}`, `{"last_by_subj":">"}`, `{"seq":2}`, `{"seq":2,"next_by_subj":"cfg.>"}`,
 			`{"last_by_subj":"cfg.password","next_by_subj":"x"}`, `{"last_by_subj":"cfg.password","next_by_subj":".x"}`,
 			`{"last_by_subj":"cfg.color","seq":2}`, `{"multi_last":["cfg.password"]}`, `{"multi_last":["cfg.color"],"seq":2}`,
-			`{"seq":1,"next_by_subj":"cfg.color","batch":2}`,
+			`{"seq":1,"next_by_subj":"cfg.color","batch":2}`, `{"seq":1,"batch":2}`, `{"multi_last":["cfg.color","cfg.*"]}`,
 		} {
 			got := send(app, "$JS.API."+function+".cfg", "A: b", request)
 			if strings.Contains(got, "swordfish") || strings.Contains(got, base64.StdEncoding.EncodeToString([]byte("swordfish"))) {

@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
@@ -56,43 +55,41 @@ func (q *call) getMessage() (any, error) {
 	return found.Answer(), nil
 }
 
-// getDirect answers with the message itself, and with a status if there is none.
+// getDirect answers with the messages themselves, and with a status if there is none.
 func (q *call) getDirect() (any, error) {
-	var r jsapi.GetRequest
-	name, subject, bySubject := strings.Cut(q.args[0], ".")
-	if err := jsapi.Decode(q.body, &r); err != nil {
-		q.send(q.reply, protocol.Status("408 Malformed Request: "+err.Error()), nil)
-		return nil, nil
-	}
-	twice := bySubject && !r.Empty()
-	if bySubject {
-		r.Last = subject
-	}
+	name, subject, _ := strings.Cut(q.args[0], ".")
 	q.args = []string{name}
+	r, status := jsapi.ParseDirect(q.body, subject)
 	st, err := q.known()
 	var found *messages.Message
 	switch {
-	case err == jsapi.ErrNoStream, err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect: // as if nobody listened
-		q.send(q.reply, protocol.Status("503"), nil)
-		return nil, nil
-	case err != nil:
-	case r.Empty():
-		q.send(q.reply, protocol.Status("408 Empty Request"), nil)
-		return nil, nil
-	case twice || r.Ambiguous():
-		q.send(q.reply, protocol.Status("408 Bad Request"), nil)
-		return nil, nil
+	case err == jsapi.ErrNoStream, err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect:
+		status = "503" // as if nobody listened
+	case err != nil, status != "":
+	case r.Several():
+		err = q.getSeveral(st, r)
 	default:
-		found, err = q.get(st, &r)
+		if found, err = q.get(st, &r.GetRequest); found == nil {
+			status = "404 Message Not Found"
+		}
 	}
-	if err != nil {
-		q.send(q.reply, protocol.Status(fmt.Sprintf("%d %s", 500, q.server.apiErrorOf(err, 0).Description)), nil)
-		return nil, nil
+	if err != nil && err != jsapi.ErrNoStream {
+		status = "500 " + q.server.apiErrorOf(err, 0).Description
 	}
-	if found == nil {
-		q.send(q.reply, protocol.Status("404 Message Not Found"), nil)
-		return nil, nil
+	if status != "" {
+		q.send(q.reply, protocol.Status(status), nil)
+	} else if found != nil {
+		q.send(q.reply, found.DirectHead(name, r.NoHeaders), found.Data)
 	}
-	q.send(q.reply, found.DirectHead(name, r.NoHeaders), found.Data)
 	return nil, nil
+}
+
+func (q *call) getSeveral(st *cluster.Stream, r *jsapi.DirectRequest) error {
+	s, err := q.server.openStream(st)
+	if err != nil {
+		return err
+	}
+	return s.messages().Several(q.server.ctx, r, messages.Getter{Stream: s.name,
+		MayRead: func(filter string) error { return q.mayUse(auth.Read, "", st, filter) },
+		Send:    func(head, data []byte) { q.out.AwaitRoom(); q.send(q.reply, head, data) }})
 }

@@ -32,6 +32,46 @@ func (r *GetRequest) Ambiguous() bool {
 	return r.Last != "" && (r.Next != "" || r.Seq > 0 || !r.Time.IsZero()) || r.Seq > 0 && !r.Time.IsZero()
 }
 
+// DirectRequest is a GetRequest that may also name several messages.
+type DirectRequest struct {
+	GetRequest
+	Batch    int       `json:"batch"`      // so many, from the one that GetRequest names; with LastOf, at most so many
+	MaxBytes int       `json:"max_bytes"`  // the answer ends with the message that reaches this size
+	LastOf   []string  `json:"multi_last"` // the last message of each subject that these filters match, if it is not before Seq
+	UpTo     uint64    `json:"up_to_seq"`  // for LastOf, the stream ends with this sequence
+	UpToTime time.Time `json:"up_to_time"` // or before this time
+}
+
+// ParseDirect reads a direct get. subject is what the subject of the request has after the stream. If the request is not valid, status is
+// the answer.
+func ParseDirect(data []byte, subject string) (r *DirectRequest, status string) {
+	r = new(DirectRequest)
+	if err := Decode(data, r); err != nil {
+		return r, "408 Malformed Request: " + err.Error()
+	}
+	twice := subject != "" && !r.empty()
+	if subject != "" {
+		r.Last = subject
+	}
+	switch {
+	case r.empty():
+		return r, "408 Empty Request"
+	case twice || r.ambiguous():
+		return r, "408 Bad Request"
+	}
+	return r, ""
+}
+
+// Several reports whether the answer is a list of messages, which a status ends.
+func (r *DirectRequest) Several() bool { return r.Batch > 0 || len(r.LastOf) > 0 }
+
+func (r *DirectRequest) empty() bool { return r.Empty() && len(r.LastOf) == 0 }
+
+func (r *DirectRequest) ambiguous() bool {
+	twoFilters, twoEnds := len(r.LastOf) > 0 && r.Filter() != "", r.UpTo > 0 && !r.UpToTime.IsZero()
+	return r.Ambiguous() || twoFilters || twoEnds || r.Last != "" && r.Batch > 0
+}
+
 // InfoRequest asks for the state of a stream.
 type InfoRequest struct {
 	Filter  string `json:"subjects_filter"`
@@ -73,9 +113,10 @@ func Decode(data []byte, into any) error {
 // namesOf returns the names of the fields of a struct in JSON.
 func namesOf(t reflect.Type) map[string]bool {
 	names := make(map[string]bool)
-	for f := range t.Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		names[name] = true
+	for _, f := range reflect.VisibleFields(t) {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" {
+			names[name] = true
+		}
 	}
 	return names
 }

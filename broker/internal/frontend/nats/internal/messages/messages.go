@@ -56,8 +56,8 @@ func (m *Message) Answer() any {
 	}{message{string(m.Subject), Sequence(m.Offset), m.Head, m.Data, m.Time}}
 }
 
-// DirectHead returns the headers with which a direct get sends the message, or nil if the client wants none.
-func (m *Message) DirectHead(stream string, none bool) []byte {
+// DirectHead returns the headers with which a direct get sends the message, or nil if the client wants none. lines are further ones.
+func (m *Message) DirectHead(stream string, none bool, lines ...string) []byte {
 	if none {
 		return nil
 	}
@@ -65,8 +65,12 @@ func (m *Message) DirectHead(stream string, none bool) []byte {
 	if head == nil {
 		head = []byte(protocol.HeadLine + "\r\n\r\n")
 	}
-	return fmt.Appendf(head[:len(head)-2], "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n\r\n",
+	head = fmt.Appendf(head[:len(head)-2], "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n",
 		stream, m.Subject, Sequence(m.Offset), m.Time.Format(time.RFC3339Nano))
+	for _, line := range lines {
+		head = append(append(head, line...), "\r\n"...)
+	}
+	return append(head, "\r\n"...)
 }
 
 // Sequence is the number of a record for NATS clients, which count from 1.

@@ -1,0 +1,186 @@
+package messages
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+)
+
+// The limits of a direct get of several messages. They are those of nats-server.
+const (
+	mostBytes    = 64 << 20
+	mostSubjects = 1024
+)
+
+// Getter is the client of a direct get.
+type Getter struct {
+	Stream  string                    // as the client calls it
+	MayRead func(filter string) error // an empty filter stands for all subjects of the stream
+	Send    func(head, data []byte)   // waits while the client has much to read
+}
+
+// answer sends the messages of one request.
+type answer struct {
+	Getter
+	request     *jsapi.DirectRequest
+	pending     uint64 // messages that the request could still get
+	last        uint64 // sequence of the last one that was sent
+	sent, bytes int
+}
+
+func (a *answer) full() bool {
+	most := mostBytes
+	if a.request.MaxBytes > 0 {
+		most = min(most, a.request.MaxBytes)
+	}
+	return a.request.Batch > 0 && a.sent >= a.request.Batch || a.bytes >= most
+}
+
+func (a *answer) send(m *Message) error {
+	if err := a.MayRead(string(m.Subject)); err != nil {
+		return err
+	}
+	a.sent, a.bytes, a.pending = a.sent+1, a.bytes+len(m.Subject)+len(m.Head)+len(m.Data), max(a.pending, 1)-1
+	a.Send(m.DirectHead(a.Stream, a.request.NoHeaders, a.progress()...), m.Data)
+	a.last = Sequence(m.Offset)
+	return nil
+}
+
+func (a *answer) progress() []string {
+	return []string{"Nats-Num-Pending: " + strconv.FormatUint(a.pending, 10), "Nats-Last-Sequence: " + strconv.FormatUint(a.last, 10)}
+}
+
+// end sends the last status: none if there was no message.
+func (a *answer) end(none string, lines ...string) {
+	if a.sent == 0 {
+		a.Send(protocol.Status(none), nil)
+	} else {
+		a.Send(protocol.Status("204 EOB", append(a.progress(), lines...)...), nil)
+	}
+}
+
+// Several answers a direct get of several messages. After an error, the caller has to end the answer.
+func (s Stream) Several(ctx context.Context, r *jsapi.DirectRequest, to Getter) (err error) {
+	a, from := &answer{Getter: to, request: r}, max(r.Seq, 1)-1
+	if len(r.LastOf) > mostSubjects {
+		a.end("413 Too Many Results")
+		return nil
+	}
+	filters := r.LastOf
+	if len(filters) == 0 {
+		filters = []string{r.Next}
+	}
+	for _, filter := range filters {
+		if err := to.MayRead(filter); err != nil {
+			return err
+		}
+	}
+	if !r.Time.IsZero() {
+		if from, err = s.offsetAt(r.Time); err != nil {
+			return err
+		}
+	}
+	if len(r.LastOf) > 0 {
+		return s.sendLast(ctx, a, from)
+	}
+	return s.sendNext(ctx, a, from)
+}
+
+// sendNext sends the messages from an offset on.
+func (s Stream) sendNext(ctx context.Context, a *answer, from uint64) error {
+	next := jsapi.GetRequest{Seq: Sequence(from), Next: cmp.Or(a.request.Next, ">")}
+	var want *subjectindex.Selection // without a filter, the index counts whole blocks
+	if next.Next != ">" {
+		want = subjectindex.NewSelection(next.Next)
+	}
+	if err := s.Held.LookFrom(from, func(x *subjectindex.Index) { a.pending = x.Count(from, want) }); err != nil {
+		return err
+	}
+	for !a.full() {
+		m, err := s.Find(ctx, &next)
+		if err == nil && m == nil {
+			a.pending = 0
+			break
+		}
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			err = a.send(m)
+		}
+		if err != nil {
+			return err
+		}
+		next.Seq = a.last + 1
+	}
+	a.end("404 Message Not Found")
+	return nil
+}
+
+// sendLast sends the last message of each subject, unless it is below an offset.
+func (s Stream) sendLast(ctx context.Context, a *answer, from uint64) error {
+	if err := s.Log.Confirm(ctx); err != nil { // as in Find
+		return err
+	}
+	all, end, err := s.lastOfEach(a.request)
+	if err != nil {
+		return err
+	}
+	if len(all) > mostSubjects {
+		a.end("413 Too Many Results")
+		return nil
+	}
+	all = slices.DeleteFunc(all, func(offset uint64) bool { return offset < from })
+	for a.pending = uint64(len(all)); len(all) > 0 && !a.full(); all = all[1:] {
+		var m *Message // from the log, which still has a message that a newer one has just replaced
+		found, err := s.Log.At(all[0], func(r *streamrules.Record) { m = CopyOf(r) })
+		if err == nil && !found { // leaving it out would say that its subject has no message
+			err = errRemoved
+		}
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			err = a.send(m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	a.end("404 No Results", "Nats-UpTo-Sequence: "+strconv.FormatUint(end, 10))
+	return nil
+}
+
+var errRemoved = jsapi.Refuse(503, 10008, "a message was removed during the request: try again")
+
+// lastOfEach returns the offsets for a request with LastOf, in order, and where the stream ends for it.
+func (s Stream) lastOfEach(r *jsapi.DirectRequest) (all []uint64, end uint64, err error) {
+	if end = r.UpTo; !r.UpToTime.IsZero() {
+		if end, err = s.offsetAt(r.UpToTime); err != nil || end == 0 {
+			return nil, 0, err
+		}
+	}
+	last, want := make(map[string]uint64), subjectindex.NewSelection(r.LastOf...)
+	var lost subjectindex.Loss
+	err = s.Held.Look(func(x *subjectindex.Index) {
+		end = cmp.Or(end, x.Next)
+		later := false
+		x.Each(want, func(one *subjectindex.Subject) {
+			if one.Last >= end {
+				later = true
+			} else if len(last) <= mostSubjects {
+				last[one.Name] = one.Last
+			}
+		})
+		for at := uint64(0); later && len(last) <= mostSubjects; at++ {
+			var found bool
+			if at, found = x.Find(at, want); !found || at >= end {
+				break
+			}
+			last[x.Names[x.At(at)].Name] = at
+		}
+		lost = x.LostIn(0, end)
+	})
+	return slices.Sorted(maps.Values(last)), end, cmp.Or(err, jsapi.AmongLost(lost))
+}
