@@ -1,6 +1,9 @@
 package diagnose
 
-import "github.com/tidewire/tidewire/internal/kafkatopic"
+import (
+	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/proto/wire"
+)
 
 // examineTopicConfigs adds one note for a stream that gives less than its Kafka clients have asked for.
 func (s *Snapshot) examineTopicConfigs(found *Findings, st *Stream) {
@@ -9,7 +12,7 @@ func (s *Snapshot) examineTopicConfigs(found *Findings, st *Stream) {
 	}
 	asked, _ := kafkatopic.Parse(st.KafkaSettings) // the node has checked them
 	topic := kafkatopic.Topic{Settings: asked, Replicas: int(st.Replicas), Compacted: st.KeepLatest > 0,
-		Tiered: st.Tiering != nil, OldFormat: s.NoKafkaFormat}
+		Tiered: st.Tiering != nil, OldFormat: s.NoKafkaFormat, RecordLimit: wire.RecordLimit(st.MaxRecordBytes)}
 	var note *Finding
 	for _, c := range kafkatopic.Configs {
 		value, shortfall := topic.Value(&c)

@@ -17,9 +17,9 @@ const (
 	TimestampType    = "message.timestamp.type"
 	MinCompactionLag = "min.compaction.lag.ms"
 	DeleteRetention  = "delete.retention.ms"
+	MaxMessageBytes  = "max.message.bytes"
 
 	maxCompactionLag    = "max.compaction.lag.ms"
-	maxMessageBytes     = "max.message.bytes"
 	minInSync           = "min.insync.replicas"
 	uncleanElection     = "unclean.leader.election.enable"
 	remoteStorage       = "remote.storage.enable"
@@ -61,7 +61,7 @@ var Configs = []Config{
 		byDefault: fmt.Sprint(MinTombstoneTime.Milliseconds()), lenient: true},
 
 	// Topic.Value limits these.
-	{Name: maxMessageBytes, Type: typeInt, Broker: "message.max.bytes", byDefault: fmt.Sprint(wire.MaxBatch), least: 1_000_000},
+	{Name: MaxMessageBytes, Type: typeInt, Broker: "message.max.bytes", byDefault: fmt.Sprint(wire.MaxBatch), least: 1},
 	{Name: minInSync, Type: typeInt, Broker: minInSync, least: 1, lenient: true},
 	{Name: maxCompactionLag, Type: typeLong, Broker: "log.cleaner.max.compaction.lag.ms", byDefault: forever, least: 1, lenient: true},
 	{Name: uncleanElection, Type: typeBool, Broker: uncleanElection, byDefault: "false"},
@@ -112,7 +112,7 @@ func (c *Config) valid(value string) bool {
 		return strings.EqualFold(value, "true") || strings.EqualFold(value, "false")
 	case typeInt, typeLong:
 		n, err := strconv.ParseInt(value, 10, 64)
-		return err == nil && n >= c.least || c.Name == maxMessageBytes && n == math.MaxInt64 // Topic.Value caps it
+		return err == nil && n >= c.least || c.Name == MaxMessageBytes && n == math.MaxInt64 // RecordLimit caps it
 	case typeDouble:
 		ratio, err := strconv.ParseFloat(value, 64)
 		return err == nil && ratio >= 0 && ratio <= 1
@@ -123,8 +123,6 @@ func (c *Config) valid(value string) bool {
 // expected describes the valid values.
 func (c *Config) expected() string {
 	switch {
-	case c.Name == maxMessageBytes:
-		return fmt.Sprintf("at least %d, because a topic cannot lower the limit of %d bytes for a batch", c.least, wire.MaxBatch)
 	case c.Type == typeBool:
 		return "true or false"
 	case c.Type == typeInt || c.Type == typeLong:

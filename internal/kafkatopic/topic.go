@@ -8,14 +8,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// batchHeader is the size of the header that max.message.bytes counts, and the limit of a node does not.
-const batchHeader = 61
-
 // Topic has the facts that decide which values hold for a stream.
 type Topic struct {
 	Settings          Settings
 	Replicas          int
 	Compacted, Tiered bool
+	RecordLimit       wire.RecordLimit
 	OldFormat         bool // the cluster cannot use cluster.FormatKafka yet
 }
 
@@ -32,6 +30,8 @@ func (t *Topic) Default(c *Config) string {
 func (t *Topic) Value(c *Config) (value, shortfall string) {
 	asked, byDefault := t.Settings[c.Name], t.Default(c)
 	switch {
+	case c.Name == MaxMessageBytes:
+		return t.maxMessageBytes(asked)
 	case asked == "":
 		return byDefault, ""
 	case !c.valid(asked):
@@ -42,8 +42,6 @@ func (t *Topic) Value(c *Config) (value, shortfall string) {
 	n, _ := strconv.ParseInt(asked, 10, 64)
 	on, limited := strings.EqualFold(asked, "true"), n < number(forever)
 	switch name := c.Name; {
-	case name == maxMessageBytes && n > wire.MaxBatch+batchHeader:
-		return byDefault, "A batch has at most 1 MiB uncompressed."
 	case name == minInSync && n > number(byDefault):
 		return byDefault, "A record is acknowledged when a majority of the replicas have synced it."
 	case name == maxCompactionLag && limited && t.Compacted:

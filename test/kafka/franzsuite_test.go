@@ -19,7 +19,6 @@ var exceptions = []string{
 	"^TestPooling$",                        // it expects compressed answers to Fetch
 	"^TestConsumeMaxDecompressBatchBytes$", // a batch has at most 1 MiB unpacked
 	"^TestIssueFetchLargerThanBrokerMaxReadBytes$", // likewise
-	"^TestClient_ProduceLargeMessages$",            // a topic cannot lower max.message.bytes
 }
 
 // TestFranzSuite runs franz-go's own tests against three nodes. FRANZ_RUN chooses some of them.

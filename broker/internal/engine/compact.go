@@ -204,10 +204,8 @@ func (p *Producer) holdBack() error {
 	return &raft.UndecidedError{RetryAfter: heldBackTime}
 }
 
-// enqueue gives a batch to Raft, unless the keyRule has changed since its admission.
-func (p *Producer) enqueue(batch *Batch, encoded []byte) error {
-	p.part.Appending.RLock()
-	defer p.part.Appending.RUnlock()
+// enqueueLocked gives a batch to Raft, unless the keyRule has changed since its admission.
+func (p *Producer) enqueueLocked(batch *Batch, encoded []byte) error {
 	if st := p.part.Stream(); st != p.admittedIn && p.keyRuleIn(st) > p.keyRuleIn(p.admittedIn) {
 		return p.holdBack()
 	}

@@ -224,7 +224,9 @@ func TestCompactionHoldsForNATSClients(t *testing.T) {
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
 	holds := func(want int) {
 		t.Helper()
-		var info struct{ State struct{ Subjects map[string]int } }
+		var info struct {
+			State struct{ Subjects map[string]int }
+		}
 		if c.Ask("$JS.API.STREAM.INFO.users", `{"subjects_filter":">"}`, &info); info.State.Subjects["users.a"] != want {
 			t.Fatalf("%+v, want %d", info, want)
 		}

@@ -191,8 +191,15 @@ func expectExpiry(part *replica.Partition, raw []byte) error {
 
 // Append queues a batch that Admit has set. It copies encoded, and does not block. Flush sends what is queued to the replicas.
 func (p *Producer) Append(batch *Batch, encoded []byte) error {
+	p.part.Appending.RLock()
+	defer p.part.Appending.RUnlock()
+	return p.appendLocked(batch, encoded)
+}
+
+// appendLocked is Append for a caller that holds Partition.Appending.
+func (p *Producer) appendLocked(batch *Batch, encoded []byte) error {
 	keyed := batch.If != nil && batch.If.Key != 0
-	err := p.enqueue(batch, encoded)
+	err := p.enqueueLocked(batch, encoded)
 	switch {
 	case err == nil:
 		p.engine.disk.Space.CountWrite(int64(len(encoded))) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -14,12 +15,14 @@ import (
 // Publication is a batch on its way to the log for which a goroutine waits, and no event loop.
 type Publication struct {
 	Batch
-	done chan error
+	done   chan error
+	memory *memory.Reservation // of a large batch
 }
 
 func newPublication() *Publication { return &Publication{done: make(chan error, 1)} }
 
-// Publish admits encoded batches, and sends copies of them to the replicas, in their order. It does not block. If one is not admitted, it sends
+// Publish admits encoded batches, and sends copies of them to the replicas, in their order and with no others between them. It does
+// not block: a caller with large batches first waits for its turn in Memory.LargeIn. If one is not admitted, it sends
 // none. With an error, it also returns those that it has sent.
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.patient = true
@@ -43,8 +46,18 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 	}
 	p.admittedIn = before // of the first batch
 	defer Flush(p.part)
+	lock := p.part.Appending.RLocker()
+	if len(all) > 1 {
+		lock = &p.part.Appending
+	}
+	lock.Lock()
+	defer lock.Unlock()
 	for i, pub := range all {
-		if err := p.Append(&pub.Batch, batches[i]); err != nil {
+		if size := len(batches[i]); size > wire.MaxBatch {
+			pub.memory = p.engine.Memory.LargeIn.Hold(size)
+		}
+		if err := p.appendLocked(&pub.Batch, batches[i]); err != nil {
+			pub.memory.Release()
 			return all[:i], err
 		}
 	}
@@ -95,6 +108,7 @@ func AnswerOwn(done []*raft.Pending) []*raft.Pending {
 	others := append([]*raft.Pending(nil), done[:first]...)
 	for _, pend := range done[first:] {
 		if own, ok := pend.Owner.(*Publication); ok {
+			own.memory.Release()
 			own.done <- pend.Err
 		} else {
 			others = append(others, pend)

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -45,7 +46,7 @@ func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 	older := nodetest.StartNode(t, leaders[0].Disk.Data.Dir, nodetest.InCluster(leaders[1]))
 	nodetest.Eventually(t, "the purge succeeds", purged)
 	for i, m := range values {
-		newest, _, _ := nodetest.ReplicaOn(t, older, st).History([]byte(m.Key), "", 1, 0, 1)
+		newest, _, _ := nodetest.ReplicaOn(t, older, st).History([]byte(m.Key), "", latest.Page{Count: 1, MaxBytes: 1})
 		if value := replica.FirstRecord(newest[0].Batches).Value; (len(value) > 0) != (i == 0) {
 			t.Fatalf("key %s has the value %q", m.Key, value)
 		}

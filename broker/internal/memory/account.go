@@ -107,6 +107,10 @@ func (a *Account) Held() int64 {
 func (a *Account) Set(bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if c := a.large; c != nil && !c.ending {
+		c.used = min(bytes, c.reserved.bytes)
+		bytes -= c.used
+	}
 	_ = a.changeLocked(bytes-a.held, forced)
 }
 

@@ -35,7 +35,7 @@ type Partition struct {
 	Traffic  Traffic
 	overdue  atomic.Uint64 // a follower with a lower high watermark is behind (behind.go)
 
-	Appending sync.RWMutex // producers hold it for reading from their last look at the stream until Raft has their batch
+	Appending sync.RWMutex // producers hold it for reading from their last look at the stream until Raft has their batch; for writing, to keep several together
 	Commits   Commits
 	Followers Followers
 	Attached  Attachment // its consumers

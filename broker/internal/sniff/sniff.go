@@ -17,7 +17,7 @@ const (
 	Wire                      // Tidewire's own
 	HTTP1                     // the HTTP door, the console, metrics and health
 	HTTP2                     // with prior knowledge: gRPC
-	Kafka                     // its first request begins with a length below 16 MiB
+	Kafka                     // its first request begins with a length below 16 MiB, or is a larger Produce
 )
 
 // Http2Preface opens every HTTP/2 connection that was not negotiated (RFC 9113, 3.4).
@@ -42,6 +42,13 @@ func Of(b []byte) Protocol {
 			return known.Protocol
 		}
 		undecided = undecided || possible
+	}
+	if len(b) > 0 && b[0] <= 6 { // a length of up to 112 MiB, and then the key of Produce
+		if key := b[min(len(b), 4):min(len(b), 6)]; string(key) == "\x00\x00" {
+			return Kafka
+		} else if strings.HasPrefix("\x00\x00", string(key)) {
+			return Undecided
+		}
 	}
 	for _, method := range http1Methods {
 		whole, possible := begins(method)

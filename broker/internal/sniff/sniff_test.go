@@ -11,7 +11,7 @@ func TestSniff(t *testing.T) {
 		"": Undecided, "\xd7": Undecided, wire.Magic: Wire, wire.Magic + "x": Wire, "\xd7x": Foreign,
 		"P": Undecided, "PR": Undecided, "PRI * H": Undecided, Http2Preface: HTTP2, "PRI * HTTP/1": Foreign,
 		"GET": Undecided, "GET ": HTTP1, "PO": Undecided, "POST /": HTTP1, "PATCH ": HTTP1, "get /": Foreign,
-		"\x16\x03\x01": Foreign, "\x00\x00\x00\x00": Kafka, "\x01": Foreign, "SSH-2.0-x": Foreign,
+		"\x16\x03\x01": Foreign, "\x00\x00\x00\x00": Kafka, "\x01": Undecided, "\x01\x00\x00\x90\x00\x00": Kafka, "\x01\x00\x00\x90\x00\x03": Foreign, "\x07": Foreign, "SSH-2.0-x": Foreign,
 	} {
 		if got := Of([]byte(in)); got != want {
 			t.Errorf("%q: %d, want %d", in, got, want)

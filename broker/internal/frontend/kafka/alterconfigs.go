@@ -92,11 +92,18 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 			return err
 		}
 	}
+	limit, err := s.recordLimit(state)
+	if err != nil {
+		return err
+	}
 	notes, err := s.notes(state, st.Notes)
 	if err != nil {
 		return err
 	}
 	update := cluster.StreamUpdate{Retention: new(s.retention()), Notes: notes}
+	if limit != nil && *limit != st.RecordLimit {
+		update.RecordLimit = limit
+	}
 	if s.compacts != (st.KeepLatest > 0) {
 		update.KeepLatest = new(s.keepLatest())
 	}

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -56,16 +55,6 @@ var (
 	errRecords  = refused(kerr.InvalidRecord, "The records of this batch do not match its header.")
 )
 
-// batchTooLarge is the error for a batch with this many bytes, or with more.
-func batchTooLarge(size int, orMore bool) error {
-	more := ""
-	if orMore {
-		more = "at least "
-	}
-	return refused(kerr.MessageTooLarge, "This batch has %s%d bytes unpacked, limit 1,048,576. Lower batch.size. "+
-		"If it is one record, shrink or split that.", more, size)
-}
-
 // produced is a batch that a producer has sent.
 type produced struct {
 	producer uint64 // 0: not idempotent
@@ -75,6 +64,7 @@ type produced struct {
 	baseTime int64
 	codec    codec
 	records  []byte
+	room     int  // how many bytes the records may have after decompression, if that is more than wire.MaxBatch
 	messages bool // records is a message set. convert sets count and codec
 	emptyKey bool // convert has found a key that is empty, and not null
 }
@@ -96,11 +86,8 @@ func parseBatch(b []byte, version int16) (p produced, err error) {
 	}
 	p = produced{count: int(int32(be.Uint32(b[atCount:]))), baseTime: int64(be.Uint64(b[atBaseTime:])),
 		codec: codec(be.Uint16(b[atAttributes:]) & attrCompression), records: b[batchHeader:]}
-	switch {
-	case p.count < 1 || int(be.Uint32(b[atLastDelta:])) != p.count-1:
+	if p.count < 1 || int(be.Uint32(b[atLastDelta:])) != p.count-1 {
 		return p, errRecords
-	case p.count > math.MaxUint16:
-		return p, refused(kerr.MessageTooLarge, "This batch has %d records, limit 65,535. Lower batch.size.", p.count)
 	}
 	id, epoch, sequence := int64(be.Uint64(b[atProducer:])), int16(be.Uint16(b[atEpoch:])), int32(be.Uint32(b[atSequence:]))
 	switch {
@@ -123,22 +110,37 @@ type converter struct {
 	workspace engine.Workspace
 }
 
-// mostParts is how many native batches one batch may become.
-const mostParts = 4
+// mostParts is how many native batches one batch may become. A partition must recognize all parts of the batches that
+// a producer has in flight.
+const mostParts = wire.MaxInFlightBatches / readAhead
 
-// convert returns p as a native batch of a stream, which is valid until the next call. A record without a time gets now. Headers for
+// release drops a buffer that has grown beyond what no budget counts.
+func (v *converter) release() {
+	if cap(v.native) > 4*wire.MaxBatch {
+		v.native, v.builder = nil, wire.Builder{}
+	}
+}
+
+// convert returns p as native batches of a stream, which are valid until the next call. A record without a time gets now. Headers for
 // which leftOver holds are dropped.
 //
-// Nulls take more room in a native batch. So a full batch of deletions, which clients send with their default settings, becomes several.
+// A batch becomes several if it has over 1 MiB unpacked, or a large record among others. Nulls take more room in a
+// native batch, so a full batch of deletions does too.
 func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver func(wire.Header) bool) (parts [][]byte, err error) {
 	v.native = v.native[:0]
-	v.builder.Reset(v.native, wire.MaxBatch)
+	begin := func() {
+		v.builder.Reset(v.native, wire.MaxBatch)
+		v.builder.AllowLarge() // the engine checks the limit of the stream
+	}
 	finish := func(next int) {
 		from := len(v.native)
 		v.native = v.builder.Finish(p.sequence+uint64(next-v.builder.Count()), p.codec != uncompressed)
-		parts = append(parts, v.native[from:])
-		v.builder.Reset(v.native, wire.MaxBatch)
+		if parts = append(parts, v.native[from:]); len(v.native) > 3*wire.MaxBatch {
+			v.native = nil // growing would copy the earlier parts, which keep the old buffer
+		}
+		begin()
 	}
+	begin()
 	add := func(i int, r kafkarecord.Record) error {
 		if r.Time += p.baseTime; r.Time == noTime {
 			r.Time = now
@@ -157,9 +159,9 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 		case err == nil:
 			return nil
 		case errors.Is(err, wire.ErrFull):
-			return refused(kerr.MessageTooLarge, "With their subjects, the records of this batch take over %d MiB. Lower batch.size.", mostParts)
+			return refused(kerr.MessageTooLarge, "The node would store this batch in over %d parts of 1 MiB or 65,535 records. Send fewer at once.", mostParts)
 		case errors.As(err, new(*wire.TooLargeError)):
-			return refused(kerr.MessageTooLarge, "Record %d of this batch is too large: %v", i, err)
+			return refused(kerr.MessageTooLarge, "Record %d of this batch is above any max.message.bytes: %v", i, err)
 		default:
 			return refused(kerr.InvalidRecord, "Record %d of this batch: %v", i, err)
 		}
@@ -178,7 +180,7 @@ func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver
 
 // eachRecord visits the records of a batch, until the first error. Their times are deltas.
 func (v *converter) eachRecord(p *produced, visit func(int, kafkarecord.Record) error) error {
-	raw, err := v.unpack(p.codec, p.records)
+	raw, err := v.unpack(p.codec, p.records, p.room)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
@@ -180,12 +179,12 @@ func (c *conn) write() {
 			if len(frame) > 0 && !a.early {
 				c.socket.ResetOnClose(false)
 			}
-			return c.send(frame)
+			return c.send(frame, a.held)
 		})
 		if err != nil || !goOn {
 			c.hangUp()
 		}
-		byteslice.Put(frame)
+		putBytes(frame)
 		a.held.Close()
 		c.waiting.Add(-1)
 		if a.done != nil {
@@ -194,10 +193,10 @@ func (c *conn) write() {
 	}
 }
 
-func (c *conn) send(frame []byte) error {
+func (c *conn) send(frame []byte, held *memory.Account) error {
 	allowed := link.Allow(min(len(frame), writePiece), c.door.Config().SlowConsumerTimeout)
 	for len(frame) > 0 {
-		_ = c.socket.SetWriteDeadline(time.Now().Add(allowed))
+		_ = c.socket.SetWriteDeadline(time.Now().Add(patience(held, allowed)))
 		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			c.door.Closures[env.ClosedConsumer].Add(1)
@@ -217,11 +216,11 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 		for _, t := range fetch.Topics {
 			for _, p := range t.Partitions {
 				size += len(t.Topic) + len(p.RecordBatches) + 64
-				defer byteslice.Put(p.RecordBatches)
+				defer putBytes(p.RecordBatches)
 			}
 		}
 	}
-	frame := binary.BigEndian.AppendUint32(byteslice.Get(size)[:4], uint32(correlation))
+	frame := binary.BigEndian.AppendUint32(getBytes(size)[:4], uint32(correlation))
 	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // a client reads that one before it knows the versions
 		frame = append(frame, 0) // no tags
 	}

@@ -54,12 +54,19 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*clust
 			return nil, err
 		}
 	}
+	limit, err := s.recordLimit(c.door.Catalog.State())
+	if err != nil {
+		return nil, err
+	}
 	notes, err := s.notes(c.door.Catalog.State(), nil)
 	if err != nil {
 		return nil, err
 	}
 	spec := c.specOf(t.Topic)
 	spec.Replicas, spec.Retention, spec.Notes = uint8(max(t.ReplicationFactor, 0)), s.retention(), notes
+	if limit != nil {
+		spec.RecordLimit = *limit
+	}
 	if t.NumPartitions != byDefault {
 		spec.Partitions = uint32(t.NumPartitions)
 	}

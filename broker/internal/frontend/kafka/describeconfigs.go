@@ -75,10 +75,10 @@ func topicConfigs(state *cluster.State, st *cluster.Stream) (all []describedConf
 	add(&kafkatopic.Config{Name: cleanupPolicy, Type: int8(kmsg.ConfigTypeList), Broker: "log.cleanup.policy"},
 		s.policy(), "delete", s.compacts || !s.implied)
 	topic := kafkatopic.Topic{Settings: s.asked(), Replicas: int(st.Replicas), Compacted: s.compacts, Tiered: st.Tiering != nil,
-		OldFormat: state.AllRead(cluster.FormatKafka) != nil}
+		RecordLimit: st.RecordLimit, OldFormat: state.AllRead(cluster.FormatKafka) != nil}
 	for _, c := range kafkatopic.Configs {
 		if value, _ := topic.Value(&c); value != "" {
-			add(&c, value, topic.Default(&c), topic.Settings[c.Name] != "")
+			add(&c, value, topic.Default(&c), topic.Settings[c.Name] != "" || c.Name == kafkatopic.MaxMessageBytes && st.RecordLimit != 0)
 		}
 	}
 	return all

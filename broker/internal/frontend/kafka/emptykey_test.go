@@ -36,7 +36,7 @@ func TestEmptyKeyIsCompactedLikeAnyKey(t *testing.T) {
 	c.holds("counts", 0, "no key other 2")
 
 	c.stores("counts", batchOf(kmsg.Record{Key: []byte{}}), 4)
-	runs, _, err := p.History(nil, "", 1, 0, 1<<20)
+	runs, _, err := p.History(nil, "", latest.Page{Count: 1, MaxBytes: 1 << 20})
 	if err != nil || len(runs) != 1 || !latest.Deletes(replica.FirstRecord(runs[0].Batches)) {
 		t.Fatalf("the key is not deleted: %v, %v", runs, err)
 	}
@@ -81,7 +81,7 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runs, _, err := nodetest.ReplicaOn(t, to, target).History(nil, "", 1, 0, 1<<20)
+	runs, _, err := nodetest.ReplicaOn(t, to, target).History(nil, "", latest.Page{Count: 1, MaxBytes: 1 << 20})
 	if err != nil || len(runs) != 1 || dialRaw(t, to).fetch("counts", 0)[0].Key == nil {
 		t.Fatalf("the copy lacks the empty key: %v, %v", runs, err)
 	}

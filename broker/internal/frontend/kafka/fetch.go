@@ -3,6 +3,7 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
@@ -233,8 +235,21 @@ func (f *fetching) read(s *source, high uint64) error {
 		f.records--
 		return true
 	}
-	for passed := 0; s.next < high && (passed < mostPassed || f.needsRecord(s)); passed++ {
+	for passed, large := 0, 0; s.next < high && (passed < mostPassed || f.needsRecord(s)); passed++ {
+		reader.Allow(large)
 		chunk, err := reader.Next(high, min(max(room-len(s.batch.b), 1), replica.ChunkBytes))
+		if large = memory.Needs(err); large > 0 {
+			if f.found || s.batch.count > 0 { // the partition has its turn to be first
+				return nil
+			}
+			err := cmp.Or(f.awaitLarge(large), f.mayRead(s.part))
+			if _, crowded := errors.AsType[*memory.FullError](err); crowded { // the client gets no record, and asks again
+				return nil
+			} else if err != nil {
+				return err
+			}
+			continue
+		}
 		if err == nil {
 			err = chunk.While(visit)
 		}
@@ -244,6 +259,13 @@ func (f *fetching) read(s *source, high uint64) error {
 		s.next = max(s.next, min(reader.Position(), high))
 	}
 	return nil
+}
+
+// awaitLarge waits for the memory of a record that is to be the whole response.
+func (f *fetching) awaitLarge(size int) error {
+	ctx, cancel := context.WithDeadline(f.ctx, f.deadline.Add(largeWait))
+	defer cancel()
+	return f.held.AwaitLarge(ctx, fetchCopies*size)
 }
 
 // mostPassed is how many reads a source gets in one round. Offsets without records fill no response, and must not keep the others waiting.

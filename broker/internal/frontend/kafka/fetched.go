@@ -6,8 +6,6 @@ import (
 	"math"
 	"math/bits"
 
-	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
-
 	"github.com/tidewire/tidewire/internal/kafkarecord"
 )
 
@@ -68,8 +66,8 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 // grow makes room for n more bytes.
 func (f *fetched) grow(n int) {
 	if old := f.b; len(old)+n > cap(old) {
-		f.b = append(byteslice.Get(2 * (len(old) + n))[:0], old...)
-		byteslice.Put(old)
+		f.b = append(getBytes(len(old) + n + min(len(old)+n, mostFetch/2))[:0], old...)
+		putBytes(old)
 	}
 }
 

@@ -46,7 +46,7 @@ func (f *frame) arrived(n int, err error) {
 // renew gives the client FrameTimeout for the next bytes.
 func (f *frame) renew() {
 	if f.err == nil {
-		f.err = f.conn.readWithin(f.conn.door.Config().FrameTimeout)
+		f.err = f.conn.readWithin(patience(f.conn.held, f.conn.door.Config().FrameTimeout))
 	}
 }
 
@@ -65,9 +65,14 @@ func (f *frame) fill(b []byte) []byte {
 	return b
 }
 
+// skip drops n bytes. Each link.Piece of them gets FrameTimeout.
 func (f *frame) skip(n int) {
-	if f.has(n) {
-		f.arrived(f.conn.in.Discard(n))
+	for ; f.has(n) && n > 0; f.renew() {
+		piece := min(n, link.Piece)
+		f.arrived(f.conn.in.Discard(piece))
+		if n -= piece; n == 0 {
+			return
+		}
 	}
 }
 

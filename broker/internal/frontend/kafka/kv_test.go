@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/broker/latest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkarecord"
@@ -142,7 +143,7 @@ func TestKeyOfBothProtocols(t *testing.T) {
 	b.must(kv.Delete(ctx, "k"))
 	b.has("")
 	for _, p := range b.n.Replicas.Partitions.All() {
-		if runs, _, _ := p.History([]byte("k"), "", 1, 0, 1<<20); len(replica.FirstRecord(runs[0].Batches).Value) > 0 {
+		if runs, _, _ := p.History([]byte("k"), "", latest.Page{Count: 1, MaxBytes: 1 << 20}); len(replica.FirstRecord(runs[0].Batches).Value) > 0 {
 			t.Errorf("%v still has a value", p)
 		}
 	}

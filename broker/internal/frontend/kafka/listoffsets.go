@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -45,7 +46,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 		for j, asked := range t.Partitions {
 			if one := &resp.Topics[i].Partitions[j]; one.ErrorCode == 0 {
 				start, high := int64(confirmed[j].Start()), int64(confirmed[j].High())
-				err := offsetAt(seeking, confirmed[j], asked.Timestamp, one)
+				err := c.offsetAt(seeking, confirmed[j], asked.Timestamp, one)
 				confirmed[j].YieldIfDamaged(err)
 				if one.ErrorCode = c.code(inTopic(t.Topic, err)); err == nil && req.Version == 0 {
 					one.OldStyleOffsets = offsetList(one.Offset, start, high, int(asked.MaxNumOffsets))
@@ -70,7 +71,7 @@ func offsetList(found, start, high int64, most int) []int64 {
 }
 
 // offsetAt finds an end of a partition, or the first record whose timestamp is ms or later. If there is none, it changes nothing.
-func offsetAt(ctx context.Context, p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
+func (c *conn) offsetAt(ctx context.Context, p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
 	switch {
 	case ms == latest:
 		told.Offset = int64(p.High())
@@ -80,7 +81,15 @@ func offsetAt(ctx context.Context, p *replica.Partition, ms int64, told *kmsg.Li
 		return nil
 	case ms < 0:
 		return refused(kerr.UnsupportedVersion, "Tidewire finds offsets by a time, and those of the ends of a partition. It does not know the time %d.", ms)
-	case usesLogAppendTime(p.Stream()):
+	}
+	if limit := p.Stream().RecordLimit.Bytes(); limit > memory.LargeBytes { // the search reads whole entries
+		turn, err := c.door.Memory.LargeOut.Await(ctx, limit)
+		if err != nil {
+			return err
+		}
+		defer turn.Release()
+	}
+	if usesLogAppendTime(p.Stream()) {
 		return storedSince(p, ms, told)
 	}
 	found, err := p.FindTimestamp(ctx, ms)

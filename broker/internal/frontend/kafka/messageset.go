@@ -45,12 +45,12 @@ func (v *converter) eachMessage(p *produced, visit func(int, kafkarecord.Record)
 		if c == uncompressed {
 			return plain(r, c)
 		}
-		raw, err := v.unpack(c, r.Value)
+		raw, err := v.unpack(c, r.Value, p.room)
 		if err != nil {
 			return err
 		}
-		if p.codec, unpacked = c, unpacked+len(raw); unpacked > wire.MaxBatch {
-			return batchTooLarge(unpacked, true)
+		if p.codec, unpacked = c, unpacked+len(raw); unpacked > max(p.room, wire.MaxBatch) {
+			return errNoRoom
 		}
 		return parseMessages(raw, plain)
 	})

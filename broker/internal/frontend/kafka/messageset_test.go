@@ -81,7 +81,7 @@ func TestBadMessageSetsStoreNothing(t *testing.T) {
 	refuses(kerr.InvalidRecord, good, gzipped(nil))
 	refuses(kerr.InvalidRecord, good, gzipped(gzipped(good)))
 	refuses(kerr.CorruptMessage, good, good[:len(good)-1], []byte("w"))
-	refuses(kerr.MessageTooLarge, large, large)
+	refuses(kerr.MessageTooLarge, slices.Repeat(large, (32<<20)/600_000+1))
 	c.holds("a", 0, "")
 }
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -131,11 +130,13 @@ var errUnfinished = refused(kerr.RequestTimedOut, "The request ended before this
 // readBatch reads a batch of so many bytes, and sends it on its way.
 func (p *producing) readBatch(topic string, number int32, size int) (s storing) {
 	f := p.frame
-	if s.err = p.refusal; s.err == nil && size > mostPacked {
-		s.err = batchTooLarge(size-batchHeader, true)
-	}
-	if s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
+	if s.err = p.refusal; s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
 		s.err = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
+	}
+	var room int
+	defer p.held.EndLarge()
+	if s.err == nil && size > mostPacked && f.has(size) {
+		room, s.err = p.admitLarge(topic, size)
 	}
 	if s.err == nil && f.has(size) {
 		s.err = p.take(size)
@@ -145,12 +146,12 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 		return storing{err: cmp.Or(s.err, errUnfinished)}
 	}
 	defer p.held.Add(-int64(size))
-	packed := p.receive(byteslice.Get(size))
-	defer byteslice.Put(packed)
+	packed := p.receive(getBytes(size))
+	defer putBytes(packed)
 	if f.err != nil {
 		return storing{err: errUnfinished}
 	}
-	if s.err = p.store(&s, topic, number, packed); s.err != nil {
+	if s.err = p.store(&s, topic, number, packed, room); s.err != nil {
 		if _, own := errors.AsType[*refusal](s.err); !own {
 			p.door.port.Counts().RefusedBatch(p.door.CodeOf(s.err), int64(size))
 		}
@@ -160,7 +161,7 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 }
 
 // store hands a batch to the log.
-func (p *producing) store(s *storing, topic string, number int32, packed []byte) error {
+func (p *producing) store(s *storing, topic string, number int32, packed []byte, room int) error {
 	if p.door.Stalled.Load() { // the node cannot learn that it was deposed
 		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
 	}
@@ -181,11 +182,17 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte)
 	if err != nil {
 		return err
 	}
-	s.producer.Kafka = true
+	s.producer.Kafka, batch.room = true, room
 	now := p.door.Config().Clock().UnixMilli()
 	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
 		if errors.Is(err, engine.ErrNotScattered) { // outside publish, so that the wait holds no converter
 			if err := s.producer.Scatter(p.ctx); err != nil {
+				return err
+			}
+			continue
+		}
+		if err == errNoRoom {
+			if err := p.widen(&batch); err != nil {
 				return err
 			}
 			continue
@@ -208,8 +215,16 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	if err := p.meter.MayStore(); err != nil {
 		return err
 	}
+	turn, err := p.awaitLog(st, batch)
+	if err != nil {
+		return err
+	}
+	defer turn.Release()
 	v := <-p.door.converters
-	defer func() { p.door.converters <- v }()
+	defer func() {
+		v.release()
+		p.door.converters <- v
+	}()
 	parts, err := v.convert(batch, st, now, p.leftOver(st))
 	newFormat := batch.emptyKey && st.KeepLatest > 0 // an older replica would compact it as a record without a key
 	if err == nil && newFormat {

@@ -52,7 +52,7 @@ func TestCompressions(t *testing.T) {
 	for _, codec := range []kgo.CompressionCodecType{kgo.CodecGzip, kgo.CodecSnappy, javaFraming, kgo.CodecLz4, kgo.CodecZstd} {
 		topic := fmt.Sprint("codec", codec)
 		c.create(topic, 1)
-		c.refuses(topic, packed(t, codec, batchOf(valued(strings.Repeat("x", 3<<20))...)), kerr.MessageTooLarge, "limit 1,048,576. Lower batch.size.")
+		c.refuses(topic, packed(t, codec, batchOf(valued(strings.Repeat("x", 3<<20))...)), kerr.MessageTooLarge, "max_record_bytes")
 		cut := packed(t, codec, batchOf(valued("a", long)...))
 		cut.Records = cut.Records[:len(cut.Records)/2]
 		c.refuses(topic, cut, kerr.InvalidRecord, "")
@@ -119,7 +119,6 @@ func TestRefusedBatches(t *testing.T) {
 	c.refuses("a", changed(func(b *kmsg.RecordBatch) { b.NumRecords, b.LastOffsetDelta = 1, 0 }), kerr.InvalidRecord, "do not match")
 	c.refuses("a", changed(func(b *kmsg.RecordBatch) { b.ProducerID, b.ProducerEpoch, b.FirstSequence = 1<<40, 0, 0 }), kerr.UnknownProducerID, "")
 	c.refuses("a", batchOf(kmsg.Record{}, kmsg.Record{OffsetDelta: 1}), kerr.InvalidRecord, "do not match")
-	c.refuses("a", batchOf(make([]kmsg.Record, 1<<16)...), kerr.MessageTooLarge, "65536 records")
 	c.refuses("a", batchOf(valued(strings.Repeat("x", 2<<20))...), kerr.MessageTooLarge, "Lower batch.size")
 	c.refuses("a", withHeader("Tidewire-Record-Subject", "a.b"), kerr.InvalidRecord, "Run: tidewire stream edit a --add-subject a.b")
 	c.refuses("a", withHeader("Tidewire-Record-Subject", "a b"), kerr.InvalidRecord, "Record 1")

@@ -28,6 +28,7 @@ type settings struct {
 	compacts bool
 	keeps    bool                // the policy lacks "delete", so the limits do not apply
 	implied  bool                // no client has set the policy: it follows from the limits
+	resized  bool                // a client has set or reset max.message.bytes
 	others   kafkatopic.Settings // it has a retention config only if the value means no limit
 }
 
@@ -56,6 +57,8 @@ func (s *settings) set(name string, value *string) (err error) {
 	case kafkatopic.RetentionTime:
 		limit, err = parseLimit(name, value, math.MaxInt64/int64(time.Millisecond))
 		s.limits.MaxAge = time.Duration(limit) * time.Millisecond
+	case kafkatopic.MaxMessageBytes:
+		s.resized = true
 	case kafkatopic.RetentionBytes:
 		limit, err = parseLimit(name, value, math.MaxInt64-1)
 		s.limits.MaxBytes = limit
@@ -113,6 +116,25 @@ func parseLimit(name string, value *string, most int64) (uint64, error) {
 		return 0, nil
 	}
 	return uint64(n), nil
+}
+
+// recordLimit returns the new limit of a stream's records; nil if it stays. Call it before notes, which then keep
+// max.message.bytes only if the limit does not say it.
+func (s *settings) recordLimit(state *cluster.State) (*wire.RecordLimit, error) {
+	if !s.resized {
+		return nil, nil
+	}
+	asked := s.others[kafkatopic.MaxMessageBytes]
+	limit := kafkatopic.RecordLimit(asked)
+	if err := state.AllRead(cluster.FormatLarge); err != nil && limit != 0 && limit < kafkatopic.LeastNoted {
+		return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", kafkatopic.MaxMessageBytes, err)
+	} else if err != nil {
+		return nil, nil
+	}
+	if asked == strconv.Itoa(int(limit)) {
+		delete(s.others, kafkatopic.MaxMessageBytes)
+	}
+	return &limit, nil
 }
 
 // retention returns the limits that apply.

@@ -102,9 +102,9 @@ func TestUnmetConfigsReadBackAsWhatHolds(t *testing.T) {
 	t.Parallel()
 	n := loneNode(t)
 	c := dialRaw(t, n)
-	c.create("a", 1, "max.message.bytes=8000000", "min.insync.replicas=2", "delete.retention.ms=\xffweek", "segment.colour=red")
-	c.describes(kmsg.ConfigResourceTypeTopic, "a", "max.message.bytes=1048576", "min.insync.replicas=1", "delete.retention.ms=86400000")
-	whyHas(t, n, "topic-config-unmet", "max.message.bytes is 1048576, not 8000000.")
+	c.create("a", 1, "max.message.bytes=80000000", "min.insync.replicas=2", "delete.retention.ms=\xffweek", "segment.colour=red")
+	c.describes(kmsg.ConfigResourceTypeTopic, "a", "max.message.bytes=16777216", "min.insync.replicas=1", "delete.retention.ms=86400000")
+	whyHas(t, n, "topic-config-unmet", "max.message.bytes is 16777216, not 80000000.")
 	c.replaceConfigs("a")
 	whyHas(t, n, "topic-config-unmet")
 }
@@ -118,7 +118,7 @@ func TestDescribedConfigsChangeNothing(t *testing.T) {
 	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "native", KeepLatest: 3, Retention: wire.Retention{MaxAge: time.Hour + 1, MaxRecords: 9}})
 	for _, before := range n.Catalog.State().Living() {
 		c.replaceConfigs(before.Name, c.configs(kmsg.ConfigResourceTypeTopic, before.Name)...)
-		if after := n.Catalog.State().Stream(before.Name); after.Retention != before.Retention || !maps.Equal(after.Notes, before.Notes) {
+		if after := n.Catalog.State().Stream(before.Name); after.Retention != before.Retention || after.RecordLimit != before.RecordLimit || !maps.Equal(after.Notes, before.Notes) {
 			t.Errorf("%+v became %+v", before, after)
 		}
 	}

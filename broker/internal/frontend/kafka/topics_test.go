@@ -44,7 +44,7 @@ func TestCreateAndDeleteTopics(t *testing.T) {
 		{topicWith("b", 1, "cleanup.policy=none"), kerr.InvalidConfig, "delete, compact"},
 		{topicWith("b", 1, "message.timestamp.type=Now"), kerr.InvalidConfig, "CreateTime or LogAppendTime"},
 		{topicWith("b", 1, "min.compaction.lag.ms=-1"), kerr.InvalidConfig, "at least 0"},
-		{topicWith("b", 1, "max.message.bytes=1000"), kerr.InvalidConfig, "cannot lower"},
+		{topicWith("b", 1, "max.message.bytes=0"), kerr.InvalidConfig, "at least 1"},
 		{kmsg.CreateTopicsRequestTopic{Topic: "b", NumPartitions: 1, ReplicationFactor: 3}, kerr.InvalidReplicationFactor, "which is 1"},
 	} {
 		told := c.tryCreate(r.topic)

@@ -31,15 +31,16 @@ const mostWindow = 8 << 20
 
 // unpacker unpacks one batch at a time. The zero value is ready.
 type unpacker struct {
-	raw    []byte // has room for one byte more than a batch may have
+	raw    []byte // has room for one byte more than an ordinary batch has
 	packed bytes.Reader
 	gzip   gzip.Reader
 	lz4    *lz4.Reader
 	zstd   *zstd.Decoder
 }
 
-// unpack returns the records of a batch, at most wire.MaxBatch bytes. They are valid until the next call.
-func (u *unpacker) unpack(c codec, packed []byte) (raw []byte, err error) {
+// unpack returns the records of a batch, which are valid until the next call. If they exceed both room and
+// wire.MaxBatch, the error is errNoRoom.
+func (u *unpacker) unpack(c codec, packed []byte, room int) (raw []byte, err error) {
 	if c == uncompressed {
 		return packed, nil
 	}
@@ -49,7 +50,12 @@ func (u *unpacker) unpack(c codec, packed []byte) (raw []byte, err error) {
 			panic(err) // the options are constant
 		}
 	}
+	if usual := u.raw; room > wire.MaxBatch {
+		u.raw = make([]byte, room+1)
+		defer func() { u.raw = usual }()
+	}
 	u.packed.Reset(packed)
+	defer u.packed.Reset(nil)
 	switch c {
 	case codecGzip:
 		raw, err = u.readAll(&u.gzip, u.gzip.Reset(&u.packed))
@@ -63,7 +69,7 @@ func (u *unpacker) unpack(c codec, packed []byte) (raw []byte, err error) {
 	default:
 		return nil, refused(kerr.UnsupportedCompressionType, "This batch has the compression %d. Use gzip, snappy, lz4 or zstd.", c)
 	}
-	if _, is := errors.AsType[*refusal](err); err != nil && !is {
+	if _, is := errors.AsType[*refusal](err); err != nil && !is && err != errNoRoom {
 		err = refused(kerr.InvalidRecord, "This batch cannot be unpacked: %v", err)
 	}
 	return raw, err
@@ -77,7 +83,7 @@ func (u *unpacker) readAll(r io.Reader, err error) ([]byte, error) {
 	}
 	switch {
 	case have == len(u.raw):
-		return nil, batchTooLarge(have, true)
+		return nil, errNoRoom
 	case err == io.EOF:
 		return u.raw[:have], nil
 	}
@@ -105,14 +111,14 @@ func (u *unpacker) snappy(packed []byte) (raw []byte, err error) {
 	return raw, err
 }
 
-// appendBlock appends a block of snappy to raw, which has room for wire.MaxBatch bytes in all.
+// appendBlock appends a block of snappy to raw, within one byte less than its capacity.
 func appendBlock(raw, block []byte) ([]byte, error) {
 	n, err := s2.DecodedLen(block)
 	if err != nil {
 		return nil, err
 	}
-	if len(raw)+n > wire.MaxBatch {
-		return nil, batchTooLarge(len(raw)+n, len(raw) > 0)
+	if len(raw)+n >= cap(raw) {
+		return nil, errNoRoom
 	}
 	_, err = s2.Decode(raw[len(raw):len(raw)+n], block)
 	return raw[:len(raw)+n], err

@@ -1,0 +1,38 @@
+package kafkatopic
+
+import (
+	"strconv"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// batchHeader is the size of the header that max.message.bytes counts, and the limit of a node does not.
+const batchHeader = 61
+
+// LeastNoted is the lowest max.message.bytes that a cluster takes before format 21. It only notes such a value.
+const LeastNoted = 1_000_000
+
+// RecordLimit returns the limit of a stream for a valid max.message.bytes; the default for "". Kafka's own default is a
+// few bytes above 1 MiB, and must not let records in that older clients cannot read.
+func RecordLimit(asked string) wire.RecordLimit {
+	n, _ := strconv.ParseInt(asked, 10, 64) // the largest number if it is beyond that
+	if n >= wire.MaxBatch && n <= wire.MaxBatch+batchHeader {
+		return 0
+	}
+	return wire.RecordLimit(min(n, wire.MaxRecord))
+}
+
+// maxMessageBytes is Value for that config. The limit of the stream holds, and asked only says what a client wanted.
+func (t *Topic) maxMessageBytes(asked string) (value, shortfall string) {
+	n, _ := strconv.ParseInt(asked, 10, 64)
+	holds := strconv.Itoa(t.RecordLimit.Bytes())
+	switch applied := RecordLimit(asked) == t.RecordLimit; {
+	case asked == "", !applied && t.RecordLimit != 0: // an operator has changed it since
+		return holds, ""
+	case applied && n > wire.MaxRecord+batchHeader:
+		return holds, "A record has at most 16 MiB."
+	case !applied && n > wire.MaxBatch:
+		return holds, "To apply it, set it again, after tidewire cluster upgrade if that is still to be done."
+	}
+	return asked, ""
+}
