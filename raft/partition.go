@@ -150,7 +150,7 @@ type Pending struct {
 	// Times, if not nil, receives the times of the entry that held the batch, unless Err or Duplicate is set.
 	Times *EntryTimes
 	// Buffer, if not nil, has the batch at the start of its Bytes. Enqueue then keeps it instead of a copy, and sets it to nil.
-	Buffer LargeBuffer
+	Buffer *LargeBuffer
 
 	Offset    storage.Offset // offset of the first record
 	Term      storage.Term   // leader epoch in which the batch was written

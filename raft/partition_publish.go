@@ -318,7 +318,7 @@ func (p *Partition) retryAfterLocked() time.Duration {
 
 // gatherLocked copies the batch into the entry that is being filled, or
 // into a new one if it does not fit. The caller adds the number of records, their ids and the bytes charged.
-func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer LargeBuffer, ids int) *outgoing {
+func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, ids int) *outgoing {
 	o := p.open
 	if o != nil && (len(o.buf)-entryfmt.HeaderBytes+len(b) > MaxEntryBytes || len(o.pendings) == maxBatches ||
 		o.records+uint64(pend.Count) > maxRecords || len(o.ids)+ids > maxEntryIDs) {
@@ -359,24 +359,25 @@ func counted(bytes int) int64 {
 }
 
 // LargeBuffer is memory for a large batch that can become its entry.
-type LargeBuffer []byte
+type LargeBuffer struct{ entry []byte }
 
 // NewLargeBuffer returns a buffer whose Bytes have this size.
-func NewLargeBuffer(size int) LargeBuffer {
+func NewLargeBuffer(size int) *LargeBuffer {
 	const window = 8
-	return make(LargeBuffer, entryfmt.HeaderBytes+size, entryfmt.HeaderBytes+size+entryfmt.DescriptorBytes+entryfmt.IDBytes+window)
+	size += entryfmt.HeaderBytes
+	return &LargeBuffer{make([]byte, size, size+entryfmt.DescriptorBytes+entryfmt.IDBytes+window)}
 }
 
 // Bytes returns the part for the batch. Other data may follow it there, which the partition overwrites.
-func (l LargeBuffer) Bytes() []byte { return l[entryfmt.HeaderBytes:] }
+func (l *LargeBuffer) Bytes() []byte { return l.entry[entryfmt.HeaderBytes:] }
 
 // entryOf returns the beginning of an entry with the batch, which is in l unless that is nil.
-func (l LargeBuffer) entryOf(batch []byte) []byte {
+func (l *LargeBuffer) entryOf(batch []byte) []byte {
 	if l == nil {
 		l = NewLargeBuffer(len(batch))
 		copy(l.Bytes(), batch)
 	}
-	return l[:entryfmt.HeaderBytes+len(batch)]
+	return l.entry[:entryfmt.HeaderBytes+len(batch)]
 }
 
 // maxRecords is the largest number of records that the entry's 32-bit count can express.

@@ -2,6 +2,7 @@ package access_test
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -104,6 +105,16 @@ var wireMatrix = map[wire.Op][]cell{
 			return p.Outcome()
 		}},
 	},
+	wire.OpAnnounce: {{what: "", allowed: Involved, do: func(m *Matrix, p *WireClient) wire.Code {
+		if code := m.Open(p, "orders"); code != 0 {
+			return code
+		}
+		p.Send(wire.Announce{RecordBytes: wire.MaxBatch, BodyBytes: wire.MaxBatch + 100}.AppendTo(nil, p.Corr))
+		if code := p.Outcome(); code != wire.CodeTooLarge { // like OPEN, it has no subject: PUBLISH decides
+			return cmp.Or(code, wire.CodeState)
+		}
+		return 0
+	}}},
 	wire.OpClose: {{what: "", allowed: Involved, do: func(m *Matrix, p *WireClient) wire.Code {
 		if code := m.Open(p, "orders"); code != 0 {
 			return code
@@ -200,7 +211,7 @@ var wireMatrix = map[wire.Op][]cell{
 	wire.OpWelcome: notForClients(wire.OpWelcome), wire.OpAuth: notForClients(wire.OpAuth), wire.OpGoaway: notForClients(wire.OpGoaway),
 	wire.OpError: notForClients(wire.OpError), wire.OpOK: notForClients(wire.OpOK), wire.OpTopology: notForClients(wire.OpTopology),
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
-	wire.OpRaft:   notForClients(wire.OpRaft),
+	wire.OpRaft: notForClients(wire.OpRaft), wire.OpContinue: notForClients(wire.OpContinue),
 	wire.OpHealth: notForClients(wire.OpHealth),
 	wire.OpDups:   notForClients(wire.OpDups), wire.OpRates: notForClients(wire.OpRates), wire.OpDistance: notForClients(wire.OpDistance),
 	wire.OpDeliver: notForClients(wire.OpDeliver), wire.OpSettled: notForClients(wire.OpSettled), wire.OpSettings: notForClients(wire.OpSettings),

@@ -41,7 +41,7 @@ type Batch = raft.Pending
 type LargeBuffer = raft.LargeBuffer
 
 // NewLargeBuffer returns a buffer for so many bytes.
-func NewLargeBuffer(size int) LargeBuffer { return raft.NewLargeBuffer(size) }
+func NewLargeBuffer(size int) *LargeBuffer { return raft.NewLargeBuffer(size) }
 
 // Open returns a Producer for a partition. If the client asks for a new id, the caller then calls Mint.
 func (c *Caller) Open(o *wire.Open) (*Producer, error) {

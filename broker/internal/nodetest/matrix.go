@@ -147,7 +147,7 @@ func (m *Matrix) Greet(r Role) (*WireClient, wire.Code) {
 	m.T.Helper()
 	p := &WireClient{T: m.T, Conn: m.dial(r, creds.ProtocolClient)}
 	h := Hello()
-	h.Features = wire.FeatureConsumers | wire.FeatureFilteredFetch
+	h.Features = wire.FeatureConsumers | wire.FeatureFilteredFetch | wire.FeatureLarge
 	if r == Reader {
 		h.Mechanism, h.Credentials = wire.MechanismToken, []byte(m.Token.Credentials())
 	}

@@ -22,7 +22,7 @@ type upload struct {
 	wire.Announce
 	producer *producer
 	memory   *memory.Reservation // until the batch has its answer
-	buffer   engine.LargeBuffer  // nil before CONTINUE
+	buffer   *engine.LargeBuffer // nil before CONTINUE
 	since    time.Time           // when the client could have begun to send
 	consumed int64               // progress.consumed at that time
 }
@@ -75,7 +75,7 @@ func (s *session) reserveUpload() {
 }
 
 // allow sends CONTINUE, unless the batch can no longer be stored.
-func (u *upload) allow(buffer engine.LargeBuffer) {
+func (u *upload) allow(buffer *engine.LargeBuffer) {
 	p, s := u.producer, u.producer.session
 	if p.upload != u || s.state >= stateClosing {
 		return
