@@ -43,6 +43,10 @@ var (
 	Scattered = Flag{"keys.scattered", "yes"}
 )
 
+// KafkaAtOnce says that a Kafka client has asked for retention.ms=0, which is stored as 1 ms. It only makes the value read
+// back, so no backup or mirror keeps it.
+var KafkaAtOnce = Flag{"kafka-at-once", "yes"}
+
 // KeyCheck says that the stream is about to become compacted, so leaders hold back records without a key. It needs
 // cluster.FormatUpgrade, and no backup or mirror keeps it.
 var KeyCheck = Flag{"keys.check", "yes"}

@@ -76,6 +76,9 @@ func topicConfigs(state *cluster.State, st *cluster.Stream) (all []describedConf
 		s.policy(), "delete", s.compacts || !s.implied)
 	topic := kafkatopic.Topic{Settings: s.asked(), Replicas: int(st.Replicas), Compacted: s.compacts, Tiered: st.Tiering != nil,
 		RecordLimit: st.RecordLimit, OldFormat: state.AllRead(cluster.FormatKafka) != nil}
+	if s.atOnce {
+		topic.Settings[kafkatopic.RetentionTime] = "0"
+	}
 	for _, c := range kafkatopic.Configs {
 		if value, _ := topic.Value(&c); value != "" {
 			add(&c, value, topic.Default(&c), topic.Settings[c.Name] != "" || c.Name == kafkatopic.MaxMessageBytes && st.RecordLimit != 0)

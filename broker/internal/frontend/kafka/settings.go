@@ -27,6 +27,7 @@ type settings struct {
 	limits   wire.Retention
 	compacts bool
 	keeps    bool                // the policy lacks "delete", so the limits do not apply
+	atOnce   bool                // retention.ms is 0. The limit is then 1 ms, because a stream takes 0 for no limit.
 	implied  bool                // no client has set the policy: it follows from the limits
 	resized  bool                // a client has set or reset max.message.bytes
 	others   kafkatopic.Settings // it has a retention config only if the value means no limit
@@ -42,9 +43,13 @@ func settingsIn(st *cluster.Stream) settings {
 			_ = s.set(name, &value) // an invalid value is no limit
 		}
 	}
+	if s.atOnce { // so is a stored 0
+		s.limits.MaxAge = 0
+	}
 	if !s.keeps {
 		s.limits = st.Retention
 	}
+	s.atOnce = s.limits.MaxAge == time.Millisecond && streamnotes.KafkaAtOnce.In(st.Notes)
 	return s
 }
 
@@ -55,6 +60,9 @@ func (s *settings) set(name string, value *string) (err error) {
 	case cleanupPolicy:
 		return s.setPolicy(value)
 	case kafkatopic.RetentionTime:
+		if s.atOnce = value != nil && strings.TrimSpace(*value) == "0"; s.atOnce {
+			value = new("1")
+		}
 		limit, err = parseLimit(name, value, math.MaxInt64/int64(time.Millisecond))
 		s.limits.MaxAge = time.Duration(limit) * time.Millisecond
 	case kafkatopic.MaxMessageBytes:
@@ -178,6 +186,11 @@ func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes
 	}
 	if streamnotes.KafkaPolicy.In(has) != policy {
 		streamnotes.KafkaPolicy.Set(changes, policy)
+	}
+	if was := streamnotes.KafkaAtOnce.In(has); s.atOnce && !was {
+		streamnotes.KafkaAtOnce.Set(changes)
+	} else if was && !s.atOnce {
+		streamnotes.KafkaAtOnce.Clear(changes)
 	}
 	if len(changes) == 0 {
 		return nil, nil

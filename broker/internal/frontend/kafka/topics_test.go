@@ -40,7 +40,7 @@ func TestCreateAndDeleteTopics(t *testing.T) {
 		{topicWith("b", 0), kerr.InvalidPartitions, ""},
 		{topicWith("b", 1, "retention.days=7"), kerr.InvalidConfig, "retention.days does not exist"},
 		{topicWith("b", 1, "retention.ms=7d"), kerr.InvalidConfig, "whole number"},
-		{topicWith("b", 1, "retention.ms=0"), kerr.InvalidConfig, "above 0"},
+		{topicWith("b", 1, "retention.bytes=0"), kerr.InvalidConfig, "above 0"},
 		{topicWith("b", 1, "cleanup.policy=none"), kerr.InvalidConfig, "delete, compact"},
 		{topicWith("b", 1, "message.timestamp.type=Now"), kerr.InvalidConfig, "CreateTime or LogAppendTime"},
 		{topicWith("b", 1, "min.compaction.lag.ms=-1"), kerr.InvalidConfig, "at least 0"},
