@@ -10,7 +10,7 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.Desc
 		resp.ClusterAuthorizedOperations = clusterOperations
 	}
 	for _, b := range c.brokers(d.reachable()) {
-		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: b.NodeID, Host: b.Host, Port: b.Port})
+		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack})
 	}
 	c.last = d.Clustered && d.CutOff() // the client then asks another node
 }

@@ -99,10 +99,14 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 
 // brokers returns this node, and those that are up.
 func (c *conn) brokers(up map[uint64]bool) (all []kmsg.MetadataResponseBroker) {
-	for _, n := range c.door.Nodes(c.door.SideOf(c.socket.LocalAddr()), c.door.Catalog.State()) {
+	state := c.door.Catalog.State()
+	for _, n := range c.door.Nodes(c.door.SideOf(c.socket.LocalAddr()), state) {
 		if n.Bits&wire.NodeSelf != 0 || up[n.ID] {
 			host, port := c.hostAndPort(n.Address)
 			all = append(all, kmsg.MetadataResponseBroker{NodeID: int32(n.ID), Host: host, Port: port})
+			if m := state.Nodes[n.ID]; m != nil && m.Zone != "" {
+				all[len(all)-1].Rack = new(m.Zone)
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b kmsg.MetadataResponseBroker) int { return cmp.Compare(a.NodeID, b.NodeID) })
@@ -129,11 +133,12 @@ func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.
 		} else {
 			up[info.Leader] = true
 		}
-		for _, node := range info.Replicas.IDs() {
-			if p.Replicas = append(p.Replicas, int32(node)); up[node] {
-				p.ISR = append(p.ISR, int32(node))
+		p.Replicas = completeReplicas(&st.Partitions[i]) // by the catalog alone, to agree with the list of reassignments
+		for _, node := range p.Replicas {
+			if up[uint64(node)] {
+				p.ISR = append(p.ISR, node)
 			} else {
-				p.OfflineReplicas = append(p.OfflineReplicas, int32(node))
+				p.OfflineReplicas = append(p.OfflineReplicas, node)
 			}
 		}
 		all = append(all, p)

@@ -21,11 +21,11 @@ func whyNotOffered(key kmsg.Key) string {
 		return noTransactions
 	case kmsg.OffsetForLeaderEpoch:
 		return "Fetched records are never truncated, so they have no leader epoch. Seek without one."
-	case kmsg.DescribeACLs, kmsg.CreateACLs, kmsg.DeleteACLs:
+	case kmsg.CreateACLs, kmsg.DeleteACLs:
 		return "Its ACLs are about subjects. Use tidewire acl."
 	case kmsg.DescribeClientQuotas, kmsg.AlterClientQuotas:
 		return "Its quotas cover all protocols. Use tidewire quota."
-	case kmsg.AlterPartitionAssignments, kmsg.ListPartitionReassignments, kmsg.ElectLeaders:
+	case kmsg.ElectLeaders:
 		return "It places replicas and leaders by itself. Use tidewire cluster."
 	case kmsg.AlterReplicaLogDirs:
 		return "A node has one data directory."

@@ -49,6 +49,10 @@ func init() {
 		kmsg.DescribeLogDirs:         serves(4, (*conn).describeLogDirs),
 		kmsg.AlterConfigs:            serves(2, (*conn).alterConfigs),
 		kmsg.IncrementalAlterConfigs: serves(1, (*conn).incrementalAlterConfigs),
+
+		kmsg.DescribeACLs:               serves(2, (*conn).describeACLs),
+		kmsg.ListPartitionReassignments: serves(0, (*conn).listReassignments),
+		kmsg.AlterPartitionAssignments:  serves(0, (*conn).alterReassignments),
 	}
 }
 

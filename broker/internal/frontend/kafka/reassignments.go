@@ -1,0 +1,128 @@
+package kafka
+
+import (
+	"math"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// listReassignments names the partitions whose replicas move, or wait for their turn to reach the replication factor.
+// It leaves out topics that do not exist, or that the client may not see.
+func (c *conn) listReassignments(req *kmsg.ListPartitionReassignmentsRequest, resp *kmsg.ListPartitionReassignmentsResponse) {
+	if resp.ErrorCode, resp.ErrorMessage = c.failure(c.caller.May(auth.Describe, "")); resp.ErrorCode != 0 {
+		return
+	}
+	asked := make(map[string][]int32)
+	for _, t := range req.Topics {
+		asked[t.Topic] = append(asked[t.Topic], t.Partitions...)
+	}
+	state, sees := c.door.Catalog.State(), c.door.guard.Sees(&c.id)
+	var targets map[uint64][]uint64 // by group
+	for _, st := range state.Living() {
+		told := kmsg.ListPartitionReassignmentsResponseTopic{Topic: st.Name}
+		for i := range st.Partitions {
+			at := &st.Partitions[i]
+			settled := at.Target == nil && len(at.Nodes) == int(st.Replicas)
+			if settled || req.Topics != nil && !slices.Contains(asked[st.Name], int32(i)) || !sees(st) {
+				continue
+			}
+			if targets == nil {
+				targets = make(map[uint64][]uint64)
+				for _, m := range state.Ahead() {
+					targets[m.Group] = m.Target
+				}
+			}
+			has, wants := completeReplicas(at), brokerIDs(targets[at.Group])
+			adding, removing := lacking(has, wants), lacking(wants, has)
+			if len(wants) > 0 && len(adding)+len(removing) > 0 {
+				told.Partitions = append(told.Partitions, kmsg.ListPartitionReassignmentsResponseTopicPartition{Partition: int32(i),
+					Replicas: slices.Concat(wants, removing), AddingReplicas: adding, RemovingReplicas: removing})
+			}
+		}
+		if told.Partitions != nil {
+			resp.Topics = append(resp.Topics, told)
+		}
+	}
+}
+
+// alterReassignments changes the replication factor of topics, for which Kafka has no other request.
+func (c *conn) alterReassignments(req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
+	find := finder{conn: c}
+	for _, t := range req.Topics {
+		code, words := c.changeFailure(false, inTopic(t.Topic, find.reassign(&t)))
+		told := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			told.Partitions = append(told.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: code, ErrorMessage: words})
+			words = nil // once is enough, and a request may have many partitions
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+}
+
+func (f *finder) reassign(t *kmsg.AlterPartitionAssignmentsRequestTopic) error {
+	st, err := f.stream(t.Topic)
+	if err != nil {
+		return err
+	}
+	factor, err := factorIn(t, st, func(id int32) bool {
+		return f.door.Catalog.State().Nodes[uint64(id)] != nil || uint64(id) == f.door.Identity.Node
+	})
+	if err != nil {
+		return err
+	}
+	return f.update(st, cluster.StreamUpdate{Replicas: &factor}, false)
+}
+
+// factorIn returns the replication factor that an assignment asks for, or an error if it asks for more than that.
+func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *cluster.Stream, exists func(broker int32) bool) (uint8, error) {
+	invalid := func(format string, args ...any) (uint8, error) {
+		return 0, refused(kerr.InvalidReplicaAssignment, format+" A reassignment can only change the replication factor of a whole topic: "+
+			"Tidewire places replicas by itself. To move them, use tidewire cluster.", args...)
+	}
+	named := make(map[int32]bool)
+	for _, p := range t.Partitions {
+		if p.Partition < 0 || int(p.Partition) >= len(st.Partitions) {
+			return 0, refused(kerr.UnknownTopicOrPartition, "Topic %s has no partition %d.", st.Name, p.Partition)
+		}
+		named[p.Partition] = true
+		has, wants := completeReplicas(&st.Partitions[p.Partition]), p.Replicas
+		switch {
+		case wants == nil:
+			return invalid("A reassignment cannot be cancelled; ask for the earlier number of replicas.")
+		case len(wants) == 0 || len(wants) > math.MaxUint8 || len(slices.Compact(slices.Sorted(slices.Values(wants)))) < len(wants):
+			return invalid("Partition %d needs at least one replica, and each broker only once.", p.Partition)
+		case slices.ContainsFunc(wants, func(id int32) bool { return !exists(id) }):
+			return invalid("The replicas %v of partition %d name a broker that does not exist.", wants, p.Partition)
+		case len(wants) != len(t.Partitions[0].Replicas):
+			return invalid("Partitions %d and %d would have different numbers of replicas.", t.Partitions[0].Partition, p.Partition)
+		case len(lacking(has, wants)) > 0 && len(lacking(wants, has)) > 0, len(has) == len(wants) && !slices.Equal(has, wants):
+			return invalid("Partition %d would move from %v to %v.", p.Partition, has, wants)
+		}
+	}
+	if len(named) < len(st.Partitions) {
+		return invalid("The request names %d of the %d partitions of %s.", len(named), len(st.Partitions), st.Name)
+	}
+	return uint8(len(t.Partitions[0].Replicas)), nil
+}
+
+// completeReplicas returns the brokers that have all records of a partition. Metadata names these.
+func completeReplicas(at *cluster.Partition) []int32 {
+	return lacking(brokerIDs(at.Joining), brokerIDs(at.Nodes))
+}
+
+func brokerIDs(nodes []uint64) (ids []int32) {
+	for _, node := range nodes {
+		ids = append(ids, int32(node))
+	}
+	return ids
+}
+
+// lacking returns those of wanted that are not in has.
+func lacking(has, wanted []int32) []int32 {
+	return slices.DeleteFunc(slices.Clone(wanted), func(id int32) bool { return slices.Contains(has, id) })
+}
