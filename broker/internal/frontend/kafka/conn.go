@@ -58,6 +58,8 @@ type conn struct {
 	sasl     saslStep
 	turn     int  // of the partition with which the next Fetch begins
 	last     bool // the connection ends after the present answer
+
+	redirected map[uint64]time.Time // by the group of a partition; see redirect
 }
 
 // answer is a request that waits for its turn at the writer.

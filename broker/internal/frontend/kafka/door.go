@@ -25,6 +25,7 @@ type Door struct {
 
 	converters  chan *converter           // one for each core, which bounds the memory for unpacked batches
 	heardMember atomic.Pointer[time.Time] // when a member of a group last found its coordinator here
+	heardRack   atomic.Pointer[time.Time] // when a client last sent a Fetch with a zone
 
 	reading     context.Context // ends when the connections shall take no more requests
 	stopReading context.CancelFunc

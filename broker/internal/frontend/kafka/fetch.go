@@ -35,12 +35,13 @@ const (
 type fetching struct {
 	finder
 	sources   []source
+	zone      string // of the client, if it reads there
 	deadline  time.Time
 	converter kafkarecord.Converter
 
 	room, records int // how many bytes and records the response may still get
 	reserved      bool
-	found         bool // a source has a record or an error
+	found         bool // a source has a record, an error or a preferred node
 }
 
 // source is a partition of a Fetch.
@@ -52,6 +53,7 @@ type source struct {
 	room        int
 	batch       fetched
 	err         error
+	preferred   uint64 // the node at which the client should read instead; 0: this one
 }
 
 func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -61,6 +63,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	f := &fetching{finder: finder{conn: c}, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
 		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, mostWait))}
+	if f.zone = c.door.zoneOf(req.Rack); f.zone != "" {
+		c.door.heardRack.Store(new(time.Now()))
+	}
 	woken := make(chan struct{}, 1)
 	wake := func() { env.Signal(woken) }
 	for _, t := range req.Topics {
@@ -98,6 +103,9 @@ func (f *fetching) locate() {
 			continue
 		}
 		s.part.Traffic.Read()
+		if s.preferred = f.preferredFor(s.part); s.preferred != 0 {
+			continue
+		}
 		f.client.Note(roster.Use{Kind: roster.Fetch, Stream: s.topic})
 		if s.start < s.part.Start() || s.start > s.part.High() {
 			unsure = append(unsure, s)
@@ -154,13 +162,16 @@ func (f *fetching) round() {
 	for i, first := 0, f.turn; i < len(f.sources); i++ {
 		at := (first + i) % len(f.sources)
 		s := &f.sources[at]
-		if s.err == nil {
+		if s.err == nil && s.preferred == 0 && f.door.Draining.Load() { // the node may have begun to stop during the wait
+			s.preferred = f.preferredFor(s.part)
+		}
+		if s.err == nil && s.preferred == 0 {
 			s.err = cmp.Or(invalid, f.look(s, allowed))
 		}
 		if s.batch.count > 0 && f.turn == first {
 			f.turn = at + 1
 		}
-		f.found = f.found || s.err != nil || s.batch.count > 0
+		f.found = f.found || s.err != nil || s.batch.count > 0 || s.preferred != 0
 	}
 }
 
@@ -281,6 +292,12 @@ func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
 	told := s.told
 	told.RecordBatches, told.HighWatermark = []byte{}, -1
 	if told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(inTopic(s.topic, s.err))); s.err != nil {
+		s.preferred = f.fallbackFor(s, told.ErrorCode)
+	}
+	if s.preferred != 0 {
+		told.ErrorCode, told.PreferredReadReplica = 0, int32(s.preferred)
+	}
+	if s.err != nil || s.preferred != 0 {
 		return
 	}
 	if req.IsolationLevel == readCommitted { // Kafka sends null only to other readers

@@ -1,0 +1,122 @@
+package kafka
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/health"
+)
+
+// A client whose client.rack is the zone of a node reads from a replica there (KIP-392). The leader names that replica in
+// place of records. A follower that cannot serve the client names the leader in the same way: after an error, franz-go
+// would stay with the follower for half an hour.
+
+const (
+	// redirectPause is the least time between two redirects of a partition on one connection, unless they go to the leader.
+	// A client that comes back sooner has found the other replica of no use, and must not go back and forth.
+	redirectPause = 10 * time.Second
+	// mostLag is how many committed entries a follower may lack when it gets a reader. As many may be on their way.
+	mostLag = 64
+)
+
+// AwaitRackReaders gives clients with a rack the time to be sent away from a node that stops. franz-go does not leave a
+// follower that it cannot reach.
+func (d *Door) AwaitRackReaders(ctx context.Context) {
+	if heard := d.heardRack.Load(); heard != nil && time.Since(*heard) < mostWait {
+		ctx, cancel := context.WithTimeout(ctx, 2*lookEvery)
+		defer cancel()
+		<-ctx.Done()
+	}
+}
+
+// zoneOf returns the rack of a client if a node has that zone, and otherwise "".
+func (d *Door) zoneOf(rack string) string {
+	for _, n := range d.Catalog.State().Nodes {
+		if n.Zone == rack {
+			return rack
+		}
+	}
+	return ""
+}
+
+// preferredFor returns the node at which the client should read a partition that this node has; 0 for this one.
+func (f *fetching) preferredFor(p *replica.Partition) uint64 {
+	if f.zone == "" {
+		return 0
+	}
+	state := f.door.Catalog.State()
+	inZone := func(node uint64) bool { return state.Nodes[node] != nil && state.Nodes[node].Zone == f.zone }
+	at := p.PlaceIn(state)
+	switch {
+	case at == nil || inZone(f.door.Identity.Node) && !p.Stale() && !f.door.Draining.Load():
+		return 0
+	case !p.Leads():
+		return f.door.leaderElsewhere(p)
+	}
+	for _, node := range at.Nodes {
+		if inZone(node) && f.door.keepsUp(state, p, at, node) {
+			return f.redirect(at, node)
+		}
+	}
+	return 0
+}
+
+// keepsUp reports whether a follower of a partition that this node leads can take a reader.
+func (d *Door) keepsUp(state *cluster.State, p *replica.Partition, at *cluster.Partition, node uint64) bool {
+	server := state.Nodes[node].Server()
+	stays := !slices.Contains(at.Joining, node) && (at.Target == nil || slices.Contains(at.Target, node))
+	return stays && d.peers.Monitor.Fitness(state, node) == health.Fit && slices.Contains(d.peers.WorkingServers(), server) && p.LagOf(server) <= mostLag
+}
+
+// leaderElsewhere returns the node that leads a partition, or 0 unless this node reaches it. p may be nil.
+func (d *Door) leaderElsewhere(p *replica.Partition) uint64 {
+	if p == nil || p.Gone.Load() {
+		return 0
+	}
+	if leader, _ := p.Raft.Leader(); slices.Contains(d.peers.WorkingServers(), leader) {
+		return d.replicas.NodeOf(leader)
+	}
+	return 0
+}
+
+// fallbackFor returns another node for a source that has failed with a code; 0 if the client gets that code.
+func (f *fetching) fallbackFor(s *source, code int16) uint64 {
+	ofThisReplica := code == kerr.NotLeaderForPartition.Code || code == kerr.KafkaStorageError.Code || code == kerr.RequestTimedOut.Code
+	if f.zone == "" || !ofThisReplica || s.part != nil && s.part.Leads() && !s.part.CutOff() {
+		return 0
+	}
+	if leader := f.door.leaderElsewhere(s.part); leader != 0 {
+		return leader
+	}
+	st := f.door.Catalog.State().Stream(s.topic)
+	if st == nil || uint32(s.told.Partition) >= uint32(len(st.Partitions)) {
+		return 0
+	}
+	at, up := &st.Partitions[s.told.Partition], f.door.reachable()
+	others := lacking([]int32{int32(f.door.Identity.Node)}, completeReplicas(at))
+	if i := slices.IndexFunc(others, func(id int32) bool { return up[uint64(id)] }); i >= 0 {
+		return f.redirect(at, uint64(others[i])) // it knows the leader
+	}
+	if len(others) == 0 {
+		return 0
+	}
+	return f.redirect(at, uint64(others[rand.N(len(others))])) // the client may reach what this node does not
+}
+
+// redirect returns node, or 0 if the connection was redirected from the partition within redirectPause.
+func (c *conn) redirect(at *cluster.Partition, node uint64) uint64 {
+	if time.Since(c.redirected[at.Group]) < redirectPause {
+		return 0
+	}
+	if c.redirected == nil {
+		c.redirected = make(map[uint64]time.Time)
+	}
+	c.redirected[at.Group] = time.Now()
+	return node
+}
