@@ -148,8 +148,11 @@ kafka: build ## run Go programs written for Kafka against clusters, also under k
 	cd test/kafka && $(GO) vet -tags franz ./...
 	cd test/kafka && $(GO) test -count 1 -vet=off -skip '^TestOther' ./...
 
-kafka-others: build test/kafka/js/node_modules ## do the same with KafkaJS, @platformatic/kafka, kcat, confluent-kafka and rsyslog; needs make tools
+kafka-others: build test/kafka/js/node_modules build/watermill-kafka.test ## do the same with KafkaJS, @platformatic/kafka, kcat, confluent-kafka, rsyslog and Watermill's own tests; needs make tools
 	PATH=$$(deploy/tools/path kafka-python3 kafka-node kafka-rsyslogd) && cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOther' .
+
+build/watermill-kafka.test: test/kafka/watermill.mod
+	cd test/kafka && $(GO) test -c -vet=off -modfile=watermill.mod -o ../../$@ github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka
 
 kafka-franz: build ## run franz-go's own tests against a cluster [RUN=regexp]
 	cd test/kafka && FRANZ_RUN='$(RUN)' $(GO) test -count 1 -vet=off -timeout 20m -tags franz -run '^TestFranzSuite$$' -v .

@@ -1,7 +1,7 @@
 // Package kafka runs programs written for Kafka against three nodes of build/tidewire.
 //
 //	make kafka            franz-go, sarama and kafka-go; kills and cuts; the mirror
-//	make kafka-others     KafkaJS, @platformatic/kafka, kcat, rsyslog, sarama 1.38, and confluent-kafka with two librdkafka versions
+//	make kafka-others     KafkaJS, @platformatic/kafka, kcat, rsyslog, sarama 1.38, confluent-kafka with two librdkafka versions, and Watermill
 //	make kafka-franz      franz-go's own tests
 //	ACCEPT_KFAKE=1 go test -run Clients .
 //
