@@ -29,6 +29,7 @@ type Config struct {
 	SegmentBytes int64
 
 	// HotBytes limits how many bytes of the newest entries the log keeps in memory. Default 4 MiB. A negative value keeps none.
+	// Entries above LargeEntry do not count while at least half of Memory is free.
 	HotBytes int64
 
 	// Memory is the node-wide budget for the newest entries that logs keep in memory. Default: only HotBytes limits them.

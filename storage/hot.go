@@ -18,6 +18,7 @@ type hotTail struct {
 	head   int     // position of the oldest entry
 	n      int
 	bytes  int64
+	large  int64 // the part of bytes in entries above LargeEntry
 }
 
 func hotCost(e *Entry) int64 { return int64(cap(e.Payload)) + hotOverhead }
@@ -36,12 +37,22 @@ func (h *hotTail) push(e *Entry) {
 	*h.at(h.n) = *e
 	h.n++
 	h.account(hotCost(e))
-	for h.n > 0 && (h.bytes > h.limit || h.memory.over()) {
+	for h.n > 0 && h.tooFull() {
 		h.drop()
 	}
 	if h.n == 0 && len(h.ring) > leastRing { // other logs use the budget; the ring itself is not counted, so free it
 		h.ring, h.head = nil, 0
 	}
+}
+
+// tooFull reports whether the oldest entry must go. A large entry would exceed the log's limit by itself, and every replica
+// would read it back from the disk at once. So large entries may use the first half of the node's budget.
+func (h *hotTail) tooFull() bool {
+	counted := h.bytes
+	if h.memory != nil && !h.memory.halfUsed() {
+		counted -= h.large
+	}
+	return counted > h.limit || h.memory.over()
 }
 
 func (h *hotTail) grow() {
@@ -85,6 +96,9 @@ func (h *hotTail) clear() {
 
 func (h *hotTail) account(n int64) {
 	h.bytes += n
+	if n > LargeEntry || n < -LargeEntry {
+		h.large += n
+	}
 	h.memory.add(n)
 }
 

@@ -54,3 +54,25 @@ func TestReaderStopsAtLargeEntries(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeEntriesUseHalfOfTheHotMemory(t *testing.T) {
+	const size = 3 << 20
+	fsys, err := OSFS(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	memory := NewMemory(5 * size)
+	l, err := Open(Config{FS: fsys, Dir: "log", HotBytes: 1 << 20, Memory: memory})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for i, want := range []int64{1, 2, 2} {
+		if err := l.Append([]Entry{{Index: Index(i + 1), Term: 1, Records: 1, Payload: make([]byte, size)}}, 0); err != nil {
+			t.Fatal(err)
+		}
+		if got := memory.Used() / size; got != want {
+			t.Errorf("after %d entries, %d are in memory, want %d", i+1, got, want)
+		}
+	}
+}
