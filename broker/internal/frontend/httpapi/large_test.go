@@ -1,0 +1,53 @@
+//go:build !race
+
+package httpapi_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+func TestLargeRecordsInAllForms(t *testing.T) {
+	const limit = 5 << 19
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: limit})
+	u, large := visit(t, n), strings.Repeat("x", limit)
+	events := u.follow("a")
+	u.finish(200, u.send("POST /v1/publish/a", struct{ io.Reader }{strings.NewReader(large)})) // without Content-Length
+	events.values(large)
+	u.do(200, "POST /v1/publish?subject=a", `{"value":"before"}`+"\n"+`{"value":"`+large+`"}`+"\n"+`{"value":"after"}`)
+	events.values("before", large, "after")
+	u.do(200, "GET /v1/records/a/0?from=2&limit=1", "").values(large)
+
+	u.finish(413, u.send("POST /v1/publish/a", struct{ io.Reader }{strings.NewReader(large + "x")})).has("max_record_bytes")
+	u.do(413, "POST /v1/publish?subject=a", `{"value":"x`+large+`"}`).has("max_record_bytes")
+	Eventually(t, "the memory is free", func() bool { return n.Memory.LargeTransit.Used() == 0 })
+}
+
+func TestBodyAboveTheLimitIsRefusedBeforeItArrives(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: 2 << 20})
+	conn, err := net.Dial("tcp", n.Address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := fmt.Fprintf(conn, "POST /v1/publish/a HTTP/1.1\r\nHost: %s\r\nContent-Length: 3000000\r\n\r\n", n.Address); err != nil {
+		t.Fatal(err)
+	}
+	got, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if body, _ := io.ReadAll(got.Body); got.StatusCode != 413 || !strings.Contains(string(body), `3000000 bytes, and max_record_bytes of stream \"a\" is 2097152`) {
+		t.Errorf("got %d %s", got.StatusCode, body)
+	}
+}

@@ -1,0 +1,74 @@
+//go:build !race
+
+package records_test
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding/gzip"
+	"google.golang.org/grpc/status"
+
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+func TestLargeRecordsOverGRPC(t *testing.T) {
+	const limit = 5 << 19
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: limit})
+	CreateOn(t, n, cluster.StreamSpec{Name: "ordinary"})
+	c, zeros, noise := LogClient(t, n), make([]byte, 2*limit), make([]byte, 2*limit)
+	rand.Read(noise)
+	var want []string
+	for _, options := range [][]grpc.CallOption{nil, {grpc.UseCompressor(gzip.Name)}} {
+		produce := func(subject string, value []byte) error {
+			_, err := c.Produce(Short(t), &logv1.ProduceRequest{Message: &logv1.Message{Subject: subject, Value: value}}, options...)
+			return err
+		}
+		for _, value := range [][]byte{zeros, noise} {
+			if err := produce("a", value[:limit]); err != nil {
+				t.Fatal(err)
+			}
+			want = append(want, string(value[:limit]))
+			for _, refused := range []struct {
+				err  error
+				code codes.Code
+			}{
+				{produce("a", value), codes.ResourceExhausted},
+				{produce("a", value[:limit+1]), codes.InvalidArgument},
+				{produce("ordinary", value[:limit]), codes.InvalidArgument},
+			} {
+				if status.Code(refused.err) != refused.code || !strings.Contains(refused.err.Error(), "max_record_bytes") {
+					t.Errorf("with %d options: got %v, want %v", len(options), refused.err, refused.code)
+				}
+			}
+		}
+	}
+
+	s, err := c.ProduceStream(Short(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	values := [][]byte{[]byte("before"), noise[:limit], zeros[:limit], []byte("after")}
+	for _, value := range values {
+		_ = s.Send(&logv1.ProduceStreamRequest{Messages: []*logv1.Message{{Subject: "a", Value: value}}}) // Recv tells the error
+		want = append(want, string(value))
+	}
+	for acks := 0; acks < len(values); {
+		r, err := s.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		acks += len(r.Acks)
+	}
+	got := Next(t, ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst()}), len(want))
+	if !slices.Equal(valuesOf(got), want) {
+		t.Error("the stream has other values, or another order")
+	}
+}
