@@ -20,7 +20,7 @@ import (
 
 const (
 	// surveyStep is how long a leader reads for one question.
-	surveyStep = 500 * time.Millisecond
+	surveyStep = 100 * time.Millisecond
 	// surveyParallel is how many partitions are read at a time.
 	surveyParallel = 8
 	// surveyMemory is how long a leader remembers how far it has read. A large stream takes several requests.
