@@ -73,6 +73,9 @@ var table = finish([]Setting{
 		Doc: "`ADDR` at which outside NATS clients reach this node. It must lead to nats.listen-external"},
 	{Key: "nats.listen-external", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSExternalAddress },
 		Doc: "`ADDR` to listen on for outside NATS clients. Without it, the node takes the host of nats.listen and the port of nats.advertise-external"},
+	{Key: "nats.max-payload", Kind: Bytes, Min: wire.MaxBatch - 1<<10, Max: wire.MaxRecord, field: func(c *Config) any { return &c.NATSMaxPayload },
+		Doc: "`N` bytes that a NATS message may have (max_payload). Its headers count too. A stream gets this limit if a NATS client creates or updates it " +
+			"without max_msg_size"},
 	{Key: "kafka.enabled", Kind: Bool, field: func(c *Config) any { return &c.KafkaEnabled },
 		Doc: "serve Kafka clients at the node's own address. Set it on all nodes"},
 	{Key: "kafka.auto-create", Kind: Bool, field: func(c *Config) any { return &c.KafkaAutoCreate },

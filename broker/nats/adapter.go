@@ -59,6 +59,7 @@ func (a *adapter) Note(ctx context.Context, stream string, notes cluster.Notes) 
 }
 
 func (a *adapter) Limits() nats.Limits                 { return nats.Limits(a.Node.Limits()) }
+func (a *adapter) MaxPayload() int                     { return 0 }
 func (a *adapter) Closed(why nats.Cause)               { a.Node.Closed(Cause(why)) }
 func (a *adapter) Rights(id auth.Identity) nats.Rights { return nats.Rights(a.Node.Rights(id)) }
 
@@ -187,9 +188,16 @@ func (l logAdapter) At(offset uint64, visit func(*nats.Record)) (bool, error) {
 	return l.Log.At(offset, func(r *Record) { visit((*nats.Record)(r)) })
 }
 
+// AtWithin knows no limit, because a Log cannot tell the size of a record in advance.
+func (l logAdapter) AtWithin(offset uint64, _ int, visit func(*nats.Record)) (bool, error) {
+	return l.At(offset, visit)
+}
+
 func (l logAdapter) Reader(from uint64) nats.Reader { return readerAdapter{l.Log.Reader(from)} }
 
 type readerAdapter struct{ Reader }
+
+func (readerAdapter) Allow(int) {}
 
 func (r readerAdapter) Next(visit func(*nats.Record)) (uint64, error) {
 	return r.Reader.Next(func(rec *Record) { visit((*nats.Record)(rec)) })

@@ -162,7 +162,9 @@ func TestCorePayloads(t *testing.T) {
 	raw.say("CONNECT {\"verbose\":false}\r\nPING\r\n")
 	raw.expect("PONG")
 	raw.say(fmt.Sprintf("PUB %s %d\r\n", p, nc.MaxPayload()+1))
-	raw.expect("-ERR 'Maximum Payload Violation'")
+	if line, _ := raw.in.ReadString('\n'); !strings.HasPrefix(line, "-ERR 'Maximum Payload Violation") { // Tidewire also names its setting
+		t.Errorf("the server says %q", line)
+	}
 	raw.ended()
 	must(t, nc.Flush())
 }

@@ -40,6 +40,9 @@ type Config struct {
 	// names no others: use that if clients come through a load balancer. Default: NATSAddress; for a host such as 0.0.0.0, the host that
 	// the other nodes use.
 	NATSAdvertise string
+	// NATSMaxPayload is how many bytes a message of a NATS client may have, with its headers. A value above the default
+	// holds from format 21 on. Default and least value: 1 MiB less 1 KiB; at most 16 MiB.
+	NATSMaxPayload int64
 	// KafkaEnabled makes the node serve programs that speak Kafka's protocol, at Address. All nodes of a cluster need the same value.
 	KafkaEnabled bool
 	// KafkaAddress is one more host:port at which those programs can begin, such as 127.0.0.1:9092. They learn the node's own address there. It
@@ -295,6 +298,7 @@ func (c Config) WithDefaults() Config {
 	def(&c.HotMemory, buffer)
 	def(&c.OutboundMemory, buffer)
 	def(&c.InboundMemory, min(c.MemoryLimit/bufferShare/2, largestBuffer))
+	def(&c.NATSMaxPayload, DefaultNATSPayload)
 	def(&c.InFlightBytes, 16<<20)
 	def(&c.Credit, 128<<20)
 	def(&c.MoveRate, 50<<20)
@@ -326,6 +330,9 @@ func (e *FieldError) Error() string { return e.Reason }
 // MemoryShares is the Field of a FieldError about the fields that share MemoryLimit.
 const MemoryShares = "memory shares"
 
+// DefaultNATSPayload is the default of NATSMaxPayload. An ordinary batch has room for such a message.
+const DefaultNATSPayload = wire.MaxBatch - 1<<10
+
 // NotAdvertised is the NATSAdvertise of a node that NATS clients are not told of.
 const NotAdvertised = "off"
 
@@ -353,6 +360,9 @@ func (c Config) Validate() error {
 		}
 	}
 	c.validateExternal(bad)
+	if n := c.NATSMaxPayload; n != 0 && (n < DefaultNATSPayload || n > wire.MaxRecord) {
+		bad("NATSMaxPayload", "max_payload %d is not %d to %d", n, DefaultNATSPayload, wire.MaxRecord)
+	}
 	if a := c.NATSAdvertise; a != "" && a != NotAdvertised {
 		if host, port, err := net.SplitHostPort(a); err != nil || !validPort(port) || port == "0" || host == "" || net.ParseIP(host).IsUnspecified() {
 			bad("NATSAdvertise", "%q is no address that clients can reach: give host:port, or %s", a, NotAdvertised)

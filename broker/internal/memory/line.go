@@ -23,6 +23,11 @@ type Reservation struct {
 	held    bool
 }
 
+// Half returns a new line with half the size of l. Its bytes count nowhere else.
+func (l *Line) Half() *Line {
+	return &Line{Budget: Budget{name: l.name, purpose: l.purpose, limit: l.limit / 2}}
+}
+
 // Reserve calls granted when the bytes are the caller's, which may be before it returns. Any goroutine may make that
 // call, so granted must not block.
 func (l *Line) Reserve(bytes int, granted func()) *Reservation {

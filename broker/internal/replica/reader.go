@@ -156,7 +156,12 @@ func (r *Reader) read(limit storage.Offset, maxBytes int) ([]storage.Entry, erro
 // At calls visit for the record at an offset. It returns false if the offset has none: it was erased, has expired, or is not committed yet.
 // The errors are those of Reader.Next.
 func (p *Partition) At(offset uint64, visit func(*Record)) (found bool, err error) {
-	err = p.chunkAt(offset, func(c Chunk) error {
+	return p.AtWithin(offset, 0, visit)
+}
+
+// AtWithin is At with a limit like storage.Reader.Largest.
+func (p *Partition) AtWithin(offset uint64, largest int, visit func(*Record)) (found bool, err error) {
+	err = p.chunkAt(offset, largest, func(c Chunk) error {
 		return c.Records(func(r *Record) {
 			found = true
 			visit(r)
@@ -168,7 +173,7 @@ func (p *Partition) At(offset uint64, visit func(*Record)) (found bool, err erro
 // Record returns a copy of the record that At finds, or nil.
 func (p *Partition) Record(offset uint64) (*wire.Record, error) {
 	var run *wire.Run
-	err := p.chunkAt(offset, func(c Chunk) (err error) {
+	err := p.chunkAt(offset, 0, func(c Chunk) (err error) {
 		if len(c.entries) > 0 && uint64(c.entries[0].Base) <= offset {
 			run, err = raft.Single(c.entries[0], storage.Offset(offset), func(*wire.Record) bool { return true })
 		}
@@ -194,7 +199,7 @@ func FirstRecord(batch []byte) *wire.Record {
 }
 
 // chunkAt calls use with a chunk of at most one entry, which is limited to one offset.
-func (p *Partition) chunkAt(offset uint64, use func(Chunk) error) error {
+func (p *Partition) chunkAt(offset uint64, largest int, use func(Chunk) error) error {
 	if offset >= p.High() {
 		return nil
 	}
@@ -204,7 +209,7 @@ func (p *Partition) chunkAt(offset uint64, use func(Chunk) error) error {
 	p.learnMissedDeletions()
 	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
 		v := p.viewFrom(offset)
-		err := p.Raft.Log().EntryAt(storage.Offset(offset), func(e storage.Entry) error {
+		err := p.Raft.Log().EntryWithin(storage.Offset(offset), largest, func(e storage.Entry) error {
 			entries, _, err := v.entries([]storage.Entry{e}, offset, offset+1, 1)
 			if err != nil {
 				return err
@@ -220,6 +225,7 @@ func (p *Partition) chunkAt(offset uint64, use func(Chunk) error) error {
 	}
 	r := p.Reader(offset)
 	defer r.Close()
+	r.log.Largest = largest
 	c, err := r.Next(offset+1, 1)
 	if err != nil {
 		return err

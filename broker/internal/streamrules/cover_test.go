@@ -94,6 +94,8 @@ type memoryReader struct {
 	next uint64
 }
 
+func (*memoryReader) Allow(int) {}
+
 func (r *memoryReader) Seek(offset uint64) { r.next = offset }
 func (*memoryReader) Leave()               {}
 func (*memoryReader) Close()               {}

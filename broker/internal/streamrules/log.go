@@ -82,6 +82,8 @@ type Reader interface {
 	//
 	// It passes over deleted records. With ErrLost it has passed over lost ones, up to next. After other errors it stays where it was.
 	Next(visit func(*Record)) (next uint64, err error)
+	// Allow has Next stop at a large entry that exceeds the bytes that the caller has reserved; see memory.Needs.
+	Allow(reserved int)
 	// Seek continues at an offset.
 	Seek(offset uint64)
 	// Leave releases most of what the reader holds, if it will not be used for a while.

@@ -41,7 +41,12 @@ func (l Log) OffsetAt(ms int64) (uint64, error) {
 }
 
 func (l Log) At(offset uint64, visit func(*streamrules.Record)) (found bool, err error) {
-	found, err = l.p.At(offset, func(r *replica.Record) {
+	return l.AtWithin(offset, 0, visit)
+}
+
+// AtWithin is At with a limit like storage.Reader.Largest.
+func (l Log) AtWithin(offset uint64, largest int, visit func(*streamrules.Record)) (found bool, err error) {
+	found, err = l.p.AtWithin(offset, largest, func(r *replica.Record) {
 		visit(&streamrules.Record{Record: r.Record, Offset: r.Offset, Stored: r.Stored})
 	})
 	if replica.Unread(err).Why == replica.Deleted {

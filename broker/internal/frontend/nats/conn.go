@@ -124,7 +124,12 @@ func (c *conn) read() {
 		}
 		used, err := c.serve(buf[:have], &need)
 		c.flushLinks()
-		if err != nil {
+		if err == errLarge {
+			used, need, err = have, 1, c.serveLarge(buf[used:have])
+		}
+		if err == errEnded {
+			return
+		} else if err != nil {
 			c.fatal(err)
 			return
 		}
@@ -168,6 +173,9 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 			continue
 		}
 		n, err := next(b[used:], o)
+		if err == protocol.ErrPayload || n > memory.LargeBytes && err == protocol.ErrShort {
+			return used, errLarge
+		}
 		if errors.Is(err, protocol.ErrShort) {
 			if o.Verb == protocol.VerbPub && c.route == nil && !c.connected.Load() && c.server.node.Secure() {
 				return used, errAuthorization // before the buffer grows for the payload
@@ -293,7 +301,7 @@ func (c *conn) publish(o *protocol.Operation) {
 
 // pass gives a message of the client to the subscribers. It returns whether anybody got it.
 func (c *conn) pass(o *protocol.Operation, reply []byte) bool {
-	m := message{subject: o.Subject, reply: reply, head: o.Head, data: o.Data}
+	m := message{subject: o.Subject, reply: reply, head: o.Head, data: o.Data, hold: c.upload.Hold()}
 	if !c.options.Echo {
 		m.without = c
 	}
@@ -343,7 +351,7 @@ func (c *conn) end() {
 		c.release(s)
 	}
 	c.countUnserved(0)
-	c.eachLink((*link).finish)
+	c.eachLink((*link).Finish)
 	for range cap(c.calls) { // requests that still run may use the publisher
 		c.calls <- struct{}{}
 	}
@@ -413,6 +421,10 @@ func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heard.
 func (c *conn) look(now time.Time, l *Limits) {
 	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
 	partial, silent := c.partial.Load(), since(c.heard.Load())
+	stall := l.Slow / 8
+	if c.inside { // the other node may wait for memory, and it disconnects its own clients sooner
+		stall = l.Slow / 2
+	}
 	if c.out.Lags(now) {
 		c.readsSlowly(diagnose.ReaderLags, "")
 	}
@@ -423,7 +435,10 @@ func (c *conn) look(now time.Time, l *Limits) {
 		c.drop(ClosedHandshake, "the client did not say who it is")
 	case c.out.Stuck(now, 2*l.Slow): // the kernel wakes a writer only when the client has taken 128 KiB
 		c.drop(ClosedUnread, "the client does not read what it gets")
-	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4:
+	case c.out.Blocks(now, stall, l.Slow):
+		c.drop(ClosedUnread, "the client does not read its large messages, and others wait for their memory")
+	case c.upload.Queued():
+	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4, partial != 0 && since(partial) > l.Frame/8 && c.upload.Hold().Blocks():
 		c.drop(ClosedFrame, "a message is incomplete")
 	case silent > l.Idle && now.Sub(c.out.Crept()) > l.Idle: // on a narrow link, the PING waits behind messages
 		c.say("-ERR 'Stale Connection'\r\n")

@@ -52,6 +52,7 @@ func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failu
 func (n *fakeNode) Announced() (_, _, _ string) { return "", "", "" }
 func (n *fakeNode) Outside(net.Addr) bool       { return false }
 func (n *fakeNode) Limits() Limits              { return n.limits }
+func (n *fakeNode) MaxPayload() int             { return 0 }
 func (n *fakeNode) Unsent(more int64) int64 {
 	n.unsent.Add(more)
 	return n.most
@@ -282,7 +283,7 @@ func TestLargeMessages(t *testing.T) {
 		c.expect("MSG a 1 "+string(protocol.AppendCount(nil, size)), strings.Repeat("x", size))
 	}
 	c.say("PUB a " + string(protocol.AppendCount(nil, protocol.MaxPayload+1)) + "\r\n")
-	c.expect("-ERR 'Maximum Payload Violation'")
+	c.expect("-ERR 'Maximum Payload Violation: the limit is 1047552 bytes, see the node setting nats.max-payload'")
 }
 
 // Messages that end a subscription by their number are the last, also when several come at once.

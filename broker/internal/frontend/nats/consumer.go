@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/inbox"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -38,7 +39,8 @@ type consumer struct {
 	config     *jsapi.ConsumerConfig
 	ledger     *ledger.Ledger
 	pace       ledger.Pace
-	reader     Reader
+	reader     Reader              // stops at large records
+	turn       large.Turn          // for the next large record
 	ahead      []*messages.Message // was read and not delivered yet; ascending
 	through    uint64              // where the reader is: it has passed all records below this offset, and no others
 	erasures   uint64              // Log.Erasures when ahead was read
@@ -69,6 +71,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
 		k.giveUp(jsapi.Exhausted(s.name, c.Name, offset, deliveries), "max_deliver is reached", "", func() { k.ledger.GiveUp(offset) })
 	}
+	k.turn = large.Turn{Pool: s.server.largeOut, Wake: k.wake}
 	k.configure(known)
 	return k
 }
@@ -107,6 +110,7 @@ func (k *consumer) run() {
 			return
 		}
 		next := k.serve()
+		k.turn.Rest()
 		k.count()
 		k.noteUse()
 		timer.Reset(max(time.Until(next), 0))
@@ -132,6 +136,7 @@ func (k *consumer) stop() {
 	k.waiting = nil
 	k.state.Close()
 	k.transit.Close()
+	k.turn.Close()
 	if k.reader != nil {
 		k.reader.Close()
 	}
@@ -286,6 +291,9 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 			r, err = k.read(o.Offset)
 		}
 		switch lost := errors.Is(err, ErrLost); {
+		case err == large.ErrWaits:
+			k.ledger.GiveBack(o.Offset)
+			return nil, m
 		case err != nil && !lost:
 			k.ledger.GiveBack(o.Offset)
 			k.backOff(err)
@@ -307,7 +315,7 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 
 // giveBack undoes next.
 func (k *consumer) giveBack(r *messages.Message) {
-	if k.ledger.GiveBack(r.Offset) {
+	if r.Hold.Release(); k.ledger.GiveBack(r.Offset) && r.Hold == nil {
 		k.ahead = slices.Insert(k.ahead, 0, r)
 	}
 }
@@ -317,10 +325,10 @@ func (k *consumer) single(offset uint64) (r *messages.Message, err error) {
 	k.stream.mu.Lock()
 	visible := !k.stream.index.Gone(offset)
 	k.stream.mu.Unlock()
-	if visible {
-		_, err = k.stream.log.At(offset, func(found *Record) { r = messages.CopyOf(found) })
+	if !visible {
+		return nil, nil
 	}
-	return r, err
+	return messages.Poll(k.stream.log, &k.turn, offset)
 }
 
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
@@ -337,7 +345,9 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 		passed++
 	}
 	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 || k.ahead[0].Offset > offset {
-		if err := k.fill(offset); err != nil {
+		if err := k.fill(offset); memory.Needs(err) > 0 {
+			return k.single(offset)
+		} else if err != nil {
 			return nil, err
 		}
 	}
@@ -367,6 +377,7 @@ const farAhead = 1 << 10
 func (k *consumer) fill(offset uint64) error {
 	if k.reader == nil {
 		k.reader, k.through = k.stream.log.Reader(offset), offset
+		k.reader.Allow(0)
 	} else if offset < k.through || offset > k.through+farAhead {
 		k.reader.Seek(offset)
 		k.through = offset
@@ -386,6 +397,11 @@ func (k *consumer) fill(offset uint64) error {
 			}
 			continue
 		}
+		if memory.Needs(err) > 0 && next < offset { // the consumer does not want that large record
+			k.reader.Seek(offset)
+			k.through = offset
+			continue
+		}
 		if err != nil {
 			k.reader.Close()
 			k.reader, k.ahead = nil, nil
@@ -400,7 +416,7 @@ func (k *consumer) fill(offset uint64) error {
 
 // offer returns the message with which a record would be delivered now.
 func (k *consumer) offer(r *messages.Message, o ledger.Offer) message {
-	m := message{shown: r.Subject, head: r.Head, data: r.Data}
+	m := message{shown: r.Subject, head: r.Head, data: r.Data, hold: r.Hold}
 	if k.config.HeadersOnly {
 		m.head, m.data = protocol.WithHeader(r.Head, "Nats-Msg-Size", strconv.Itoa(len(r.Data))), nil
 	}

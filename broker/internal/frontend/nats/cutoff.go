@@ -30,7 +30,7 @@ func (s *Server) Lost(address string) {
 		}
 		c.linking.Unlock()
 		if l != nil {
-			_ = l.socket.Close()
+			_ = l.Socket.Close()
 		}
 	}
 }

@@ -5,17 +5,19 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
-// message is a message on its way to subscribers. Nobody keeps its bytes.
+// message is a message on its way to subscribers. Nobody keeps its bytes, except by sharing hold.
 type message struct {
 	subject, reply []byte
 	head, data     []byte
-	shown          []byte // for a record that a consumer delivers: its own subject, which clients see
-	answer         bool   // JetStream answers the client, on this node or over a link
-	charged        bool   // it has come over a link, so the other node has charged the client's quotas
+	hold           *large.Hold // nil: it is not large
+	shown          []byte      // for a record that a consumer delivers: its own subject, which clients see
+	answer         bool        // JetStream answers the client, on this node or over a link
+	charged        bool        // it has come over a link, so the other node has charged the client's quotas
 
 	// These fields limit who gets the message.
 	only    *conn       // nobody else does
@@ -53,10 +55,13 @@ func (s *subscription) wants(m *message) bool {
 }
 
 // passNew gives a new record of a stream to its subscribers. It reports whether much waits for one of them.
-func (r *router) passNew(from *tails.Tail, rec *Record) (ahead bool) {
+func (r *router) passNew(from *tails.Tail, rec *Record, hold *large.Hold) (ahead bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
 	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
 		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value
+		if hold != nil { // the reader reuses its bytes
+			m.data, m.hold = slices.Clone(m.data), hold
+		}
 		r.deliver(&m)
 	}
 	return m.ahead
@@ -157,11 +162,14 @@ func (c *conn) audience(reply []byte) *conn {
 }
 
 // send sends an answer to a request of this client. With rules nobody else gets it, as it has what only this client is known to be allowed to see.
-func (c *conn) send(reply string, head, data []byte) {
+func (c *conn) send(reply string, head, data []byte) { c.sendHeld(reply, head, data, nil) }
+
+// sendHeld is send for an answer that may be large.
+func (c *conn) sendHeld(reply string, head, data []byte, hold *large.Hold) {
 	if reply == "" {
 		return
 	}
-	m := message{subject: []byte(reply), head: head, data: data, answer: true, only: c}
+	m := message{subject: []byte(reply), head: head, data: data, hold: hold, answer: true, only: c}
 	if c.open {
 		m.only = c.audience(m.subject)
 	}

@@ -13,6 +13,8 @@
 //	monitor     the pages /jsz, /varz and others, and the counts for them
 //	filters     the tree of the router
 //	outbox      the bytes that wait for a client
+//	large       the memory of large messages
+//	relay       what a link sends
 //	messages    finds, counts and purges the messages of a stream
 //	tails       gives the new records of streams to plain subscribers
 //

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -25,6 +26,7 @@ func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*messages.Message, 
 		return nil, err
 	}
 	if err := q.may(auth.Read, "", string(found.Subject)); err != nil {
+		found.Hold.Release()
 		return nil, err
 	}
 	if r.NoHeaders {
@@ -52,7 +54,16 @@ func (q *call) getMessage() (any, error) {
 	if found == nil {
 		return nil, jsapi.Refuse(404, 10037, "no message found")
 	}
-	return found.Answer(), nil
+	if found.Hold == nil {
+		return found.Answer(), nil
+	}
+	defer found.Hold.Release()
+	b, err := found.LargeAnswer(q.function.answer)
+	if err == nil {
+		q.sendHeld(q.reply, nil, b, found.Hold)
+		q.reply = "" // it has its answer
+	}
+	return nil, err
 }
 
 // getDirect answers with the messages themselves, and with a status if there is none.
@@ -79,7 +90,8 @@ func (q *call) getDirect() (any, error) {
 	if status != "" {
 		q.send(q.reply, protocol.Status(status), nil)
 	} else if found != nil {
-		q.send(q.reply, found.DirectHead(name, r.NoHeaders), found.Data)
+		q.sendHeld(q.reply, found.DirectHead(name, r.NoHeaders), found.Data, found.Hold)
+		found.Hold.Release()
 	}
 	return nil, nil
 }
@@ -91,5 +103,5 @@ func (q *call) getSeveral(st *cluster.Stream, r *jsapi.DirectRequest) error {
 	}
 	return s.messages().Several(q.server.ctx, r, messages.Getter{Stream: s.name,
 		MayRead: func(filter string) error { return q.mayUse(auth.Read, "", st, filter) },
-		Send:    func(head, data []byte) { q.out.AwaitRoom(); q.send(q.reply, head, data) }})
+		Send:    func(head, data []byte, h *large.Hold) { q.sendHeld(q.reply, head, data, h); q.out.AwaitRoom() }})
 }

@@ -16,9 +16,10 @@ import (
 
 // news is what a client knows of the cluster.
 type news struct {
-	side   discovery.Side
-	wanted atomic.Bool // the client has finished connecting, and understands a later INFO
-	told   []string    // the addresses of its last INFO; after the first one, only watch uses it
+	side    discovery.Side
+	wanted  atomic.Bool // the client has finished connecting, and understands a later INFO
+	told    []string    // the addresses of its last INFO; after the first one, only watch uses it
+	payload int         // the same for max_payload
 }
 
 // addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.
@@ -61,7 +62,7 @@ func (c *conn) holds() (subscriptions int, unsent int64) {
 // info returns what the server tells every client.
 func (s *Server) info() *protocol.Info {
 	return &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire",
-		Headers: true, MaxPayload: protocol.MaxPayload, JetStream: true, Cluster: s.self.Cluster,
+		Headers: true, MaxPayload: s.maxPayload(), JetStream: true, Cluster: s.self.Cluster,
 		AuthRequired: s.node.Secure()} // some clients send their token only then
 }
 

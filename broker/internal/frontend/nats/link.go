@@ -5,14 +5,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/relay"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -20,24 +19,7 @@ import (
 
 // link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
 // same client: the client's rights hold there, and a client that reads slowly slows down its consumers, and nobody else.
-type link struct {
-	socket net.Conn
-
-	writing sync.Mutex // held during a write; taken before mu
-
-	mu      sync.Mutex // guards the fields below
-	unsent  []byte
-	mirrors map[*subscription]*mirror
-	bySID   map[string]*mirror
-	sids    uint64 // the last one
-}
-
-// mirror is a subscription of the client that the other node has too, because answers come on it.
-type mirror struct {
-	*subscription
-	name   string // its sid on the link
-	pulled string // the reply subject of the last request for records; empty: there was none
-}
+type link = relay.Link[*subscription]
 
 // links are the links of a connection.
 type links struct {
@@ -74,7 +56,7 @@ func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err
 		if address != "" && c.options.Hops < mostHops {
 			var l *link
 			if l, err = c.link(address); err == nil {
-				l.pass(c, o)
+				c.passOver(l, o)
 				return true, nil
 			}
 			if _, full := errors.AsType[*memory.FullError](err); full {
@@ -114,8 +96,7 @@ func (c *conn) link(address string) (*link, error) {
 		c.state.Add(-linkBytes)
 		return nil, err
 	}
-	l = &link{socket: socket, mirrors: make(map[*subscription]*mirror), bySID: make(map[string]*mirror),
-		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", c.options.NoResponders, c.options.Hops+1)}
+	l = relay.New[*subscription](socket, c.options.NoResponders, c.options.Hops+1, requestTime)
 	c.linking.Lock()
 	if c.to == nil {
 		c.to = make(map[string]*link)
@@ -129,7 +110,9 @@ func (c *conn) link(address string) (*link, error) {
 		c.linking.Lock()
 		delete(c.to, address)
 		c.linking.Unlock()
-		l.endPulls()
+		for s, reply := range l.Pulls() { // otherwise the client would only notice when heartbeats are missing
+			s.deliver(&message{subject: []byte(reply), head: protocol.Status(leaderChanged), only: c})
+		}
 		c.state.Add(-linkBytes)
 	})
 	return l, nil
@@ -150,86 +133,25 @@ func (c *conn) eachLink(f func(*link)) {
 }
 
 // flushLinks sends what waits for other nodes.
-func (c *conn) flushLinks() { c.eachLink((*link).flush) }
+func (c *conn) flushLinks() { c.eachLink((*link).Flush) }
 
-// pass adds an operation to what the next flush sends. Before that, it subscribes to what the client listens to for the answer.
-func (l *link) pass(c *conn, o *protocol.Operation) {
-	var listening []*subscription
+// passOver adds an operation to what the next flush sends. Before that, it subscribes to what the client listens to for the answer.
+func (c *conn) passOver(l *link, o *protocol.Operation) {
 	if len(o.Reply) > 0 {
-		listening = c.server.router.find(&message{subject: o.Reply, only: c}, nil)
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, s := range listening {
-		m := l.mirrors[s]
-		if m == nil {
-			l.sids++
-			m = &mirror{subscription: s, name: strconv.FormatUint(l.sids, 36)}
-			l.mirrors[s], l.bySID[m.name] = m, m
-			l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", s.filter, s.queue, m.name)
-		}
+		pulled := ""
 		if bytes.HasPrefix(o.Subject, []byte(nextPrefix)) {
-			m.pulled = string(o.Reply)
+			pulled = string(o.Reply)
+		}
+		for _, s := range c.server.router.find(&message{subject: o.Reply, only: c}, nil) {
+			l.Mirror(s, s.filter, s.queue, pulled)
 		}
 	}
-	l.unsent = fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.Subject, o.Reply, len(o.Head), len(o.Head)+len(o.Data))
-	l.unsent = append(append(append(l.unsent, o.Head...), o.Data...), "\r\n"...)
-}
-
-// forget has the next flush end the mirror of a subscription, if there is one.
-func (l *link) forget(s *subscription) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if m := l.mirrors[s]; m != nil {
-		delete(l.mirrors, s)
-		delete(l.bySID, m.name)
-		l.unsent = fmt.Appendf(l.unsent, "UNSUB %s\r\n", m.name)
-	}
-}
-
-// flush sends what waits. If that fails, the link ends.
-func (l *link) flush() {
-	l.writing.Lock()
-	defer l.writing.Unlock()
-	l.mu.Lock()
-	b := l.unsent
-	l.unsent = nil
-	l.mu.Unlock()
-	if len(b) == 0 {
-		return
-	}
-	_ = l.socket.SetWriteDeadline(time.Now().Add(requestTime))
-	if _, err := l.socket.Write(b); err != nil {
-		_ = l.socket.Close()
-	}
-}
-
-// finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
-func (l *link) finish() {
-	_ = l.socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
-	if half, ok := l.socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
-		_ = l.socket.Close()
-	}
-}
-
-// endPulls tells the client that its requests for records have ended with the link. Otherwise it would only notice when heartbeats are missing.
-func (l *link) endPulls() {
-	l.mu.Lock()
-	var pulling []mirror
-	for _, m := range l.mirrors {
-		if m.pulled != "" {
-			pulling = append(pulling, *m)
-		}
-	}
-	l.mu.Unlock()
-	for _, m := range pulling {
-		m.deliver(&message{subject: []byte(m.pulled), head: protocol.Status(leaderChanged), only: m.conn})
-	}
+	l.Publish(o)
 }
 
 // relay gives the client what comes from the other node, until the link ends.
 func (c *conn) relay(l *link) error {
-	in := bufio.NewReaderSize(l.socket, 4*protocol.MaxLine)
+	in := bufio.NewReaderSize(l.Socket, 4*protocol.MaxLine)
 	for {
 		line, err := in.ReadSlice('\n')
 		if err != nil {
@@ -237,10 +159,8 @@ func (c *conn) relay(l *link) error {
 		}
 		switch word, rest := protocol.CutWord(bytes.TrimSuffix(line, []byte("\r\n"))); string(word) {
 		case "PING":
-			l.mu.Lock()
-			l.unsent = append(l.unsent, "PONG\r\n"...)
-			l.mu.Unlock()
-			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
+			l.Pong()
+			c.server.done.Go(l.Flush) // the other node may wait until this goroutine reads on
 		case "-ERR":
 			if protocol.KeepsConnection(string(line)) {
 				c.say(string(line))
@@ -253,16 +173,21 @@ func (c *conn) relay(l *link) error {
 			}
 		case "MSG", "HMSG":
 			c.out.AwaitRoom()
-			o, err := protocol.ReadMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))
+			var hold *large.Hold
+			o, err := protocol.ReadMessage(in, bytes.Clone(rest), len(word) == len("HMSG"), func(size int) (err error) {
+				if size > memory.LargeBytes {
+					hold, err = c.server.largeOut.AwaitForPeer(c.server.ctx, size)
+				}
+				return err
+			})
 			if err != nil {
+				hold.Release()
 				return err
 			}
-			l.mu.Lock()
-			to := l.bySID[string(o.SID)]
-			l.mu.Unlock()
-			if to != nil {
-				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, answer: true, charged: true, only: c})
+			if to, found := l.Find(o.SID); found {
+				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, hold: hold, answer: true, charged: true, only: c})
 			}
+			hold.Release()
 		}
 	}
 }

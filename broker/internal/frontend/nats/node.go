@@ -24,6 +24,8 @@ type Node interface {
 	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
 	// Limits returns the limits that hold at present.
 	Limits() Limits
+	// MaxPayload returns the setting for the bytes of a message. The server takes at least protocol.MaxPayload.
+	MaxPayload() int
 	// Unsent tells the node that more bytes wait for clients, or fewer, and returns how many may wait for one of them.
 	Unsent(more int64) (most int64)
 	// Unserved tells the node that more bytes of operations have arrived in part, or fewer. It returns false if there are too many.

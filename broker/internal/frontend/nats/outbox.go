@@ -21,6 +21,10 @@ func (c *conn) message(sid string, m *message) bool {
 		head = nil
 	}
 	c.counts.Got(len(head) + len(m.data))
+	if m.hold != nil && len(head)+len(m.data) > largeBuffer {
+		line := func(b []byte) []byte { return protocol.AppendMessageLine(b, sid, m.name(), m.reply, head, m.data) }
+		return c.out.AddLarge(m.hold, line, head, m.data, []byte("\r\n"))
+	}
 	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendMessage(b, sid, m.name(), m.reply, head, m.data) })
 }
 

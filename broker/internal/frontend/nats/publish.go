@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -26,11 +27,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// publishing is what a connection has for its messages to streams.
+// publishing is what a connection has for its messages, most of it for those to streams.
 type publishing struct {
 	naming    sync.Mutex     // guards publishes
 	publishes *inside.Client // nil while the connection does not need it
 	batches   batches.Collector
+	upload    large.Upload
 	from      shared.Publisher
 	storing   context.Context // that of the server, with from
 }
@@ -119,6 +121,7 @@ type publication struct {
 	size      int64          // with so many bytes it counts in conn.transit and in the backlog
 	repeated  bool           // the native client has once taken it for one of a deleted stream
 	kept      bool           // Message has bytes of its own
+	hold      *large.Hold    // of a large message, whose bytes stay valid; it covers the copy in the native client
 }
 
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
@@ -127,7 +130,8 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		c.awaitRoutes()
 	}
 	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
-		conn: c, target: t, reply: string(o.Reply), head: o.Head, charged: chargedBytes(o)}
+		conn: c, target: t, reply: string(o.Reply), head: o.Head, charged: chargedBytes(o), hold: c.upload.Hold()}
+	p.kept = p.hold != nil
 	e, err := p.read(o)
 	err = cmp.Or(err, c.charge(quota.Store, o), c.paced.Meter.Load().MayStore()) // refuse refunds the charge
 	if t.passesFirst(o) {
@@ -164,7 +168,10 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		}
 	}
 	if !batched { // the native client has a copy of the message
-		p.size = int64(publicationBytes + len(o.Reply) + 2*(len(o.Subject)+len(o.Head)+len(o.Data)) + headerBytes*len(p.Headers))
+		p.size = int64(publicationBytes + len(o.Reply) + headerBytes*len(p.Headers))
+		if p.hold == nil {
+			p.size += int64(2 * (len(o.Subject) + len(o.Head) + len(o.Data)))
+		}
 		err = c.takeTransit(t.backlog, p.size)
 	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
 		p.size, p.ID = p.batch.Held, ""
@@ -177,6 +184,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		p.refuse(err)
 		return
 	}
+	p.hold.Share() // until the answer
 	p.publish(e, looks)
 }
 
@@ -325,6 +333,7 @@ func (p *publication) streamLives() bool {
 
 // answer tells the client what has become of the message.
 func (p *publication) answer(ack client.Ack, err error) {
+	defer p.hold.Release()
 	p.conn.transit.Add(-p.size)
 	p.target.backlog.bytes.Add(-p.size)
 	for _, release := range p.admitted {
@@ -361,7 +370,7 @@ func (p *publication) answer(ack client.Ack, err error) {
 // still be valid.
 func (p *publication) notStored(pass bool) {
 	if pass && !p.passed {
-		p.delivered = p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value})
+		p.delivered = p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value, hold: p.hold})
 	}
 	p.conn.refund(1, p.charged, p.delivered)
 	if p.batch != nil {

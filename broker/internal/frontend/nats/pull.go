@@ -132,7 +132,7 @@ func (k *consumer) pullAll(now time.Time) {
 		}
 		r, m := k.next(now)
 		if r == nil {
-			drained = !k.covering
+			drained = !k.covering && !k.turn.Waits()
 			break
 		}
 		m.subject, m.only = p.reply, p.only
@@ -195,6 +195,7 @@ func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool 
 		k.giveBack(r)
 		return false
 	}
+	r.Hold.Release()
 	if why, again := k.ledger.Redelivery(r.Offset); again {
 		k.failed(diagnose.Redelivered, why, "")
 	}

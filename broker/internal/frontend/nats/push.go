@@ -71,6 +71,7 @@ func (k *consumer) pushAll(now time.Time) {
 		return
 	}
 	for k.listens() {
+		k.askForFlow()
 		if k.push.to != nil && !k.push.to.hasRoom(k.inbox.Wake) || k.config.FlowControl && k.push.unread > flowWindow {
 			break
 		}
@@ -83,13 +84,7 @@ func (k *consumer) pushAll(now time.Time) {
 			break
 		}
 		k.push.to, k.push.beat = m.taker, time.Time{}
-		if k.push.unread += m.size(); k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
-			k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.name, k.name, rand.Uint32())
-			k.push.askedFor = k.push.unread
-			ask := k.pushed(protocol.Status("100 FlowControl Request"))
-			ask.reply = []byte(k.push.asked)
-			k.stream.server.router.deliver(ask)
-		}
+		k.push.unread += m.size()
 	}
 	if k.config.Heartbeat == 0 {
 		k.push.beat = time.Time{}
@@ -105,6 +100,18 @@ func (k *consumer) pushAll(now time.Time) {
 	}
 	if k.push.beat.IsZero() {
 		k.push.beat = now.Add(k.config.Heartbeat)
+	}
+}
+
+// askForFlow sends a flow control request if one is due. That can be right after an answer: a large message that was
+// sent since the last request may fill the window alone.
+func (k *consumer) askForFlow() {
+	if k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
+		k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.name, k.name, rand.Uint32())
+		k.push.askedFor = k.push.unread
+		ask := k.pushed(protocol.Status("100 FlowControl Request"))
+		ask.reply = []byte(k.push.asked)
+		k.stream.server.router.deliver(ask)
 	}
 }
 

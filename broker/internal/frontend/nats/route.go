@@ -72,7 +72,7 @@ func (c *conn) routed(o *protocol.Operation) {
 			c.server.mesh.withheld(o.SID)
 			return
 		}
-		m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, group: string(o.Queue), routed: true}
+		m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, group: string(o.Queue), routed: true, hold: c.upload.Hold()}
 		if len(o.Shown) > 0 {
 			m.shown = o.Shown
 		}
@@ -89,6 +89,9 @@ func (c *conn) forward(m *message, queue string) bool {
 	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
 	if m.passed {
 		o.Verb = protocol.VerbPassed
+	}
+	if m.hold != nil && len(m.head)+len(m.data) > largeBuffer {
+		return c.out.AddLarge(m.hold, func(b []byte) []byte { return protocol.AppendFrameStart(b, &o) }, m.head, m.data)
 	}
 	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendFrame(b, &o) })
 }
@@ -118,7 +121,7 @@ func (r *route) pong() {
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.
 func (c *conn) lookAtRoute(now time.Time) {
-	if now.Sub(c.lastHeard()) > routeSilence || c.out.Stuck(now, routeSilence) {
+	if now.Sub(c.lastHeard()) > routeSilence && !c.upload.Queued() || c.out.Stuck(now, routeSilence) {
 		c.drop(ClosedIdle, "the other node does not answer")
 		return
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -43,9 +44,10 @@ type Server struct {
 	counts   *monitor.Counts
 	done     sync.WaitGroup
 
-	memory   *memory.Memory
-	backlogs sync.Map        // *backlog, by the id of the stream
-	resuming *memory.Account // stored consumers that wait for their start
+	memory            *memory.Memory
+	largeIn, largeOut *large.Pool     // messages from clients, and to them
+	backlogs          sync.Map        // *backlog, by the id of the stream
+	resuming          *memory.Account // stored consumers that wait for their start
 
 	self  discovery.Self
 	quiet context.Context // ends after ctx, when the consumers have told their clients
@@ -68,9 +70,10 @@ type Server struct {
 func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{}), counts: monitor.NewCounts()}
-	s.tails = tails.New(tails.Server{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Done: &s.done, Logger: log,
-		Log: func(stream uint64, partition uint32) (tails.Log, error) { return node.Log(stream, partition) }})
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
+	s.largeIn, s.largeOut = large.NewPool(&s.memory.LargeTransit), large.NewPool(&s.memory.LargeOut)
+	s.tails = tails.New(tails.Server{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
+		Log: func(stream uint64, partition uint32) (tails.Log, error) { return node.Log(stream, partition) }})
 	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers = node.Publishers()
@@ -92,7 +95,7 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c := newConn(s, socket, id)
 	s.failures.WatchLink(socket, id)
 	c.news.side = s.self.SideOf(socket)
-	c.news.told = s.addresses(false)[c.news.side]
+	c.news.told, c.news.payload = s.addresses(false)[c.news.side], s.maxPayload()
 	info := c.info(secure != nil, c.news.told, false)
 	if secure != nil {
 		if _, err := io.WriteString(socket, info); err != nil {
@@ -265,10 +268,10 @@ func (s *Server) watch() {
 	for {
 		select {
 		case now := <-tick.C:
-			limits, lists := s.node.Limits(), s.addresses(false)
+			limits, lists, payload := s.node.Limits(), s.addresses(false), s.maxPayload()
 			for _, c := range s.all() {
-				if addresses := lists[c.news.side]; c.news.wanted.Load() && !slices.Equal(c.news.told, addresses) {
-					c.news.told = addresses
+				if addresses := lists[c.news.side]; c.news.wanted.Load() && (!slices.Equal(c.news.told, addresses) || c.news.payload != payload) {
+					c.news.told, c.news.payload = addresses, payload
 					c.say(c.info(s.node.Secure(), addresses, false))
 				}
 				c.batches.Forget(now.Add(-batches.Patience))

@@ -39,7 +39,9 @@ type stream struct {
 	checking sync.Mutex // held while a message is compared with the log and stored
 }
 
-func (s *stream) messages() messages.Stream { return messages.Stream{Log: s.log, Held: s.held} }
+func (s *stream) messages() messages.Stream {
+	return messages.Stream{Log: s.log, Held: s.held, Large: s.server.largeOut}
+}
 
 // config returns configOf the stream. It parses the settings only after they have changed.
 func (s *stream) config() *jsapi.StreamConfig {

@@ -42,7 +42,7 @@ func (q *call) createStream() (any, error) {
 	st := catalog.Stream(name)
 	made := false
 	if st == nil {
-		spec, err := c.Spec(catalog)
+		spec, err := c.Spec(catalog, q.server.maxPayload())
 		if err != nil {
 			return nil, err
 		}
@@ -86,7 +86,7 @@ func (q *call) updateStream() (any, error) {
 		return nil, err
 	}
 	policy := jsapi.ConfigOf(st).Retention
-	change, err := c.Update(q.server.node.Catalog(), st)
+	change, err := c.Update(q.server.node.Catalog(), st, q.server.maxPayload())
 	if err == nil && change.Uncompact {
 		var s *stream
 		if s, err = q.server.openStream(st); err == nil {

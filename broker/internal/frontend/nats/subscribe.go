@@ -159,7 +159,7 @@ func (c *conn) unsubscribe(s *subscription) {
 	if known {
 		c.server.drop(s)
 		c.release(s)
-		c.eachLink(func(l *link) { l.forget(s) })
+		c.eachLink(func(l *link) { l.Forget(s) })
 	}
 }
 

@@ -203,6 +203,9 @@ func (a natsNode) Limits() nats.Limits {
 	return nats.Limits{Handshake: c.HandshakeTimeout, Idle: c.IdleTimeout, Frame: c.FrameTimeout, Slow: c.SlowConsumerTimeout, Settle: natsSettle}
 }
 
+// MaxPayload implements nats.Node.
+func (a natsNode) MaxPayload() int { return int(a.np.Config().NATSMaxPayload) }
+
 // natsSettle is nats.Limits.Settle. Clients wait at least five seconds for a PONG.
 const natsSettle = 3 * time.Second
 

@@ -13,8 +13,8 @@ import (
 // ReadMessage checks a message for the stream, and gives m its headers and its id. It returns what the publisher expects. mayRollUp decides about
 // the value of a rollup header. The values of the headers refer to o.
 func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message, mayRollUp func(which string) error) (e Expectations, err error) {
-	if c.MaxSize >= 0 && int64(len(o.Head)+len(o.Data)) > c.MaxSize {
-		return e, Refuse(400, 10054, "message size exceeds maximum allowed")
+	if err := c.CheckSize(len(o.Head) + len(o.Data)); err != nil {
+		return e, err
 	}
 	if bytes.HasSuffix(o.Reply, []byte(FastSuffix)) {
 		return e, Refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")

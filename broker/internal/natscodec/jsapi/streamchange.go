@@ -18,8 +18,8 @@ func ParseStreamRequest(name string, data []byte) (*StreamConfig, error) {
 	return c, err
 }
 
-// Spec returns the new stream that has these settings.
-func (c *StreamConfig) Spec(catalog *cluster.State) (cluster.StreamSpec, error) {
+// Spec returns the new stream that has these settings. maxPayload is that of this node.
+func (c *StreamConfig) Spec(catalog *cluster.State, maxPayload int) (cluster.StreamSpec, error) {
 	if nodes := max(len(catalog.Nodes), 1); c.Replicas > nodes {
 		return cluster.StreamSpec{}, Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", nodes, c.Replicas)
 	}
@@ -29,9 +29,10 @@ func (c *StreamConfig) Spec(catalog *cluster.State) (cluster.StreamSpec, error) 
 			return cluster.StreamSpec{}, err
 		}
 	}
+	c.chooseLimit(catalog, nil, maxPayload)
 	notes, err := c.Notes()
 	return cluster.StreamSpec{Name: name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
-		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), Notes: notes}, cmp.Or(err, c.Possible(catalog, nil))
+		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), RecordLimit: c.limit, Notes: notes}, cmp.Or(err, c.Possible(catalog, nil))
 }
 
 // Finds returns an error unless an existing stream is the one that a client asks to create.
@@ -50,7 +51,7 @@ func (c *StreamConfig) Finds(st *cluster.Stream) error {
 }
 
 // Update returns the change that gives a stream these settings.
-func (c *StreamConfig) Update(catalog *cluster.State, st *cluster.Stream) (change cluster.StreamUpdate, err error) {
+func (c *StreamConfig) Update(catalog *cluster.State, st *cluster.Stream, maxPayload int) (change cluster.StreamUpdate, err error) {
 	if err := cmp.Or(ConfigOf(st).Changes(c), c.Possible(catalog, st)); err != nil {
 		return change, err
 	}
@@ -67,6 +68,9 @@ func (c *StreamConfig) Update(catalog *cluster.State, st *cluster.Stream) (chang
 			return change, Refuse(500, 10074, "the cluster has fewer nodes than the stream wants replicas, %d", c.Replicas)
 		}
 		change.Replicas = new(uint8(c.Replicas))
+	}
+	if c.chooseLimit(catalog, ConfigOf(st), maxPayload); c.limit != st.RecordLimit {
+		change.RecordLimit = new(c.limit)
 	}
 	if change.Notes, err = c.Notes(); err != nil {
 		return change, err

@@ -50,6 +50,7 @@ type StreamConfig struct {
 	Metadata     map[string]string `json:"metadata,omitempty"`
 
 	anyStorage bool // nobody knows which storage the maker of the stream has asked for
+	sizing
 }
 
 // ConsumerLimits are the defaults and the highest values for the consumers of a stream. 0: there is none.
@@ -219,6 +220,8 @@ type notedConfig struct {
 	StreamConfig
 	// StorageGiven says that Storage is what the client has asked for. Notes without it say "file" for both kinds.
 	StorageGiven bool `json:"storage_given,omitempty"`
+	// Limit is the max_record_bytes that these settings gave the stream.
+	Limit wire.RecordLimit `json:"record_limit,omitempty"`
 }
 
 func (n *notedConfig) notes() (cluster.Notes, error) {
@@ -227,7 +230,13 @@ func (n *notedConfig) notes() (cluster.Notes, error) {
 }
 
 // Notes returns the notes of a stream with these settings.
-func (c *StreamConfig) Notes() (cluster.Notes, error) { return (&notedConfig{*c, true}).notes() }
+func (c *StreamConfig) Notes() (cluster.Notes, error) {
+	n := &notedConfig{StreamConfig: *c, StorageGiven: true}
+	if !c.operator {
+		n.Limit = c.limit
+	}
+	return n.notes()
+}
 
 // ConfigOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
 // present values.
@@ -238,6 +247,7 @@ func ConfigOf(st *cluster.Stream) *StreamConfig {
 	}
 	c := &noted.StreamConfig
 	c.anyStorage = !noted.StorageGiven
+	c.readLimit(st, noted.Limit)
 	limit := func(n uint64) int64 {
 		if n == 0 {
 			return -1
@@ -264,6 +274,9 @@ func (c *StreamConfig) Same(has *StreamConfig) bool {
 	asked := *c
 	if has.anyStorage {
 		asked.Storage = has.Storage
+	}
+	if c.sameSize(has) {
+		asked.MaxSize = has.MaxSize
 	}
 	return SameJSON(&asked, has)
 }

@@ -35,11 +35,17 @@ func (o *Operation) fields() [frameFields]*[]byte {
 }
 
 func AppendFrame(b []byte, o *Operation) []byte {
+	return append(append(AppendFrameStart(b, o), o.Head...), o.Data...)
+}
+
+// AppendFrameStart appends all that comes before Head and Data.
+func AppendFrameStart(b []byte, o *Operation) []byte {
 	b = append(b, byte(o.Verb))
 	for _, f := range o.fields() {
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(*f)))
 	}
-	for _, f := range o.fields() {
+	fields := o.fields()
+	for _, f := range fields[:frameFields-2] {
 		b = append(b, *f...)
 	}
 	return b

@@ -4,6 +4,12 @@ import "io"
 
 // AppendMessage appends MSG or HMSG for the subscription sid.
 func AppendMessage(b []byte, sid string, subject, reply, head, data []byte) []byte {
+	b = AppendMessageLine(b, sid, subject, reply, head, data)
+	return append(append(append(b, head...), data...), "\r\n"...)
+}
+
+// AppendMessageLine appends the first line of a message. head, data and the end of a line have to follow.
+func AppendMessageLine(b []byte, sid string, subject, reply, head, data []byte) []byte {
 	if len(head) > 0 {
 		b = append(b, 'H')
 	}
@@ -15,12 +21,12 @@ func AppendMessage(b []byte, sid string, subject, reply, head, data []byte) []by
 	if len(head) > 0 {
 		b = append(AppendCount(b, len(head)), ' ')
 	}
-	b = append(AppendCount(b, len(head)+len(data)), "\r\n"...)
-	return append(append(append(b, head...), data...), "\r\n"...)
+	return append(AppendCount(b, len(head)+len(data)), "\r\n"...)
 }
 
 // ReadMessage reads the bytes of a message from a server. args is what its line has after MSG or HMSG; the result refers to it.
-func ReadMessage(in io.Reader, args []byte, headers bool) (o Operation, err error) {
+// It calls admit, unless that is nil, with their number before it allocates them.
+func ReadMessage(in io.Reader, args []byte, headers bool, admit func(bytes int) error) (o Operation, err error) {
 	var f Fields
 	count, sizes := f.Split(args), 1
 	if headers {
@@ -39,6 +45,11 @@ func ReadMessage(in io.Reader, args []byte, headers bool) (o Operation, err erro
 	}
 	if !ok || head > total || total > MaxFrame {
 		return o, ErrParser
+	}
+	if admit != nil {
+		if err := admit(int(total)); err != nil {
+			return o, err
+		}
 	}
 	b := make([]byte, total+2)
 	_, err = io.ReadFull(in, b)

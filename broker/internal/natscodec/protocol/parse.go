@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math"
 	"strconv"
+
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Verb is the kind of an operation. Frames have these numbers.
@@ -23,8 +25,10 @@ const (
 const (
 	// MaxLine is how long the line of an operation may be, with its end.
 	MaxLine = 4 << 10
-	// MaxPayload is how many bytes a message may have, with its headers. A batch of one record must have room for it.
+	// MaxPayload is how many bytes a message may have by default, with its headers. An ordinary batch must have room for it.
 	MaxPayload = 1<<20 - 1<<10
+	// MaxLargePayload is the highest limit that a node can have instead.
+	MaxLargePayload = wire.MaxRecord
 )
 
 // Operation is what a client asks for. Its slices are parts of the input, and are nil if the client left them out.
@@ -39,6 +43,7 @@ type Operation struct {
 	Max     int64  // of UNSUB; 0: at once
 	Head    []byte // headers, from NATS/1.0 to the empty line; empty if there are none
 	Data    []byte
+	Awaited int // with ErrShort: the bytes that Head and Data will have
 }
 
 // Error ends the connection. Its text is what the client gets after -ERR.
@@ -60,7 +65,10 @@ var ErrShort = errors.New("nats: the operation is incomplete")
 // Parse reads the first operation of b into o, and returns its length. It ignores empty lines before it.
 //
 // Errors: errShort, and then n is the least length that b must have before parse is called again; a protocolError.
-func Parse(b []byte, o *Operation) (n int, err error) {
+func Parse(b []byte, o *Operation) (n int, err error) { return ParseUpTo(b, o, MaxPayload) }
+
+// ParseUpTo is Parse with another limit for the bytes of a message.
+func ParseUpTo(b []byte, o *Operation, most int) (n int, err error) {
 	*o = Operation{}
 	start := 0
 	for start < len(b) && (b[start] == '\r' || b[start] == '\n') {
@@ -91,7 +99,7 @@ func Parse(b []byte, o *Operation) (n int, err error) {
 	case VerbUnsub:
 		return after, o.unsub(rest)
 	case VerbPub:
-		return o.pub(b, after, rest, len(word) == len("HPUB"))
+		return o.pub(b, after, rest, len(word) == len("HPUB"), most)
 	}
 	return 0, ErrUnknown
 }
@@ -127,7 +135,7 @@ func (o *Operation) unsub(rest []byte) error {
 }
 
 // pub reads the arguments of PUB or HPUB, and what follows the line, which ends at after.
-func (o *Operation) pub(b []byte, after int, rest []byte, headers bool) (n int, err error) {
+func (o *Operation) pub(b []byte, after int, rest []byte, headers bool, most int) (n int, err error) {
 	var f Fields
 	count, sizes := f.Split(rest), 1
 	if headers {
@@ -148,11 +156,12 @@ func (o *Operation) pub(b []byte, after int, rest []byte, headers bool) (n int, 
 	switch {
 	case !ok || head > total:
 		return 0, ErrParser
-	case total > MaxPayload:
+	case total > int64(most):
 		return 0, ErrPayload
 	}
 	end := after + int(total)
 	if len(b) < end+2 {
+		o.Awaited = int(total)
 		return end + 2, ErrShort
 	}
 	if b[end] != '\r' || b[end+1] != '\n' {

@@ -21,7 +21,7 @@ func (s Stream) Check(e jsapi.Expectations, mayRead func(subject string) bool) (
 	}
 	id, subject := "", ""
 	if end > 0 {
-		_, err = s.Log.At(end-1, func(r *streamrules.Record) {
+		_, err = s.lookAt(end-1, func(r *streamrules.Record) {
 			subject = string(r.Subject)
 			for h := range r.Headers {
 				if string(h.Name) == protocol.IDHeader {

@@ -24,10 +24,8 @@ func (s Stream) Find(ctx context.Context, r *jsapi.GetRequest) (found *Message, 
 		if err != nil || !exists {
 			return nil, err
 		}
-		exists, err = s.Log.At(offset, func(at *streamrules.Record) {
-			if r.Last != string(at.Subject) || !s.Held.Deleting.Load() || !protocol.Deletes(at.Record) { // as in LastOf
-				found = CopyOf(at)
-			}
+		found, exists, err = s.copyAt(ctx, offset, func(at *streamrules.Record) bool {
+			return r.Last != string(at.Subject) || !s.Held.Deleting.Load() || !protocol.Deletes(at.Record) // as in LastOf
 		})
 		if err != nil || exists {
 			return found, err
@@ -93,7 +91,7 @@ func (s Stream) LastOf(subject string, needed bool) (last, end uint64, err error
 		err = jsapi.AmongLost(lost)
 	}
 	if err == nil && last > 0 && s.Held.Deleting.Load() {
-		_, err = s.Log.At(last-1, func(r *streamrules.Record) {
+		_, err = s.lookAt(last-1, func(r *streamrules.Record) {
 			if protocol.Deletes(r.Record) {
 				last = 0
 			}

@@ -8,19 +8,23 @@ import (
 	"math"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 )
 
 // Stream is a stream as NATS clients see it. Its methods are safe for concurrent use, and may read the disk.
 type Stream struct {
-	Log  Log
-	Held *streamrules.Stream
+	Log   Log
+	Held  *streamrules.Stream
+	Large *large.Pool
 }
 
 // Log is this node's replica of the stream's partition.
 type Log interface {
 	streamrules.Log
+	// AtWithin is At with a limit like storage.Reader.Largest.
+	AtWithin(offset uint64, largest int, visit func(*streamrules.Record)) (found bool, err error)
 	// Confirm waits until this replica has all records that were acknowledged before the call.
 	Confirm(ctx context.Context) error
 	// CommittedBefore is replica.Commits.Before.
@@ -34,12 +38,13 @@ type Message struct {
 	Data    []byte
 	Offset  uint64
 	Time    time.Time
-	TTL     int64 // ms; 0: it does not expire
+	TTL     int64       // ms; 0: it does not expire
+	Hold    *large.Hold // of a large record; the caller releases it
 }
 
 // CopyOf returns the message of a record.
 func CopyOf(r *streamrules.Record) *Message {
-	return &Message{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, TimeOf(r.Stored), r.TTL()}
+	return &Message{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, TimeOf(r.Stored), r.TTL(), nil}
 }
 
 // Answer returns the answer to STREAM.MSG.GET.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
@@ -21,9 +22,9 @@ const (
 
 // Getter is the client of a direct get.
 type Getter struct {
-	Stream  string                    // as the client calls it
-	MayRead func(filter string) error // an empty filter stands for all subjects of the stream
-	Send    func(head, data []byte)   // waits while the client has much to read
+	Stream  string                                    // as the client calls it
+	MayRead func(filter string) error                 // an empty filter stands for all subjects of the stream
+	Send    func(head, data []byte, hold *large.Hold) // waits while the client has much to read
 }
 
 // answer sends the messages of one request.
@@ -44,11 +45,12 @@ func (a *answer) full() bool {
 }
 
 func (a *answer) send(m *Message) error {
+	defer m.Hold.Release()
 	if err := a.MayRead(string(m.Subject)); err != nil {
 		return err
 	}
 	a.sent, a.bytes, a.pending = a.sent+1, a.bytes+len(m.Subject)+len(m.Head)+len(m.Data), max(a.pending, 1)-1
-	a.Send(m.DirectHead(a.Stream, a.request.NoHeaders, a.progress()...), m.Data)
+	a.Send(m.DirectHead(a.Stream, a.request.NoHeaders, a.progress()...), m.Data, m.Hold)
 	a.last = Sequence(m.Offset)
 	return nil
 }
@@ -60,9 +62,9 @@ func (a *answer) progress() []string {
 // end sends the last status: none if there was no message.
 func (a *answer) end(none string, lines ...string) {
 	if a.sent == 0 {
-		a.Send(protocol.Status(none), nil)
+		a.Send(protocol.Status(none), nil, nil)
 	} else {
-		a.Send(protocol.Status("204 EOB", append(a.progress(), lines...)...), nil)
+		a.Send(protocol.Status("204 EOB", append(a.progress(), lines...)...), nil, nil)
 	}
 }
 
@@ -109,8 +111,8 @@ func (s Stream) sendNext(ctx context.Context, a *answer, from uint64) error {
 			a.pending = 0
 			break
 		}
-		if err = cmp.Or(err, ctx.Err()); err == nil {
-			err = a.send(m)
+		if err == nil {
+			err = cmp.Or(a.send(m), ctx.Err())
 		}
 		if err != nil {
 			return err
@@ -136,13 +138,13 @@ func (s Stream) sendLast(ctx context.Context, a *answer, from uint64) error {
 	}
 	all = slices.DeleteFunc(all, func(offset uint64) bool { return offset < from })
 	for a.pending = uint64(len(all)); len(all) > 0 && !a.full(); all = all[1:] {
-		var m *Message // from the log, which still has a message that a newer one has just replaced
-		found, err := s.Log.At(all[0], func(r *streamrules.Record) { m = CopyOf(r) })
+		// The log still has a message that a newer one has just replaced.
+		m, found, err := s.copyAt(ctx, all[0], func(*streamrules.Record) bool { return true })
 		if err == nil && !found { // leaving it out would say that its subject has no message
 			err = errRemoved
 		}
-		if err = cmp.Or(err, ctx.Err()); err == nil {
-			err = a.send(m)
+		if err == nil {
+			err = cmp.Or(a.send(m), ctx.Err())
 		}
 		if err != nil {
 			return err

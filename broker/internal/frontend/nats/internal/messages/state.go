@@ -56,8 +56,8 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 	}
 	// A record that cannot be read has no time. The rest of the answer is still right.
 	if !inStore {
-		_, _ = s.Log.At(first, func(r *streamrules.Record) { out.FirstTime = TimeOf(r.Stored) })
+		_, _ = s.lookAt(first, func(r *streamrules.Record) { out.FirstTime = TimeOf(r.Stored) })
 	}
-	_, _ = s.Log.At(newest, func(r *streamrules.Record) { out.LastTime = TimeOf(r.Stored) })
+	_, _ = s.lookAt(newest, func(r *streamrules.Record) { out.LastTime = TimeOf(r.Stored) })
 	return out, nil
 }

@@ -165,7 +165,7 @@ func (c *asker) run() {
 		if string(word) != "MSG" {
 			continue
 		}
-		m, err := protocol.ReadMessage(c.in, bytes.Clone(args), false)
+		m, err := protocol.ReadMessage(c.in, bytes.Clone(args), false, nil)
 		if err != nil {
 			return
 		}

@@ -27,6 +27,9 @@ type Box struct {
 	slowed  bool                         // the node itself has held back a part since the box was last empty
 	ended   bool                         // nothing can be added any more
 	roomy   map[chan<- struct{}]struct{} // wait until little is left
+
+	large      []shared // in order, with those that are being written
+	largeBytes int      // of large, not written yet
 }
 
 const (
@@ -59,6 +62,10 @@ func (b *Box) Begin(first []byte, least int64) { b.bytes, b.least = first, least
 func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	return b.addLocked(ahead, put)
+}
+
+func (b *Box) addLocked(ahead *bool, put func([]byte) []byte) bool {
 	if b.ended {
 		return false
 	}
@@ -89,14 +96,16 @@ func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
 func (b *Box) Unsent() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return int64(len(b.bytes) + b.writing)
+	return int64(b.waitsLocked())
 }
+
+func (b *Box) waitsLocked() int { return len(b.bytes) + b.writing + b.largeBytes }
 
 // AwaitRoom waits while much is unread.
 func (b *Box) AwaitRoom() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for !b.ended && len(b.bytes)+b.writing > littleUnsent {
+	for !b.ended && b.waitsLocked() > littleUnsent {
 		b.drained.Wait()
 	}
 }
@@ -112,6 +121,23 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		b.mu.Lock()
 		b.slowed = true
 		b.mu.Unlock()
+	}
+	write := func(buf []byte, all, left *int) bool {
+		for len(buf) > 0 {
+			part := buf[:pace(min(len(buf), writePart), *all, waiting)]
+			b.mu.Lock()
+			b.began = time.Now()
+			b.mu.Unlock()
+			if _, err := socket.Write(part); err != nil {
+				b.mu.Lock()
+				b.bytes, b.writing, b.ended = nil, 0, true
+				b.mu.Unlock()
+				return false
+			}
+			buf = buf[len(part):]
+			*all = b.written(left, len(part))
+		}
+		return true
 	}
 	var spare []byte
 	kept := smallBuffers // bytes that both buffers may have while nothing waits
@@ -136,37 +162,40 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 			return
 		}
 		b.bytes, b.writing = spare[:0], len(buf)
-		all := len(buf)
+		all, shares := b.waitsLocked(), len(b.large)
 		b.mu.Unlock()
 		spare = buf
-		for len(buf) > 0 {
-			part := buf[:pace(min(len(buf), writePart), all, waiting)]
-			b.mu.Lock()
-			b.began = time.Now()
-			b.mu.Unlock()
-			if _, err := socket.Write(part); err != nil {
-				b.mu.Lock()
-				b.bytes, b.writing, b.ended = nil, 0, true
-				b.mu.Unlock()
+		from := 0
+		for range shares {
+			s := b.firstLarge()
+			if !write(buf[from:s.at], &all, &b.writing) {
 				return
 			}
-			buf = buf[len(part):]
-			all = b.written(len(buf))
+			for _, part := range s.parts {
+				if !write(part, &all, &b.largeBytes) {
+					return
+				}
+			}
+			from = s.at
+			b.dropLarge(1)
+		}
+		if !write(buf[from:], &all, &b.writing) {
+			return
 		}
 	}
 }
 
-// written notes that so many bytes of a write are left. It returns how many wait altogether.
-func (b *Box) written(left int) int {
+// written takes n bytes from left, which is a field of the box. It returns how many wait altogether.
+func (b *Box) written(left *int, n int) int {
 	b.mu.Lock()
 	if time.Since(b.began) > hopeless {
 		b.crept = time.Now()
 	}
-	b.writing, b.began = left, time.Time{}
-	waits := int64(len(b.bytes) + left)
+	*left, b.began = *left-n, time.Time{}
+	waits, copied := b.waitsLocked(), int64(len(b.bytes)+b.writing)
 	b.slowed = b.slowed && waits > 0
-	if more := waits - b.counted; more < -countStep || waits == 0 && more < 0 {
-		b.counted = waits
+	if more := copied - b.counted; more < -countStep || copied == 0 && more < 0 {
+		b.counted = copied
 		b.unsent(more)
 	}
 	var roomy map[chan<- struct{}]struct{}
@@ -176,7 +205,7 @@ func (b *Box) written(left int) int {
 	}
 	b.mu.Unlock()
 	wakeAll(roomy)
-	return int(waits)
+	return waits
 }
 
 // HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not, wake gets an item when that may
@@ -184,7 +213,7 @@ func (b *Box) written(left int) int {
 func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if waits := len(b.bytes) + b.writing; b.ended || waits == 0 || waits <= littleUnsent && !all {
+	if waits := b.waitsLocked(); b.ended || waits == 0 || waits <= littleUnsent && !all {
 		return true
 	}
 	if b.roomy == nil {
@@ -231,9 +260,11 @@ func (b *Box) Stop() {
 func (b *Box) finish() {
 	b.mu.Lock()
 	b.ended = true
-	counted := b.counted
-	b.counted = 0
+	counted, shares := b.counted, len(b.large)
+	b.counted, b.largeBytes = 0, 0
+	b.drained.Broadcast()
 	b.mu.Unlock()
+	b.dropLarge(shares)
 	b.unsent(-counted)
 }
 

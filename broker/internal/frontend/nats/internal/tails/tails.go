@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
@@ -31,8 +32,9 @@ type Log interface {
 type Server struct {
 	Catalog func() *cluster.State
 	Log     func(stream uint64, partition uint32) (Log, error)
-	Pass    func(*Tail, *streamrules.Record) (ahead bool) // gives a record to the subscribers
-	Pause   time.Duration                                 // after a read in which Pass was far ahead of a subscriber
+	Pass    func(*Tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
+	Pause   time.Duration                                              // after a read in which Pass was far ahead of a subscriber
+	Large   *large.Pool
 	Done    *sync.WaitGroup
 	Logger  *zap.Logger
 }
@@ -225,18 +227,27 @@ func (t *Set) Close() {
 // run passes on records until stop is closed.
 func (t *Tail) run(s Server) {
 	defer t.reader.Close()
-	defer t.log.Follow(func() {
+	turn := large.Turn{Pool: s.Large, Wake: func() {
 		select {
 		case t.wake <- struct{}{}:
 		default:
 		}
-	})()
+	}}
+	defer turn.Close()
+	defer t.log.Follow(turn.Wake)()
 	for {
 		_, end, _ := t.log.Bounds()
-		ahead := false
-		next, err := t.reader.Next(func(r *streamrules.Record) {
-			ahead = s.Pass(t, r) || ahead
+		ahead, next := false, uint64(0)
+		hold, err := turn.Read(func(hold *large.Hold) (err error) {
+			t.reader.Allow(hold.Entry())
+			next, err = t.reader.Next(func(r *streamrules.Record) { ahead = s.Pass(t, r, hold) || ahead })
+			return err
 		})
+		if hold != nil {
+			t.reader.Leave() // it has the entry
+			hold.Resize(hold.Entry())
+			hold.Release()
+		}
 		if ahead {
 			time.Sleep(s.Pause)
 		}
@@ -244,6 +255,7 @@ func (t *Tail) run(s Server) {
 		switch {
 		case err != nil && t.log.Gone():
 			return
+		case errors.Is(err, large.ErrWaits):
 		case errors.Is(err, streamrules.ErrLost): // the node has logged it, and plain subscribers cannot be told
 			continue
 		case err != nil:
@@ -257,6 +269,7 @@ func (t *Tail) run(s Server) {
 			}
 			continue
 		}
+		turn.Rest()
 		t.reader.Leave() // an erasure waits for every reader of the file
 		select {
 		case <-t.wake:

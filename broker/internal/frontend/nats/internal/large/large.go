@@ -1,0 +1,183 @@
+// Package large keeps large messages within the memory of a node.
+//
+// A large message has one buffer, which all its recipients share, and a Hold on a line of package memory. Whoever makes
+// the buffer first waits for the Hold:
+//
+//	a client publishes        Pool.Await, in LargeTransit
+//	a request reads a record  Pool.Read, in LargeOut
+//	a consumer or tail does   Turn.Read, in LargeOut
+//	another node sends it     Pool.AwaitForPeer
+package large
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/internal/memory"
+)
+
+// readCopies is how often a record is in memory during a read: in its entry, and as a message.
+const readCopies = 2
+
+// Pool hands out the memory of one line. It is safe for concurrent use.
+type Pool struct {
+	line  *memory.Line
+	peers *memory.Line
+}
+
+// NewPool returns the pool of a line.
+func NewPool(line *memory.Line) *Pool { return &Pool{line, line.Half()} }
+
+// Await waits for memory until ctx ends. Error: *memory.FullError.
+func (p *Pool) Await(ctx context.Context, bytes int) (*Hold, error) {
+	r, err := p.line.Await(ctx, bytes)
+	if err != nil {
+		return nil, err
+	}
+	return p.hold(r), nil
+}
+
+// AwaitForPeer is Await for a message from another node. That node holds memory until this one has read the message. If
+// two nodes waited in their own lines, they could wait for each other. So such messages have a queue of their own, and
+// may exceed the line by half.
+func (p *Pool) AwaitForPeer(ctx context.Context, bytes int) (*Hold, error) {
+	turn, err := p.peers.Await(ctx, bytes)
+	if err != nil {
+		return nil, err
+	}
+	h := p.Force(bytes)
+	h.turn = turn
+	return h, nil
+}
+
+// Force counts bytes that cannot wait any longer.
+func (p *Pool) Force(bytes int) *Hold { return p.hold(p.line.Hold(bytes)) }
+
+// Read calls read, and again with memory if the error says that it needs some (memory.Needs). The Hold is nil for an
+// ordinary record, and after an error.
+func (p *Pool) Read(ctx context.Context, read func(*Hold) error) (h *Hold, err error) {
+	for err = read(nil); memory.Needs(err) > 0; err = read(h) {
+		h.Release()
+		need := memory.Needs(err)
+		if h, err = p.Await(ctx, readCopies*need); err != nil {
+			return nil, err
+		}
+		h.entry = need
+	}
+	return h.unless(err)
+}
+
+func (p *Pool) hold(r *memory.Reservation) *Hold {
+	h := &Hold{pool: p, memory: r}
+	h.users.Store(1)
+	return h
+}
+
+// Hold is the memory of one message. Nobody changes the bytes of the message while it has users. A nil Hold stands for
+// an ordinary message, and its methods do nothing.
+type Hold struct {
+	pool   *Pool
+	memory *memory.Reservation
+	turn   *memory.Reservation // in Pool.peers
+	entry  int
+	users  atomic.Int32
+}
+
+// Entry returns the size of the entry that a read may load.
+func (h *Hold) Entry() int {
+	if h == nil {
+		return 0
+	}
+	return h.entry
+}
+
+// Share adds a user, and returns h. Only a user may call it.
+func (h *Hold) Share() *Hold {
+	if h != nil {
+		h.users.Add(1)
+	}
+	return h
+}
+
+// Release removes a user. The last one gives the memory back.
+func (h *Hold) Release() {
+	if h != nil && h.users.Add(-1) == 0 {
+		h.memory.Release()
+		h.turn.Release()
+	}
+}
+
+// Resize has h count so many bytes, which are in use already. Only one user may call it.
+func (h *Hold) Resize(bytes int) {
+	if h != nil {
+		before := h.memory
+		h.memory = h.pool.line.Hold(bytes)
+		before.Release()
+	}
+}
+
+// Blocks reports whether others wait for the memory.
+func (h *Hold) Blocks() bool { return h != nil && (h.pool.line.Crowded() || h.pool.peers.Crowded()) }
+
+func (h *Hold) unless(err error) (*Hold, error) {
+	if err != nil {
+		h.Release()
+		return nil, err
+	}
+	return h, nil
+}
+
+// ErrWaits says that a Turn has no memory yet.
+var ErrWaits = errors.New("the read waits for memory")
+
+// Turn is the place in a line of a goroutine that must not block. Only that goroutine uses it.
+type Turn struct {
+	Pool *Pool
+	Wake func() // is called when the memory is there; it must not block
+
+	place   *Hold
+	granted *atomic.Bool
+	asked   bool // since the last call of Rest
+}
+
+// Read is Pool.Read, but returns ErrWaits instead of waiting. The caller tries again after Wake.
+func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
+	err := read(nil)
+	for need := memory.Needs(err); need > 0; need = memory.Needs(err) {
+		if t.asked = true; t.place.Entry() < need {
+			t.Close()
+			granted := new(atomic.Bool)
+			t.place = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() { granted.Store(true); t.Wake() }))
+			t.place.entry, t.granted = need, granted
+		}
+		if !t.granted.Load() {
+			return nil, ErrWaits
+		}
+		h := t.place
+		t.place = nil
+		if err = read(h); memory.Needs(err) == 0 {
+			return h.unless(err)
+		}
+		h.Release()
+	}
+	return nil, err
+}
+
+// Waits reports whether a read since the last call of Rest still needs memory.
+func (t *Turn) Waits() bool { return t.asked && t.place != nil }
+
+// Rest gives back memory that no read has wanted since the last call. Call it before the goroutine sleeps. A place in
+// the line stays, so a client that asks again and again for a short time gets its turn.
+func (t *Turn) Rest() {
+	if t.place != nil && !t.asked && t.granted.Load() {
+		t.Close()
+	}
+	t.asked = false
+}
+
+// Close leaves the line.
+func (t *Turn) Close() {
+	t.place.Release()
+	t.place = nil
+}

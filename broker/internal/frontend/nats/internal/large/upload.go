@@ -1,0 +1,58 @@
+package large
+
+import (
+	"io"
+	"sync/atomic"
+)
+
+// piece is how many bytes a sender has to deliver in time.
+const piece = 64 << 10
+
+// Upload is the large message that a connection receives. One goroutine reads; any may ask for the state.
+type Upload struct {
+	queued atomic.Bool
+	hold   atomic.Pointer[Hold]
+}
+
+// Await calls wait, during which Queued reports true. The result is the Hold of the upload until End.
+func (u *Upload) Await(wait func() (*Hold, error)) error {
+	u.queued.Store(true)
+	defer u.queued.Store(false)
+	h, err := wait()
+	u.hold.Store(h)
+	return err
+}
+
+// Queued reports whether the node waits for memory, and so reads nothing from the connection.
+func (u *Upload) Queued() bool { return u.queued.Load() }
+
+// Hold returns the memory of the message that is being read or served, or nil.
+func (u *Upload) Hold() *Hold { return u.hold.Load() }
+
+// End releases the Hold.
+func (u *Upload) End() { u.hold.Swap(nil).Release() }
+
+// Receive reads the rest of an operation with size bytes, whose first bytes are begun. With keep, it returns the whole
+// operation in a new buffer. It calls heard after each read, and says whether that has completed a piece.
+func Receive(from io.Reader, begun []byte, size int, keep bool, heard func(piece bool)) ([]byte, error) {
+	var all, ignored []byte
+	if keep {
+		all = make([]byte, size)
+		copy(all, begun)
+	} else {
+		ignored = make([]byte, 4<<10)
+	}
+	for have := len(begun); have < size; {
+		into := ignored[:min(len(ignored), size-have)]
+		if keep {
+			into = all[have:]
+		}
+		n, err := from.Read(into)
+		if err != nil && have+n < size {
+			return nil, err
+		}
+		heard((have+n)/piece > have/piece)
+		have += n
+	}
+	return all, nil
+}

@@ -1,0 +1,59 @@
+package outbox
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
+)
+
+// shared is a large message that waits. The box does not copy it, and it counts in its Hold instead of the node's
+// unsent bytes.
+type shared struct {
+	at    int // so many of the copied bytes come before it
+	parts [][]byte
+	hold  *large.Hold
+	since time.Time
+}
+
+// AddLarge has put append the beginning of a message, and adds the other parts without a copy. The box uses hold until
+// they are written. It returns false if the connection has ended.
+func (b *Box) AddLarge(hold *large.Hold, put func([]byte) []byte, parts ...[]byte) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.addLocked(nil, put) {
+		return false
+	}
+	b.large = append(b.large, shared{len(b.bytes), parts, hold.Share(), time.Now()})
+	for _, part := range parts {
+		b.largeBytes += len(part)
+	}
+	return true
+}
+
+// Blocks reports whether the client keeps others from the memory for large messages: one write has taken longer than
+// stall, or several messages have waited for longer than lag.
+func (b *Box) Blocks(now time.Time, stall, lag time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	slow := !b.began.IsZero() && now.Sub(b.began) > stall || len(b.large) > 1 && now.Sub(b.large[1].since) > lag
+	return slow && slices.ContainsFunc(b.large, func(s shared) bool { return s.hold.Blocks() })
+}
+
+// firstLarge returns the first large message. It stays in the box until dropLarge.
+func (b *Box) firstLarge() shared {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.large[0]
+}
+
+// dropLarge releases the first n large messages.
+func (b *Box) dropLarge(n int) {
+	b.mu.Lock()
+	gone := slices.Clone(b.large[:n])
+	b.large = slices.Delete(b.large, 0, n)
+	b.mu.Unlock()
+	for _, s := range gone {
+		s.hold.Release()
+	}
+}

@@ -1,0 +1,127 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
+	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+var (
+	errLarge = errors.New("the next operation needs serveLarge")
+	errEnded = errors.New("the connection has ended, or the node stops")
+)
+
+// maxPayload returns how many bytes a message of a client may have. A node of version 0.2.0 takes only the default.
+func (s *Server) maxPayload() int {
+	if most := s.node.MaxPayload(); most > protocol.MaxPayload && s.node.Catalog().AllRead(cluster.FormatLarge) == nil {
+		return most
+	}
+	return protocol.MaxPayload
+}
+
+// serveLarge waits for the memory of a large message, and then reads and serves it. begun has its first bytes.
+func (c *conn) serveLarge(begun []byte) error {
+	o := new(protocol.Operation)
+	size, err := c.parseLarge(begun, o)
+	if !errors.Is(err, protocol.ErrShort) { // serve takes a frame that is there, and no buffer has room for a large PUB
+		return cmp.Or[error](err, protocol.ErrParser)
+	}
+	keep := c.route != nil || !c.refusesUnread(o)
+	if !keep && c.options.Verbose {
+		c.say("+OK\r\n")
+	}
+	c.partial.Store(0)
+	defer c.upload.End()
+	if keep {
+		if err := c.upload.Await(func() (*large.Hold, error) { defer c.notSilent(); return c.awaitMemory(o, size) }); err != nil {
+			return errEnded
+		}
+	}
+	c.partial.Store(c.ageAt(time.Now()))
+	all, err := large.Receive(c.socket, begun, size, keep, func(piece bool) {
+		if c.heard.Store(c.ageAt(time.Now())); piece {
+			c.partial.Store(c.heard.Load())
+		}
+	})
+	if c.partial.Store(0); err != nil {
+		c.countEnd(err)
+		return errEnded
+	} else if !keep {
+		return nil
+	}
+	if _, err = c.parseLarge(all, o); err == nil {
+		err = c.do(o)
+	}
+	c.flushLinks() // a link has a copy
+	return err
+}
+
+// parseLarge checks the limit of this node only for its own clients. Other nodes may have a higher one.
+func (c *conn) parseLarge(b []byte, o *protocol.Operation) (n int, err error) {
+	switch {
+	case c.route != nil:
+		return protocol.ParseFrame(b, o)
+	case c.inside:
+		return protocol.ParseUpTo(b, o, protocol.MaxLargePayload)
+	case !c.connected.Load() && c.server.node.Secure():
+		return 0, errAuthorization
+	}
+	most := c.server.maxPayload()
+	if n, err = protocol.ParseUpTo(b, o, most); err == protocol.ErrPayload {
+		err = protocol.ErrPayload + protocol.Error(fmt.Sprintf(": the limit is %d bytes, see the node setting nats.max-payload", most))
+	}
+	return n, err
+}
+
+// refusesUnread refuses a large message by its line, if neither a stream nor a subscriber would get it.
+func (c *conn) refusesUnread(o *protocol.Operation) bool {
+	if protocol.ForJetStream(o.Subject) || !c.connected.Load() {
+		return false
+	}
+	if err := c.mayPublish(o.Subject); err != nil {
+		c.violates("Publish", string(o.Subject), err)
+		return true
+	}
+	t := c.target(o.Subject)
+	if t == nil || c.server.router.listens(&message{subject: o.Subject}) {
+		return false
+	}
+	err := t.config.CheckSize(o.Awaited)
+	if err != nil {
+		c.meter.Charge(quota.Store, 1, 0) // refuse refunds it
+		(&publication{Message: client.Message{Subject: string(o.Subject)}, conn: c, target: t, reply: string(o.Reply), passed: true}).refuse(err)
+	}
+	return err != nil
+}
+
+// awaitMemory waits until the node may read a large message. A published one also needs room for one copy.
+func (c *conn) awaitMemory(o *protocol.Operation, size int) (*large.Hold, error) {
+	s := c.server
+	switch {
+	case c.route != nil: // the other node ends a route that stands still
+		ctx, cancel := context.WithTimeout(s.ctx, routeSilence/2)
+		defer cancel()
+		if h, err := s.largeOut.AwaitForPeer(ctx, size); err == nil {
+			return h, nil
+		}
+		return s.largeOut.Force(size), nil
+	case c.inside:
+		return s.largeIn.AwaitForPeer(s.ctx, 2*size)
+	}
+	flow := quota.Pass
+	if c.target(o.Subject) != nil {
+		flow = quota.Store
+	}
+	if err := c.meter.Await(s.ctx, flow, c.notSilent); err != nil { // a throttled client holds no memory
+		return nil, err
+	}
+	return s.largeIn.Await(s.ctx, 2*size)
+}
