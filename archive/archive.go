@@ -8,12 +8,15 @@
 //	blocks             Length u32 | CRC-32C u32 of the runs | the runs, Length bytes, at least one
 //	index              for each block: Position u64 | Base u64 | Time u64 | Length u32
 //	footer (72 bytes)  First u64 | End u64 | Records u64 | FirstTime u64 | LastTime u64 | LastEpoch u64 | Index u64 (its position) | Blocks u32 |
-//	                   CRC-32C u32 of the index and of the footer up to here | Version u32 = 1 | Magic "TWAR"
+//	                   CRC-32C u32 of the index and of the footer up to here | Version u32 | Magic "TWAR"
 //
 // A run is Base, Epoch and Time as uvarints, and then the batches with their size as a uvarint. Runs are in the order of their offsets, and
 // their times never decrease. The archive covers the offsets [First, End). Offsets that no batch covers belong to records that were removed:
 // they stay free. A block has about BlockBytes, and at most MaxBlockBytes. A reader needs two or three reads to find an offset: the end of the
 // archive, and the block.
+//
+// The version is 2 if the archive has a large batch (wire.MaxLargeBatch), and otherwise 1. The run of a large batch is
+// alone in its block, which may exceed MaxBlockBytes.
 //
 // A reader refuses a version that it does not know with ErrVersion. All other bytes that do not fit are ErrCorrupt.
 package archive
@@ -33,10 +36,16 @@ import (
 const (
 	// BlockBytes is the size from which a block ends. A reader reads whole blocks.
 	BlockBytes = 256 << 10
-	// MaxBlockBytes is the size of the largest block: one run of the largest entry, also if a node has removed records from all its batches.
+	// MaxBlockBytes is the size of the largest block without a large batch: one run of the largest entry, also if a node has
+	// removed records from all its batches.
 	MaxBlockBytes = 8 << 20
+	// maxLargeBlock is the size of the largest block with a large batch.
+	maxLargeBlock = wire.MaxLargeBatch + runHead
+	runHead       = 64 // more than a run has besides its batches
 
-	version     = 1
+	version      = 1
+	largeVersion = 2
+
 	magic       = "TWAR"
 	footerBytes = 8*7 + 4 + 4 + 8
 	itemBytes   = 8 + 8 + 8 + 4
@@ -67,6 +76,15 @@ type Summary struct {
 	FirstTime, LastTime uint64 // broker times of the first and the last run, Unix ms; 0 without records
 	LastEpoch           uint64 // leader epoch of the last run; 0 without records
 	Bytes               int64  // size of the archive
+	Large               bool   // it has a large batch
+}
+
+// blockLimit returns the size of the largest block.
+func blockLimit(large bool) int {
+	if large {
+		return maxLargeBlock
+	}
+	return MaxBlockBytes
 }
 
 // item describes a block in the index.
@@ -113,6 +131,7 @@ func (w *Writer) End() uint64 { return w.sum.End }
 // calls fail.
 func (w *Writer) Add(run *wire.Run) error {
 	end, records, err := span(run)
+	_, large := run.FirstLarge()
 	switch {
 	case w.err != nil:
 		return w.err
@@ -120,10 +139,10 @@ func (w *Writer) Add(run *wire.Run) error {
 		return fmt.Errorf("archive: run at offset %d: %w", run.Base, err)
 	case run.Base < w.sum.End || run.Time < w.sum.LastTime || records == 0:
 		return fmt.Errorf("%w: %d records at offset %d and time %d after offset %d and time %d", ErrOrder, records, run.Base, run.Time, w.sum.End, w.sum.LastTime)
-	case len(run.Batches) > MaxBlockBytes-64:
+	case len(run.Batches) > blockLimit(large)-runHead:
 		return fmt.Errorf("archive: run at offset %d: %d bytes are too many", run.Base, len(run.Batches))
 	}
-	if len(w.block) > blockHead && len(w.block)+len(run.Batches) > MaxBlockBytes-64 {
+	if large || len(w.block)+len(run.Batches) > MaxBlockBytes-runHead {
 		w.endBlock()
 	}
 	if len(w.block) == blockHead {
@@ -135,6 +154,7 @@ func (w *Writer) Add(run *wire.Run) error {
 	}
 	w.sum.End, w.sum.LastTime, w.sum.LastEpoch = end, run.Time, run.Epoch
 	w.sum.Records += records
+	w.sum.Large = w.sum.Large || large
 	if len(w.block) >= BlockBytes {
 		w.endBlock()
 	}
@@ -195,7 +215,11 @@ func (w *Writer) Finish(end uint64) (Summary, error) {
 	}
 	tail = binary.LittleEndian.AppendUint32(tail, uint32(len(w.index)))
 	tail = binary.LittleEndian.AppendUint32(tail, crc32.Checksum(tail, castagnoli))
-	tail = binary.LittleEndian.AppendUint32(tail, version)
+	if w.sum.Large {
+		tail = binary.LittleEndian.AppendUint32(tail, largeVersion)
+	} else {
+		tail = binary.LittleEndian.AppendUint32(tail, version)
+	}
 	w.write(append(tail, magic...))
 	w.sum.Bytes = w.at
 	return w.sum, w.err
@@ -223,8 +247,9 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 	if string(foot[footerBytes-4:]) != magic {
 		return nil, corrupt("it does not end as an archive does")
 	}
-	if v := binary.LittleEndian.Uint32(foot[footerBytes-8:]); v != version {
-		return nil, fmt.Errorf("%w: version %d, and this version of Tidewire reads version %d", ErrVersion, v, version)
+	v := binary.LittleEndian.Uint32(foot[footerBytes-8:])
+	if v != version && v != largeVersion {
+		return nil, fmt.Errorf("%w: version %d, and this version of Tidewire reads up to version %d", ErrVersion, v, largeVersion)
 	}
 	position, blocks := binary.LittleEndian.Uint64(foot[48:]), binary.LittleEndian.Uint32(foot[56:])
 	length := uint64(blocks)*itemBytes + footerBytes
@@ -244,12 +269,13 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 	}
 	u64 := func(at int) uint64 { return binary.LittleEndian.Uint64(foot[at:]) }
 	a := &Archive{r: r, index: make([]item, blocks),
-		sum: Summary{First: u64(0), End: u64(8), Records: u64(16), FirstTime: u64(24), LastTime: u64(32), LastEpoch: u64(40), Bytes: size}}
+		sum: Summary{First: u64(0), End: u64(8), Records: u64(16), FirstTime: u64(24), LastTime: u64(32), LastEpoch: u64(40), Bytes: size,
+			Large: v == largeVersion}}
 	at, base, ms := uint64(0), a.sum.First, a.sum.FirstTime
 	for n := range a.index {
 		b := tail[n*itemBytes:]
 		i := item{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint32(b[24:])}
-		if i.position != at || i.base < base || i.time < ms || i.length == 0 || i.length > MaxBlockBytes {
+		if i.position != at || i.base < base || i.time < ms || i.length == 0 || int64(i.length) > int64(blockLimit(a.sum.Large)) {
 			return nil, corrupt("impossible block %d in the index", n)
 		}
 		a.index[n] = i
@@ -280,12 +306,20 @@ func (a *Archive) Summary() Summary { return a.sum }
 //
 // Errors: ErrCorrupt, and those of the io.ReaderAt.
 func (a *Archive) Runs(from uint64) iter.Seq2[wire.Run, error] {
+	return a.RunsWhile(from, func(int) error { return nil })
+}
+
+// RunsWhile is Runs, but passes the size of each block to admit before it reads the block. It ends with an error of admit.
+func (a *Archive) RunsWhile(from uint64, admit func(bytes int) error) iter.Seq2[wire.Run, error] {
 	return func(yield func(wire.Run, error) bool) {
 		first := max(sort.Search(len(a.index), func(i int) bool { return a.index[i].base > from })-1, 0)
 		var block []byte
 		for n := first; n < len(a.index); n++ {
-			var err error
-			if block, err = a.readBlock(n, block); err != nil {
+			err := admit(int(a.index[n].length))
+			if err == nil {
+				block, err = a.readBlock(n, block)
+			}
+			if err != nil {
 				yield(wire.Run{}, err)
 				return
 			}
@@ -337,19 +371,25 @@ func (a *Archive) readBlock(n int, b []byte) ([]byte, error) {
 	return runs, nil
 }
 
+var errNextBlock = errors.New("archive: the block has ended")
+
 // FindTime returns the first offset whose run has a broker time of at least ms, or the end of the archive if there is none.
 func (a *Archive) FindTime(ms uint64) (uint64, error) {
 	n := sort.Search(len(a.index), func(i int) bool { return a.index[i].time >= ms })
-	if n > 0 { // the end of the block before may be late enough
-		for run, err := range a.Runs(a.index[n-1].base) {
-			if err != nil {
+	if n > 0 && a.index[n-1].length <= MaxBlockBytes { // the end of the block before may be late enough, unless it has only one run
+		blocks := 0
+		for run, err := range a.RunsWhile(a.index[n-1].base, func(int) error {
+			if blocks++; blocks > 1 {
+				return errNextBlock
+			}
+			return nil
+		}) {
+			switch {
+			case errors.Is(err, errNextBlock):
+			case err != nil:
 				return 0, err
-			}
-			if run.Time >= ms {
+			case run.Time >= ms:
 				return run.Base, nil
-			}
-			if n < len(a.index) && run.Base >= a.index[n].base {
-				break
 			}
 		}
 	}

@@ -21,6 +21,7 @@ func batch(t testing.TB, values ...string) []byte {
 	t.Helper()
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
+	b.AllowLarge()
 	for _, v := range values {
 		if err := b.Append("orders", nil, []byte(v), nil, 1767225600000); err != nil {
 			t.Fatal(err)
@@ -177,4 +178,32 @@ func FuzzOpen(f *testing.F) {
 			t.Fatal(fmt.Errorf("what was read is not what is written again: %w", err))
 		}
 	})
+}
+
+// Only an archive with a large batch has the version that older builds refuse.
+func TestLargeBatch(t *testing.T) {
+	runs := []wire.Run{run(t, 0, 10, "a"), run(t, 1, 20, strings.Repeat("x", wire.MaxRecord)), run(t, 2, 30, "b")}
+	for count, want := range map[int]byte{1: 1, 3: 2} {
+		b, sum := write(t, 0, 3, runs[:count]...)
+		if got, err := read(b, 0); err != nil || !slices.EqualFunc(got, runs[:count], equal) {
+			t.Fatalf("%d of %d runs, %v", len(got), count, err)
+		}
+		a, _ := Open(bytes.NewReader(b), int64(len(b)))
+		if got := b[len(b)-8]; got != want || sum.Large != (want == 2) || a.Summary() != sum || len(a.index) != count {
+			t.Errorf("%d runs have version %d, %d blocks and %+v", count, got, len(a.index), a.Summary())
+		}
+	}
+
+	b, _ := write(t, 0, 3, runs...)
+	b[len(b)/2]++ // FindTime fails if it reads the large block
+	a, _ := Open(bytes.NewReader(b), int64(len(b)))
+	for ms, want := range map[uint64]uint64{15: 1, 20: 1, 25: 2} {
+		if got, err := a.FindTime(ms); got != want || err != nil {
+			t.Errorf("time %d is at offset %d, want %d: %v", ms, got, want, err)
+		}
+	}
+	b[len(b)-8] = 1
+	if _, err := Open(bytes.NewReader(b), int64(len(b))); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("version 1 with a large block: %v", err)
+	}
 }

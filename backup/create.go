@@ -134,6 +134,9 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if slices.ContainsFunc(m.Streams, func(st Stream) bool { return len(st.Consumers()) > 0 }) {
 		m.Format = consumerFormat
 	}
+	if slices.ContainsFunc(m.parts(), func(p part) bool { return p.chunk.Large }) {
+		m.Format = largeFormat
+	}
 	faults, err := m.Verify(ctx, store, true, nil)
 	if err != nil {
 		return nil, err
@@ -349,7 +352,8 @@ func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int
 }
 
 func chunkOf(s *archive.Summary, sum string) Chunk {
-	return Chunk{First: s.First, End: s.End, Records: s.Records, Bytes: s.Bytes, FirstTime: s.FirstTime, LastTime: s.LastTime, LastEpoch: s.LastEpoch, Sum: sum}
+	return Chunk{First: s.First, End: s.End, Records: s.Records, Bytes: s.Bytes, FirstTime: s.FirstTime, LastTime: s.LastTime, LastEpoch: s.LastEpoch,
+		Sum: sum, Large: s.Large}
 }
 
 // objectReader reads parts of an object.
@@ -462,7 +466,10 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 	for _, r := range got.Runs {
 		size += len(r.Batches)
 	}
-	return got, j.limit.WaitN(ctx, size)
+	for ; size > 0 && err == nil; size -= j.limit.Burst() { // a large record may exceed the burst
+		err = j.limit.WaitN(ctx, min(size, j.limit.Burst()))
+	}
+	return got, err
 }
 
 // read reads the records from j.from up to the mark, and stores them.

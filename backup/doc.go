@@ -39,6 +39,7 @@ import (
 const (
 	manifestFormat = 1
 	consumerFormat = 2 // of a manifest with consumers, which an older version would restore without them
+	largeFormat    = 3 // of a manifest with a Large chunk, which an older version would call corrupt
 	manifestPrefix = "backups/"
 	recordsPrefix  = "records/"
 	maxManifest    = 1 << 30
@@ -137,6 +138,7 @@ type Chunk struct {
 	LastTime  uint64 `json:"last_time"`
 	LastEpoch uint64 `json:"last_epoch"`
 	Sum       string `json:"sum"`
+	Large     bool   `json:"large,omitempty"` // it has a record above 1 MiB
 }
 
 // Rule is a rule of access.
@@ -272,7 +274,7 @@ func Load(ctx context.Context, store objects.Store, id string) (*Manifest, error
 	if err := json.Unmarshal(s.Backup, m); err != nil {
 		return nil, fmt.Errorf("%w: the manifest of %s cannot be read: %w", ErrDamaged, id, err)
 	}
-	if m.Format != manifestFormat && m.Format != consumerFormat {
+	if m.Format < manifestFormat || m.Format > largeFormat {
 		return nil, fmt.Errorf("%w (format %d)", ErrVersion, m.Format)
 	}
 	return m, nil

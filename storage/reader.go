@@ -67,6 +67,11 @@ type Older interface {
 	Read(from, limit Offset, maxBytes int) (entries []Entry, next Offset, err error)
 }
 
+// olderWithin is an Older that can refuse an entry above Reader.Largest before it has read it.
+type olderWithin interface {
+	ReadWithin(from, limit Offset, maxBytes, largest int) (entries []Entry, next Offset, err error)
+}
+
 // maxIdleWindow is the largest buffer that a Reader keeps when it leaves a segment, in bytes.
 const maxIdleWindow = LargeEntry
 
@@ -182,8 +187,13 @@ func (r *Reader) isOlder(err error) bool {
 	return r.Older != nil && errors.Is(err, ErrOutOfRange) && r.Older.Has(r.position)
 }
 
-func (r *Reader) readOlder(limit Offset, maxBytes int) ([]Entry, error) {
-	entries, next, err := r.Older.Read(r.position, limit, maxBytes)
+func (r *Reader) readOlder(limit Offset, maxBytes int) (entries []Entry, err error) {
+	var next Offset
+	if older, ok := r.Older.(olderWithin); ok {
+		entries, next, err = older.ReadWithin(r.position, limit, maxBytes, r.Largest)
+	} else {
+		entries, next, err = r.Older.Read(r.position, limit, maxBytes)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -123,6 +123,13 @@ func (r *partReader) ReadAt(b []byte, position int64) (int, error) {
 			return 0, err
 		}
 		defer body.Close()
+		if len(b) > windowBytes { // a large record needs no second copy
+			n, err := io.ReadFull(body, b)
+			if errors.Is(err, io.ErrUnexpectedEOF) {
+				err = io.EOF
+			}
+			return n, err
+		}
 		buffer := bytes.NewBuffer(r.buffer[:0])
 		if _, err := buffer.ReadFrom(io.LimitReader(body, length)); err != nil {
 			return 0, err

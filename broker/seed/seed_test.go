@@ -21,11 +21,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// batchAt returns the batch of one record with 50 kB that the tests have at an offset.
+const largeAt = 68
+
+// batchAt returns the batch of one record with 50 kB that the tests have at an offset. That at largeAt has 3 MB.
 func batchAt(t *testing.T, offset uint64) []byte {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
-	if err := b.Append("orders.new", nil, bytes.Repeat([]byte{byte(offset)}, 50_000), nil, 0); err != nil {
+	size := 50_000
+	if b.AllowLarge(); offset == largeAt {
+		size = 3_000_000
+	}
+	if err := b.Append("orders.new", nil, bytes.Repeat([]byte{byte(offset)}, size), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	return b.Finish(offset, false)

@@ -87,13 +87,28 @@ func (p *Partition) Has(at storage.Offset) bool { return p.state.Load().Find(at)
 // Read implements storage.Older. Errors: storage.ErrOutOfRange if retention has deleted the chunk meanwhile; *DamageError; ErrNoStore; errors
 // of package objects.
 func (p *Partition) Read(from, limit storage.Offset, maxBytes int) (entries []storage.Entry, next storage.Offset, err error) {
+	return p.ReadWithin(from, limit, maxBytes, 0)
+}
+
+// entryHead is more than an entry has besides its batches, in bytes.
+const entryHead = 64
+
+// ReadWithin is Read with a limit like storage.Reader.Largest. It returns the *storage.LargeError before it reads the entry.
+func (p *Partition) ReadWithin(from, limit storage.Offset, maxBytes, largest int) (entries []storage.Entry, next storage.Offset, err error) {
 	c, a, err := p.open(from)
 	if err != nil {
 		return nil, from, err
 	}
 	size := 0
-	for run, err := range a.Runs(uint64(from)) {
-		if err != nil {
+	for run, err := range a.RunsWhile(uint64(from), func(bytes int) error {
+		if bytes += entryHead; largest > 0 && bytes > largest || len(entries) > 0 && bytes > storage.LargeEntry {
+			return &storage.LargeError{Bytes: bytes}
+		}
+		return nil
+	}) {
+		if _, large := errors.AsType[*storage.LargeError](err); large && len(entries) > 0 {
+			return entries, next, nil
+		} else if err != nil {
 			return nil, from, p.explain(c, err)
 		}
 		size += len(run.Batches)
