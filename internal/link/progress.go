@@ -13,6 +13,12 @@ func Allow(bytes int, timeout time.Duration) time.Duration {
 	return timeout * time.Duration(max(1, (bytes+Piece-1)/Piece))
 }
 
+// AllowRecord returns how long a record of so many bytes may take, if one of up to 1 MiB gets the timeout.
+func AllowRecord(bytes int, timeout time.Duration) time.Duration {
+	const ordinary = 1 << 20
+	return max(timeout, timeout*time.Duration((bytes+ordinary-1)/ordinary)) // also if the product overflows
+}
+
 type progressKey struct{}
 
 // WithStallTimeout returns a context that ends with cause when a request of the Go client, or a node's

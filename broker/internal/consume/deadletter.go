@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"strconv"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -132,20 +132,19 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}
-	rec, err := a.part.Record(d.Offset)
+	copying, done := context.WithCancel(a.consumers.Ctx)
+	defer done()
+	rec, err := a.record(copying, d.Offset)
 	if err != nil || rec == nil {
 		return err
 	}
 	st := a.part.Stream()
-	stream, partition, offset := st.Name, strconv.FormatUint(uint64(a.part.Number), 10), strconv.FormatUint(d.Offset, 10)
-	origin := []wire.Header{letters.Header("Tidewire-Subject", string(rec.Subject)), letters.Header("Tidewire-Stream", stream), letters.Header("Tidewire-Partition", partition),
-		letters.Header("Tidewire-Offset", offset), letters.Header("Tidewire-Consumer", c.Name), letters.Header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
-		letters.Header("Tidewire-Reason", d.Reason)}
+	origin := letters.Origin(rec, st.Name, a.part.Number, c.Name, d)
 	batches, err := letters.Batches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
 	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
 		err = a.consumers.UseFormat(cluster.FormatLetterParts)
 	}
-	ctx, cancel := context.WithTimeout(a.consumers.Ctx, env.RequestTimeout)
+	ctx, cancel := context.WithTimeout(copying, link.AllowRecord(len(rec.Value), env.RequestTimeout))
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
 		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.
@@ -153,4 +152,24 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses one partition for both
 	}
 	return err
+}
+
+// record is replica.Partition.Record. A large record first waits for memory, and keeps that until ctx ends.
+func (a *Partition) record(ctx context.Context, offset uint64) (rec *wire.Record, err error) {
+	err = a.consumers.Memory.LargeCopy.Read(ctx, func(largest int) (err error) {
+		rec, err = a.part.Record(offset, largest)
+		return err
+	})
+	return rec, err
+}
+
+// subjectAt returns the subject of the record at an offset, or "" if there is none that matches the filters.
+func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
+	reading, done := context.WithCancel(a.consumers.Ctx)
+	defer done()
+	rec, err := a.record(reading, offset)
+	if err != nil || rec == nil || !env.Matches(filters, rec.Subject) {
+		return "", err
+	}
+	return string(rec.Subject), nil
 }

@@ -114,7 +114,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 			Erased(t, dead.ID, n)
 			var left []string
 			for offset := range uint64(4) {
-				rec, err := ReplicaOn(t, n, dead).Record(offset)
+				rec, err := ReplicaOn(t, n, dead).Record(offset, 0)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -5,7 +5,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 )
@@ -51,8 +50,7 @@ func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error 
 	if !open || a.part.Gone.Load() {
 		return nil
 	}
-	rec, err := a.part.Record(d.Offset)
-	if err != nil || rec == nil || !env.Matches(config.Filters, rec.Subject) {
+	if subject, err := a.subjectAt(d.Offset, config.Filters); subject == "" {
 		return err
 	}
 	return a.deadLetterOne(c, config.DeadLetter, d)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -154,14 +153,14 @@ func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 	if !open {
 		return nil
 	}
-	rec, err := a.part.Record(d.Offset)
+	subject, err := a.subjectAt(d.Offset, s.Config.Filters)
 	if replica.Unread(err).Why == replica.Deleted {
 		return nil
 	}
-	if err != nil || rec == nil || !env.Matches(s.Config.Filters, rec.Subject) {
+	if subject == "" {
 		return err
 	}
-	s.Rejected = &api.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}
+	s.Rejected = &api.Rejected{Subject: subject, Deliveries: d.Deliveries}
 	if c.Check {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -29,7 +30,22 @@ func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject", subject)}
 	}
 	r := forwardRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}
+	if len(batch) > memory.LargeBytes {
+		err := en.forwardHere(ctx, r) // not through OnceAtLeader, which would encode the batch
+		if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
+			return err
+		}
+	}
 	return en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
+}
+
+// holdCopy counts a large copy at the leader that stores it, so that producers wait. The copy itself has waited at its
+// sender. If it waited again, two nodes could wait for each other. The result is nil for small records.
+func (en *Engine) holdCopy(records []byte) *memory.Reservation {
+	if len(records) <= memory.LargeBytes {
+		return nil
+	}
+	return en.Memory.LargeIn.Hold(len(records))
 }
 
 // forwardHere publishes in a partition that this node leads, and returns when the record is stored.
@@ -41,6 +57,7 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	if st := en.LatestOf(p); st.Restoring {
 		return restoringError(st)
 	}
+	defer en.holdCopy(r.Batch).Release()
 	for {
 		err := en.publishOwn(ctx, p, gate{}, r.Batch, r.ID, nil)
 		undecided, waits := errors.AsType[*raft.UndecidedError](err) // a record with this id is on its way

@@ -149,6 +149,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	if b.Large() {
 		format = cluster.FormatLarge
+		if err := needsUpgrade(st.Name, "a record above 1 MiB", p.engine.Catalog.State().AllRead(format)); err != nil { // a copy needs no setting
+			return err
+		}
 	}
 	if err := p.admitKeys(b, raw); err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -97,6 +98,13 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 			return 0, err
 		}
 	}
+	if len(r.Runs) > memory.LargeBytes {
+		turn, err := en.Memory.LargeCopy.Await(ctx, len(r.Runs))
+		if err != nil {
+			return 0, err
+		}
+		defer turn.Release()
+	}
 	end, err := en.restoreHere(ctx, &r) // not through OnceAtLeader, which would encode the records
 	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
 		return end, err
@@ -135,6 +143,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	if err := en.writable(p); err != nil {
 		return 0, err
 	}
+	defer en.holdCopy(r.Runs).Release()
 	if st.Mirror != nil && len(r.Runs) == 0 && r.End == 0 && r.Start == 0 {
 		if err := en.jobs.StoreDropped(st); err != nil {
 			return 0, err

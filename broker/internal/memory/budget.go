@@ -22,6 +22,9 @@ type Memory struct {
 	// LargeTransit has what would be in Transit, for large records. Its holders wait for LargeIn and LargeOut, so it must
 	// be a line of its own.
 	LargeTransit Line
+	// LargeCopy has the large records that the node copies: for restores, mirrors, dead letters and redrives. It counts
+	// each once, but a copy needs several times its size on the way.
+	LargeCopy Line
 
 	// BucketSubjects is what Index would need for all KV buckets of NATS clients that have a replica here. Only a leader
 	// has an index, but after a failover this node may lead them all.
@@ -48,6 +51,7 @@ func New(limit int64) *Memory {
 		LargeIn:      Line{Budget: Budget{name: "large_in", purpose: "large records of producers", limit: limit / 8}},
 		LargeOut:     Line{Budget: Budget{name: "large_out", purpose: "large records for readers", limit: limit / 8}},
 		LargeTransit: Line{Budget: Budget{name: "large_transit", purpose: "large records in transit", limit: limit / 6}},
+		LargeCopy:    Line{Budget: Budget{name: "large_copy", purpose: "copies of large records", limit: limit / 48}},
 	}
 	for _, b := range m.Budgets() {
 		b.of = m
@@ -66,7 +70,8 @@ func (m *Memory) Free() int64 {
 
 // Budgets returns all budgets.
 func (m *Memory) Budgets() []*Budget {
-	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys, &m.LargeIn.Budget, &m.LargeOut.Budget, &m.LargeTransit.Budget}
+	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys, &m.LargeIn.Budget, &m.LargeOut.Budget, &m.LargeTransit.Budget,
+		&m.LargeCopy.Budget}
 }
 
 // Budget is the memory for one purpose.

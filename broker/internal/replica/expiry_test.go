@@ -219,7 +219,7 @@ func TestExpiredValueIsDeletion(t *testing.T) {
 	}
 	must(q.Close())
 	check("a queue")
-	if r, err := ReplicaOn(t, n, n.Catalog.State().Stream("codes")).Record(1); err != nil || len(r.Value) > 0 {
+	if r, err := ReplicaOn(t, n, n.Catalog.State().Stream("codes")).Record(1, 0); err != nil || len(r.Value) > 0 {
 		t.Errorf("a dead letter would be a copy of %+v, %v", r, err)
 	}
 	for e, err := range c.KV("codes").Watch(ctx) {

@@ -170,10 +170,10 @@ func (p *Partition) AtWithin(offset uint64, largest int, visit func(*Record)) (f
 	return found, err
 }
 
-// Record returns a copy of the record that At finds, or nil.
-func (p *Partition) Record(offset uint64) (*wire.Record, error) {
+// Record returns a copy of the record that At finds, or nil. largest is a limit like storage.Reader.Largest.
+func (p *Partition) Record(offset uint64, largest int) (*wire.Record, error) {
 	var run *wire.Run
-	err := p.chunkAt(offset, 0, func(c Chunk) (err error) {
+	err := p.chunkAt(offset, largest, func(c Chunk) (err error) {
 		if len(c.entries) > 0 && uint64(c.entries[0].Base) <= offset {
 			run, err = raft.Single(c.entries[0], storage.Offset(offset), func(*wire.Record) bool { return true })
 		}

@@ -30,14 +30,14 @@ func TestReader(t *testing.T) {
 	}
 
 	DeleteBelow(t, n, st.ID, 2)
-	_, err := p.Record(1)
+	_, err := p.Record(1, 0)
 	if gap := replica.Unread(err); gap.Why != replica.Deleted || gap.End != 2 {
 		t.Errorf("offset 1: %v", err)
 	}
-	if rec, err := p.Record(2); err != nil || string(rec.Value) != "2" {
+	if rec, err := p.Record(2, 0); err != nil || string(rec.Value) != "2" {
 		t.Errorf("offset 2: %v, %v", rec, err)
 	}
-	if rec, err := p.Record(4); err != nil || rec != nil {
+	if rec, err := p.Record(4, 0); err != nil || rec != nil {
 		t.Errorf("offset 4: %v, %v", rec, err)
 	}
 }

@@ -240,7 +240,7 @@ func TestCrashInPurgeOfRecords(t *testing.T) {
 		})
 		if a := m.replicaOfA(); a.Start() == 1 {
 			p.await("erasure", time.Minute, func() error { return p.erased("a secret") })
-		} else if must(a.Record(0)) == nil || !p.reached {
+		} else if must(a.Record(0, 0)) == nil || !p.reached {
 			p.t.Errorf("the log starts at %d, and the purge has hidden the record or has succeeded", a.Start())
 		}
 	})

@@ -2178,9 +2178,10 @@ type RestoreRecordsRequest struct {
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Number of the partition.
 	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Runs of records in the order of their offsets, as RECORDS of the native protocol carries them, at most 1 MiB. The first may begin
-	// before the end of the partition; what the partition has is skipped. Offsets between the runs stay free. A call without runs and
-	// offsets makes a mirror store what its limits have dropped, so that readers see what it holds.
+	// Runs of records in the order of their offsets, as RECORDS of the native protocol carries them: at most 1 MiB, or one larger
+	// record, whatever max_record_bytes is. The first may begin before the end of the partition; what the partition has is skipped.
+	// Offsets between the runs stay free. A call without runs and offsets makes a mirror store what its limits have dropped, so
+	// that readers see what it holds.
 	Runs []byte `protobuf:"bytes,3,opt,name=runs,proto3" json:"runs,omitempty"`
 	// Offsets below this one that have no record stay free. 0: the partition ends after the last record. One call can move the end
 	// of the partition by at most 2^48 offsets, with this field or with runs.

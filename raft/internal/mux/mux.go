@@ -173,7 +173,8 @@ func (m *Mux) connected(to rpc.ServerID) *session {
 // Ask sends a request to the Ask function of another node. The caller
 // defines kind and the bytes of the request. The errors are those of Call.
 func (m *Mux) Ask(ctx context.Context, to rpc.ServerID, kind uint8, request []byte) ([]byte, error) {
-	msg := rpc.Message{Kind: rpc.KindAsk, Head: []byte{kind}}
+	// A question of this size has a large record, which would hold up heartbeats on the control connection.
+	msg := rpc.Message{Kind: rpc.KindAsk, Head: []byte{kind}, Data: len(request) > 2*rpc.MaxAppendBytes}
 	msg.Add(request)
 	if err := msg.Check(); err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -245,4 +246,37 @@ func BenchmarkAsk(b *testing.B) {
 			}
 		})
 	}
+}
+
+// A question with a large record leaves the control connection, which is the first one, to heartbeats.
+func TestLargeQuestionTakesDataConnection(t *testing.T) {
+	n, changes := newMuxNet(t, false), make(chan Link, 16)
+	var dials, control atomic.Int64
+	a := n.add("1.1", links(changes), func(c *Config) {
+		dial := c.Dial
+		c.Dial = func(ctx context.Context, to rpc.ServerID) (net.Conn, error) {
+			conn, err := dial(ctx, to)
+			if err == nil && dials.Add(1) == 1 {
+				conn = byteCounter{conn, &control}
+			}
+			return conn, err
+		}
+	})
+	n.add("2.1", echo)
+	a.Connect("2.1")
+	nextLink(t, changes)
+	request := make([]byte, 3<<20)
+	if b, err := a.Ask(t.Context(), "2.1", 1, request); err != nil || !bytes.HasSuffix(b, request) || control.Load() > BulkBytes {
+		t.Errorf("an answer of %d bytes, and %d on the control connection: %v", len(b), control.Load(), err)
+	}
+}
+
+type byteCounter struct {
+	net.Conn
+	written *atomic.Int64
+}
+
+func (c byteCounter) Write(b []byte) (int, error) {
+	c.written.Add(int64(len(b)))
+	return c.Conn.Write(b)
 }

@@ -4,10 +4,12 @@ package letters
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -17,6 +19,8 @@ var Headers = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true,
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
 // If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
+//
+// The dead letter of a large record is a large batch. It has parts, of the second kind, only if the key and all headers exceed wire.MaxBatch.
 const (
 	PartHeader  = "Tidewire-Part"
 	firstPart   = "1/2"
@@ -29,6 +33,14 @@ func Header(name, value string) wire.Header {
 	return wire.Header{Name: []byte(name), Value: []byte(value)}
 }
 
+// Origin returns the headers that say where a dead letter comes from, and why.
+func Origin(rec *wire.Record, stream string, partition uint32, consumer string, d consumers.Dead) []wire.Header {
+	number := func(name string, n uint64) wire.Header { return Header(name, strconv.FormatUint(n, 10)) }
+	return []wire.Header{Header("Tidewire-Subject", string(rec.Subject)), Header("Tidewire-Stream", stream),
+		number("Tidewire-Partition", uint64(partition)), number("Tidewire-Offset", d.Offset), Header("Tidewire-Consumer", consumer),
+		number("Tidewire-Deliveries", uint64(d.Deliveries)), Header("Tidewire-Reason", d.Reason)}
+}
+
 // Batches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
 func Batches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
 	var own []wire.Header
@@ -38,8 +50,9 @@ func Batches(subject string, rec *wire.Record, origin []wire.Header, to *cluster
 			own = append(own, h)
 		}
 	}
-	whole, err := BatchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
-	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
+	large := wire.SizeOf(string(rec.Subject), rec.Key, rec.Value, slices.Collect(rec.Headers)).Batch > wire.MaxBatch
+	whole, err := batchOf(large, subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
+	if _, split := errors.AsType[*wire.TooLargeError](err); !split {
 		return [][]byte{whole}, err
 	}
 	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
@@ -54,12 +67,15 @@ func Batches(subject string, rec *wire.Record, origin []wire.Header, to *cluster
 				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
 			}
 		}
-		return BatchOf(subject, key, value, headers, rec.Time)
+		return batchOf(large, subject, key, value, headers, rec.Time)
 	}
+	var first []byte
 	value := rec.Value
-	first, err := part(firstPart, value[:len(value)/2], own)
+	if !large {
+		first, err = part(firstPart, value[:len(value)/2], own)
+	}
 	if err != nil {
-		if value, err = BatchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
+		if value, err = batchOf(large, string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
 			first, err = part(FirstPacked, value[:len(value)/2], nil)
 		}
 	}
@@ -82,10 +98,22 @@ func Place(headers []wire.Header) string {
 	return strings.Join(place, "/")
 }
 
-// BatchOf returns a batch of one record.
+// Original returns a batch with the record of a dead letter. part is the letter's PartHeader. Error: *wire.TooLargeError
+// for parts that no queue has made.
+func Original(part, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+	return batchOf(part == "" || part == FirstPacked, subject, key, value, headers, time)
+}
+
+// BatchOf returns an ordinary batch of one record.
 func BatchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+	return batchOf(false, subject, key, value, headers, time)
+}
+
+func batchOf(large bool, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	var b wire.Builder
-	b.Reset(nil, wire.MaxBatch)
+	if b.Reset(nil, wire.MaxBatch); large {
+		b.AllowLarge()
+	}
 	if err := b.Append(subject, key, value, headers, time); err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -35,6 +36,8 @@ const (
 	redriveNotes = 64
 	// redriveBytes is about how many bytes of records are read at a time.
 	redriveBytes = 1 << 20
+	// redriveLarge is how many bytes of large records a node publishes for one call, so that the call ends in time.
+	redriveLarge = wire.MaxRecord
 )
 
 // Redriver redrives in the partitions that a node leads, and asks the other nodes.
@@ -57,11 +60,13 @@ func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver 
 type redriveAnswer struct {
 	api.Redriven
 	Partitions []uint32 // with dead letters, that the node leads
-	More       bool     `json:",omitempty"` // the count was too small for its dead letters
+	More       bool     `json:",omitempty"` // the count or redriveLarge was too small for its dead letters
 	Error      string   `json:",omitempty"` // why it has stopped
 	Code       wire.Code
 	Bits       wire.ErrorBits
 	About      wire.About `json:",omitzero"`
+
+	large int // bytes of the large records that the node has published
 }
 
 // Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
@@ -93,7 +98,7 @@ func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven
 		switch {
 		case did.Error != "":
 			return out, &wire.Error{Code: did.Code, Bits: did.Bits, About: did.About, Message: did.Error}
-		case r.Count <= 0 && !r.Check:
+		case (r.Count <= 0 || did.More) && !r.Check:
 			if !did.More {
 				s.endRedrive(ctx, r)
 			}
@@ -148,9 +153,20 @@ func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Red
 	reader := a.Replica().Reader(notes.from)
 	defer reader.Close()
 	high := a.Replica().High()
-	for reader.Position() < high {
+	var held *memory.Reservation // for a large letter, until it is published
+	defer func() { held.Release() }()
+	for reserved := 0; reader.Position() < high; {
 		from := reader.Position()
+		if reader.Allow(reserved); reserved == 0 {
+			held.Release()
+		}
 		chunk, err := reader.Next(high, redriveBytes)
+		if reserved = memory.Needs(err); reserved > 0 {
+			held.Release()
+			if held, err = s.Memory.LargeCopy.Await(ctx, reserved); err == nil {
+				continue
+			}
+		}
 		switch gap := replica.Unread(err); {
 		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1): // one redrive reports the loss, and the next one goes on
 			if failed := notes.upTo(gap.End); failed != nil {
@@ -177,7 +193,7 @@ func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Red
 				notes.from = l.offset + 1 // it stays
 			case r.Check:
 				out.Add(api.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
-			case published == r.Count:
+			case published == r.Count || out.large >= redriveLarge:
 				out.More = true
 				return notes.upTo(l.offset)
 			default:
@@ -185,7 +201,9 @@ func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Red
 					return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
 				}
 				published++
-				out.Published++
+				if out.Published++; len(l.batch) > wire.MaxBatch {
+					out.large += len(l.batch)
+				}
 				if published%redriveNotes == 0 {
 					err = notes.upTo(l.offset + 1)
 				}
@@ -249,7 +267,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := letters.BatchOf(l.subject, key, value, headers, rec.Time)
+	batch, err := letters.Original(part, l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }

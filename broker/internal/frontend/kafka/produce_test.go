@@ -87,7 +87,7 @@ func TestRecordsComeBackAsTheyWere(t *testing.T) {
 			t.Errorf("record %d is %#v, want %#v", i, got, want)
 		}
 	}
-	if r, err := nodetest.ReplicaOn(t, n, st).Record(3); err != nil || string(r.Subject) != "orders.eu" || r.HeaderCount() != 0 {
+	if r, err := nodetest.ReplicaOn(t, n, st).Record(3, 0); err != nil || string(r.Subject) != "orders.eu" || r.HeaderCount() != 0 {
 		t.Errorf("native readers get %+v, %v", r, err)
 	}
 

@@ -17,10 +17,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/localname"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -28,6 +30,8 @@ const (
 	silentNode = 40 * time.Second
 	// copiesAtOnce is how many partitions share the link.
 	copiesAtOnce = 4
+	// largeRequest is the size of the largest request that a node without large records takes, in bytes.
+	largeRequest = wire.MaxFilteredBatch + 64<<10
 )
 
 // copyOptions returns the options for a connection on which a restore or a mirror sends records. Each call
@@ -37,13 +41,16 @@ const (
 // the time after the request has arrived, and the keepalive finds a silent node.
 func copyOptions(address, cluster string, timeout time.Duration) []grpc.DialOption {
 	limit := func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
-		call, cancel := copyContext(ctx, proto.Size(request.(proto.Message)), timeout)
+		size := proto.Size(request.(proto.Message))
+		call, cancel := copyContext(ctx, size, timeout)
 		defer cancel()
 		if cluster != "" {
 			call = metadata.AppendToOutgoingContext(call, logv1.ClusterHeader, cluster)
 		}
 		err := invoke(call, method, request, answer, conn, options...)
 		switch {
+		case size > largeRequest && status.Code(err) == codes.ResourceExhausted && errorinfo.Decode(err).Reason == "": // of gRPC itself
+			return status.Error(codes.FailedPrecondition, "the node is too old for a record above 1 MiB: upgrade the cluster, and run `tidewire cluster upgrade`")
 		case status.Code(err) != codes.Canceled || ctx.Err() != nil:
 			return err
 		case call.Err() != nil:
