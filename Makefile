@@ -52,10 +52,12 @@ SYSTEM_TAGS := faults,python,long
 # tagged returns a pattern for the tests in the directories $(2) whose files have a build tag that matches $(1).
 tagged = ^($(shell grep -rlE --include='*_test.go' '^//go:build .*($(1))' $(2) | xargs sed -nE 's/^func (Test[A-Za-z0-9]+).*/\1/p' | paste -sd '|' -))$$
 
-LONG = $(sort $(dir $(shell grep -rlE --include='*_test.go' '^//go:build .*long' .)))
+LONG = $(filter-out ./test/kafka/% ./test/nats/%,$(sort $(dir $(shell grep -rlE --include='*_test.go' '^//go:build .*long' .))))
 
-long: build ## run the long end-to-end tests, and those that enumerate crashes
+long: build build/nats-server ## run the long end-to-end tests, and those that enumerate crashes
 	$(GOTEST) -vet=off -tags long -timeout 30m -run '$(call tagged,long,$(LONG))' $(LONG)
+	cd test/kafka && $(GO) test -count 1 -tags long -run '^TestLong' ./mirror
+	cd test/nats && $(GO) test -count 1 -tags long -run '^TestLong' .
 
 faults: build ## run the tests that cut networks and the power of disks, and the examples in Python; needs root
 	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '$(call tagged,faults|python,test proto)' ./test ./proto/wire

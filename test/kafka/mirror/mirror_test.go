@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"bytes"
 	"fmt"
 	"regexp"
 	"slices"
@@ -247,16 +246,33 @@ func TestRecordThatDoesNotFit(t *testing.T) {
 	header := func(name, value string) *kgo.Record {
 		return &kgo.Record{Headers: []kgo.RecordHeader{{Key: name, Value: []byte(value)}}}
 	}
-	for words, r := range map[string]*kgo.Record{"1048576": {Value: bytes.Repeat([]byte{1}, 1<<20)}, "header name": header("", "x"), "255": header(strings.Repeat("n", 256), "x"),
+	for words, r := range map[string]*kgo.Record{"header name": header("", "x"), "255": header(strings.Repeat("n", 256), "x"),
 		"Tidewire-Kafka": header("Tidewire-Kafka", "key"), "subject": header("Tidewire-Record-Subject", "a b")} {
 		t.Run(words, func(t *testing.T) {
 			m, record := newMoving(t, 1, largeBatches), *r
 			m.produce(slices.Concat(numbered(0, "before", 2), []*kgo.Record{&record}, numbered(0, "after", 3))...)
-			m.ends(m.mirror(), 1, "the record at offset 2 of partition 0", words, "below offset 3")
+			m.ends(m.mirror(), 1, "the record at offset 2 of partition 0", words, "--oversize DIR")
 			m.same(2)
 			m.ends(m.promote(), 1, "was not promoted", "the record at offset 2")
-			m.must(m.kafka.DeleteRecords(m.topic, 0, 3))
-			m.once("copied 3 records", "removed offsets 2 to 2")
+			m.ends(m.mirror("--once", "--oversize", t.TempDir()), 0, "copied 3 records", "0-2.json")
 		})
 	}
+}
+
+func TestLimitOfTheTopic(t *testing.T) {
+	for given, want := range map[string]int{"1048588": 0, "2000": 2000, "8000000": 8_000_000, "100000000": 16 << 20} {
+		t.Run(given, func(t *testing.T) {
+			m := newMoving(t, 1, map[string]string{"max.message.bytes": given})
+			if m.once(); m.stream().Largest != want {
+				t.Errorf("%+v", m.stream())
+			}
+		})
+	}
+}
+
+func TestRecordAboveOneMiB(t *testing.T) {
+	m := newMoving(t, 1, largeBatches)
+	m.produce(slices.Concat(numbered(0, "before", 2), []*kgo.Record{{Value: make([]byte, 1<<20+1)}}, numbered(0, "after", 2))...)
+	m.once("copied 5 records")
+	m.same(5)
 }

@@ -220,6 +220,7 @@ type stream struct {
 	MaxBytes   int64   `json:"max_bytes"`
 	KeepLatest int     `json:"keep_latest"`
 	Source     string  `json:"mirror_of"`
+	Largest    int     `json:"max_record_bytes"`
 	Partitions []struct {
 		First int64 `json:"first_offset"`
 		Next  int64 `json:"next_offset"`

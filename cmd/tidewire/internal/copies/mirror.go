@@ -68,6 +68,9 @@ Records that the source deletes, purges or erases after they were copied stay at
 until its own retention deletes them. For each consumer, only the offset of its first unacked
 record is copied, so later records are redelivered.
 
+The command copies records of up to 16 MiB, and stops at a larger one. With --oversize, it saves
+that record in files, and continues after it.
+
 A NATS source gets credentials from the URL, from NATS_USER and NATS_PASSWORD, from NATS_TOKEN,
 or from the --nats flags. A Kafka source gets them from the URL, from KAFKA_USER and
 KAFKA_PASSWORD, or from the --kafka flags; kafka+tls:// or --kafka-ca turns TLS on. --certs and

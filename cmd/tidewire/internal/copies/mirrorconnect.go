@@ -33,7 +33,7 @@ import (
 type mirrorSides struct {
 	target *cli.Connection
 
-	from, to, toNATS                     string
+	from, to, toNATS, oversize           string
 	fromCerts, fromTokenFile             string
 	natsCreds, natsCA, natsCert, natsKey string
 	kafka                                kafkaFlags
@@ -49,6 +49,7 @@ func newMirrorSides(a *cli.App, c *cobra.Command) *mirrorSides {
 	f.StringVar(&s.to, "to", "", "the `TARGET`: a context, or the address of a node; default: as for other commands")
 	f.StringVar(&s.toNATS, "to-nats", "", "`ADDRESS` at which the target serves NATS clients, to create their consumers")
 	f.BoolVar(&s.noConsumers, "no-consumers", false, "copy no consumers")
+	f.StringVar(&s.oversize, "oversize", "", "save records that no stream can store, such as those above 16 MiB, in `DIR`, and continue")
 	f.StringVar(&s.fromCerts, "from-certs", "", "`DIR` with your certificates for a Tidewire source")
 	f.StringVar(&s.fromTokenFile, "from-token-file", "", "`FILE` with your token for a Tidewire source")
 	f.StringVar(&s.natsCreds, "nats-creds", "", "credentials `FILE` for a NATS source; default: NATS_CREDS")
@@ -107,6 +108,11 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 		return nil, err
 	}
 	m := &mirror.Mirror{Name: name, NATSName: stream, Target: target, TargetAddress: s.target.Address(), SkipConsumers: s.noConsumers, Note: note}
+	if s.oversize != "" {
+		if m.Oversize, err = openStore(c, s.oversize); err != nil {
+			return nil, err
+		}
+	}
 	if name != stream {
 		note("only NATS allows the name of this stream, so all other clients and commands call it " + name)
 	}

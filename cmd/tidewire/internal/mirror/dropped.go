@@ -79,7 +79,7 @@ type reader func(from, end uint64) (runs []wire.Run, next uint64, err error)
 
 func (c *copier) sourceReader(ctx context.Context, st *Stream) reader {
 	return func(from, end uint64) ([]wire.Run, uint64, error) {
-		runs, next, err := c.Source.Read(ctx, st, c.number, from, end)
+		runs, next, err := c.readCopyable(ctx, st, from, end)
 		return runs, next, atSource(err)
 	}
 }

@@ -23,6 +23,7 @@ const kafkaRetries = 2
 // NewKafka returns a client of the brokers, which connects with its first request. timeout is for each request.
 func NewKafka(brokers []string, timeout time.Duration, options ...kgo.Opt) (*Kafka, error) {
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.ClientID("tidewire-mirror"), kgo.DisableClientMetrics(),
+		kgo.BrokerMaxReadBytes(1 << 30), // the library's highest limit: a record of any size must reach Mirror.Oversize
 		kgo.RequestRetries(kafkaRetries), kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond })}, options...)...)
 	if err != nil {
 		return nil, err

@@ -56,8 +56,8 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 		if err != nil && uint64(r.Offset) > from { // the target gets all before this record first
 			return p.finish(), uint64(r.Offset), nil
 		} else if err != nil {
-			return nil, 0, fmt.Errorf("the record at offset %d of partition %d: %w: %v; the mirror has all records of the partition before it, "+
-				"and continues if you delete those below offset %d at the source", r.Offset, partition, ErrRefused, err, r.Offset+1)
+			return nil, 0, &unfitError{partition: partition, offset: from, time: r.Timestamp, subject: s.name, key: r.Key, value: r.Value,
+				headers: p.headers, why: err}
 		}
 	}
 	return p.finish(), min(uint64(next), end), nil
@@ -124,6 +124,7 @@ func (p *packer) add(r *kgo.Record) error {
 	for {
 		if p.count == 0 {
 			p.builder.Reset(nil, wire.MaxBatch)
+			p.builder.AllowLarge()
 			p.open, p.compressed = wire.Run{Base: uint64(r.Offset)}, r.Attrs.CompressionType() != 0
 		}
 		err := p.converter.Append(&p.builder, p.topic, &record)

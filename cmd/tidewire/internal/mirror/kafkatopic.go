@@ -158,6 +158,7 @@ func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 	}
 	st, policy := &adminv1.Stream{Subjects: []string{s.name}, Retention: new(adminv1.Retention)}, cmp.Or(values["cleanup.policy"], "delete")
 	st.KafkaSettings = copiedConfigs(got.Resources[0].Configs)
+	st.MaxRecordBytes = uint32(kafkatopic.RecordLimit(values[kafkatopic.MaxMessageBytes]))
 	if strings.Contains(policy, "compact") {
 		st.KeepLatest = 1
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -38,6 +39,8 @@ type Mirror struct {
 	// TargetKafka creates the consumers of Kafka's groups at the target. A source from FromKafka needs it.
 	TargetKafka   *Kafka
 	SkipConsumers bool
+	// Oversize gets the records that no stream can store. If it is nil, the mirror stops at such a record.
+	Oversize objects.Store
 	// Note gets each sentence that the user must know of, once.
 	Note func(string)
 
@@ -51,6 +54,8 @@ type Mirror struct {
 	registered bool       // at the source; see register
 	fresh      bool       // this Mirror has created the target, and has not finished a round
 	widen      sync.Mutex // guards target while partitions are copied
+
+	limitRefused bool // see adaptLimit
 
 	mu         sync.Mutex // guards the fields below
 	partitions []partition
@@ -162,6 +167,7 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	}
 	want := proto.CloneOf(st.Settings)
 	want.Name, want.Partitions, want.Replicas, want.Sealed, want.Restoring = m.Name, uint32(len(st.Ranges)), uint32(replicas), false, true
+	want.MaxRecordBytes = 0 // see adaptLimit
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
 	// An older node ignores the field mirror, and would create a stream that waits for a backup.
 	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), ValidateOnly: true})
@@ -323,8 +329,11 @@ func (m *Mirror) look(ctx context.Context) error {
 	return m.storeOrigin(ctx)
 }
 
-// adapt gives the target the subjects and the partitions of the source.
+// adapt gives the target the largest record size, the subjects and the partitions of the source.
 func (m *Mirror) adapt(ctx context.Context) error {
+	if err := m.adaptLimit(ctx); err != nil {
+		return err
+	}
 	has, wants := m.target, m.source.Settings
 	change := &adminv1.Stream{Subjects: wants.Subjects, FormerSubjects: wants.FormerSubjects, Partitions: uint32(len(m.source.Ranges))}
 	var paths []string

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,9 @@ type natsSource struct {
 	*JetStream
 	name   string
 	stride uint64 // how many offsets a lane gets; see get
+
+	limit   int64 // of a message, in bytes
+	largest int64 // the size of a message for which get leaves room in each lane; 0: limit
 
 	mayPull   bool      // the stream can have one more consumer
 	pullAgain time.Time // see pullPause
@@ -58,6 +62,7 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		Retention    string
 		MaxConsumers int   `json:"max_consumers"`
 		MaxPer       int64 `json:"max_msgs_per_subject"`
+		MaxSize      int64 `json:"max_msg_size"`
 	}
 	if err := json.Unmarshal(info.Config, &given); err != nil {
 		return nil, err
@@ -72,6 +77,12 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		Ranges:    []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
 		Settings:  &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))},
 		JetStream: config, Rollups: given.Rollups, Messages: info.State.Messages, LastTime: info.State.LastTime.UnixMilli()}
+	if s.limit = s.conn.MaxPayload(); given.MaxSize > 0 {
+		s.limit = min(s.limit, given.MaxSize)
+	}
+	if s.limit > wire.MaxBatch || s.limit == given.MaxSize && s.limit < wire.MaxBatch { // otherwise the default
+		st.Settings.MaxRecordBytes = uint32(min(s.limit, wire.MaxRecord))
+	}
 	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
 	return st, nil
 }
@@ -84,31 +95,40 @@ func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint
 	}
 	if len(runs) > 0 {
 		next = runs[len(runs)-1].Base + 1
-	} else if runs, next, err = s.get(ctx, from, end); err != nil {
+	} else {
+		runs, next, err = s.get(ctx, from, end)
+	}
+	if err != nil && !errors.Is(err, ErrRefused) {
 		return nil, 0, err
 	}
 	// The answers do not say from which stream they are. And a server that has lost messages would seem to have deleted them.
-	now, err := s.Describe(ctx)
-	if err == nil && (now.Origin != st.Origin || now.Session != st.Session) {
-		err = errors.New("the server or the stream has changed meanwhile")
+	switch now, failed := s.Describe(ctx); {
+	case failed != nil:
+		return nil, 0, failed
+	case now.Origin != st.Origin || now.Session != st.Session:
+		return nil, 0, errors.New("the server or the stream has changed meanwhile")
 	}
 	return runs, next, err
 }
 
-// runOf returns a message as a batch of its own, so that every offset is the beginning of a batch.
+// runOf returns a message as a batch of its own, so that every offset is the beginning of a batch. Error: *unfitError.
 func runOf(sequence uint64, stored time.Time, subject string, headers []wire.Header, data []byte) (wire.Run, error) {
 	var b wire.Builder
 	ms := max(stored.UnixMilli(), 0)
 	b.Reset(nil, wire.MaxBatch)
+	b.AllowLarge()
 	if err := b.Append(subject, nil, data, headers, ms); err != nil {
-		return wire.Run{}, fmt.Errorf("message %d: %w: %v; delete that message at the source", sequence, ErrRefused, err)
+		return wire.Run{}, &unfitError{offset: sequence - 1, sequence: sequence, time: time.UnixMilli(ms), subject: subject, value: data,
+			headers: headers, why: err}
 	}
 	return wire.Run{Base: sequence - 1, Time: uint64(ms), Batches: b.Finish(0, false)}, nil
 }
 
 const (
-	// lanes is how many requests for messages are in flight. Their answers must fit into the 64 MiB that a server buffers for a client.
-	lanes = 32
+	// mostLanes is how many requests for small messages are in flight. In base64, the messages of all lanes must fit into the
+	// 64 MiB that a server buffers for a client, so they have at most allLanesBytes.
+	mostLanes     = 32
+	allLanesBytes = 40 << 20
 	// A lane ends early after this many messages or bytes.
 	laneMessages = 128
 	laneBytes    = 256 << 10
@@ -118,11 +138,18 @@ const (
 type lane struct {
 	runs []wire.Run
 	next uint64 // runs has all messages below this offset. It can be above the end of the lane.
+
+	unfit   error // the message at next
+	largest int   // the size of the largest message
 }
 
 // get divides the next offsets into lanes of the same length. Each lane asks for the next message that exists, so a gap costs one request,
 // whatever its size. The lanes grow until one of them is too long for its limits. get returns the lanes up to that one.
+//
+// There are fewer lanes while messages are large, and after a failure, which large messages may have caused.
 func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run, next uint64, err error) {
+	expected := max(cmp.Or(s.largest, s.limit), 1)
+	lanes := uint64(min(max(allLanesBytes/expected, 1), mostLanes))
 	stride := min(s.stride, (end-from+lanes-1)/lanes)
 	all := make([]lane, min(lanes, (end-from+stride-1)/stride))
 	endOf := func(i int) uint64 { return min(from+uint64(i+1)*stride, end) }
@@ -132,7 +159,15 @@ func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run
 		reading.Go(func() error { return s.readLane(readCtx, &all[i], endOf(i), end) })
 	}
 	if err := reading.Wait(); err != nil {
+		s.largest = max(s.limit, 2*min(expected, allLanesBytes))
 		return nil, 0, err
+	}
+	s.largest = (expected + 1) / 2
+	for _, l := range all {
+		s.largest = max(s.largest, int64(l.largest))
+	}
+	if all[0].unfit != nil && all[0].next == from {
+		return nil, 0, all[0].unfit
 	}
 	grow := stride == s.stride
 	for i, l := range all {
@@ -179,9 +214,11 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 		for _, h := range importnames.NATSHeaders(m.Hdrs) {
 			headers = append(headers, wire.Header{Name: []byte(h.Name), Value: h.Value})
 		}
+		l.largest = max(l.largest, len(m.Hdrs)+len(m.Data))
 		run, err := runOf(m.Seq, m.Time, m.Subject, headers, m.Data)
 		if err != nil {
-			return err
+			l.next, l.unfit = m.Seq-1, err
+			return nil
 		}
 		l.runs, l.next, size = append(l.runs, run), m.Seq, size+len(run.Batches)
 	}

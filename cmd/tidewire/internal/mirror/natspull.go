@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -23,6 +24,8 @@ const (
 	// pullPause is for how long the source gets single messages after a consumer has failed. The user may lack the right to create one.
 	pullPause = 10 * time.Minute
 )
+
+var errPullFull = errors.New("the next message exceeds the bytes of the request")
 
 // pull reads the next messages with a consumer that lives only for this call. It returns those that have arrived without a gap, and
 // an error only if there are none. They may be fewer than the stream has, because the consumer can be on a replica that lags.
@@ -61,7 +64,7 @@ func (s *natsSource) pull(ctx context.Context, from, end uint64) (runs []wire.Ru
 	if errors.Is(s.conn.LastError(), nats.ErrBadHeaderMsg) { // the library has dropped the headers of a message
 		return nil, nats.ErrBadHeaderMsg
 	}
-	if len(runs) > 0 {
+	if len(runs) > 0 || errors.Is(err, errPullFull) || errors.Is(err, ErrRefused) { // get reads such a message
 		return runs, nil
 	}
 	return nil, err
@@ -72,6 +75,9 @@ func nextPulled(ctx context.Context, sub *nats.Subscription, number uint64) (wir
 	m, err := sub.NextMsgWithContext(ctx)
 	if err != nil {
 		return wire.Run{}, err
+	}
+	if m.Reply == "" && m.Header.Get("Status") == "409" && strings.Contains(m.Header.Get("Description"), "MaxBytes") { // several reasons share the status
+		return wire.Run{}, errPullFull
 	}
 	at, err := m.Metadata() // fails for the status that ends a request
 	if err != nil {

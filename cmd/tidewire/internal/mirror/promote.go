@@ -50,6 +50,9 @@ func (m *Mirror) compare(ctx context.Context) error {
 	if err := m.checkDropped(ctx); err != nil {
 		return err
 	}
+	if err := m.noteSaved(ctx); err != nil {
+		return err
+	}
 	ranges, _, err := m.Target.ranges(ctx, m.target)
 	if err != nil {
 		return atTarget(err)

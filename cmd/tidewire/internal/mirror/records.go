@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -55,7 +56,13 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 		from, next := max(c.at, c.want.Start), c.want.End
 		if from < next {
 			var err error
-			if runs, next, err = m.Source.Read(ctx, m.source, number, from, next); err != nil {
+			runs, next, err = m.Source.Read(ctx, m.source, number, from, next)
+			if unfit, is := errors.AsType[*unfitError](err); is && m.Oversize != nil {
+				if err := m.save(ctx, unfit); err != nil {
+					return err
+				}
+				runs, next = nil, unfit.offset+1
+			} else if err != nil {
 				return atSource(err)
 			}
 		}
@@ -119,7 +126,7 @@ func (c *copier) check(ctx context.Context) error {
 	if c.source.topic != nil {
 		return c.checkRecords(ctx)
 	}
-	theirs, _, err := c.Source.Read(ctx, c.source, c.number, c.at-1, c.at)
+	theirs, _, err := c.readCopyable(ctx, c.source, c.at-1, c.at)
 	if err != nil {
 		return atSource(err)
 	}

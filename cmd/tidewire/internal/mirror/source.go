@@ -1,7 +1,7 @@
 // Package mirror copies a topic of Kafka, or a stream of a NATS server or of another cluster, into a stream with the same name, and keeps it up to date.
 //
 // A Mirror works in rounds. Each round asks the Source where its partitions end, copies the records up to there with the call RestoreRecords of
-// the admin API, and moves the consumers of the target forward. The package stores nothing. The ends of the target's partitions say what is
+// the admin API, and moves the consumers of the target forward. The package keeps no state. The ends of the target's partitions say what is
 // copied, and the target skips what it has. So a mirror can be killed at any time, and several can run at once.
 //
 // The target's catalog has the origin of the source. If that changes, or the last record of a partition differs from the source's, the
@@ -30,6 +30,7 @@ type Source interface {
 	// Read returns the first records of a partition in [from, end), and the offset at which to go on. Offsets below next without a record
 	// are free. The runs may have further records, and the times may go back. A record is always in the same batch,
 	// unless Kafka has removed others from that batch.
+	// If the first record fits into no batch, the error is an *unfitError.
 	// st is from Describe: Read fails if the stream is another one by now. Several partitions may be read at once.
 	Read(ctx context.Context, st *Stream, partition int, from, end uint64) (runs []wire.Run, next uint64, err error)
 	// Consumers returns the consumers that outlast their programs.

@@ -1,0 +1,157 @@
+package mirror
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/objects"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// unfitError is a record of Kafka or NATS that no stream can store, usually because it exceeds wire.MaxRecord. Source.Read
+// returns it only if no other record comes before it.
+type unfitError struct {
+	partition int
+	offset    uint64
+	sequence  uint64 // at a NATS source; 0 for Kafka
+	time      time.Time
+	subject   string // or the topic
+	key       []byte // a nil key, value or value of a header is Kafka's null
+	value     []byte
+	headers   []wire.Header
+	why       error
+}
+
+func (e *unfitError) name() string {
+	if e.sequence > 0 {
+		return fmt.Sprintf("message %d", e.sequence)
+	}
+	return fmt.Sprintf("the record at offset %d of partition %d", e.offset, e.partition)
+}
+
+func (e *unfitError) Error() string {
+	return fmt.Sprintf("%s: %v: %v; the mirror has all records of the partition before it. "+
+		"To save it in files and continue after it, add --oversize DIR", e.name(), ErrRefused, e.why)
+}
+
+func (e *unfitError) Unwrap() error { return ErrRefused }
+
+// savedRecord is the JSON file of a saved record. Bytes are in base64.
+type savedRecord struct {
+	Stream    string        `json:"stream"`
+	Origin    string        `json:"origin"`
+	Partition int           `json:"partition"`
+	Offset    uint64        `json:"offset"`
+	Sequence  uint64        `json:"sequence,omitempty"`
+	Time      int64         `json:"time_ms"`
+	Subject   string        `json:"subject"`
+	Key       []byte        `json:"key_base64"`
+	Headers   []savedHeader `json:"headers"`
+	ValueFile *string       `json:"value_file"` // null for a tombstone of Kafka
+	Bytes     int           `json:"value_bytes"`
+	Sum       string        `json:"value_sha256"`
+	Reason    string        `json:"reason"`
+
+	RawSubject []byte `json:"subject_base64,omitempty"` // if it is not UTF-8
+}
+
+type savedHeader struct {
+	Name    string `json:"name"`
+	RawName []byte `json:"name_base64,omitempty"` // if it is not UTF-8
+	Value   []byte `json:"value_base64"`
+}
+
+// unlessText returns the bytes of a string that JSON would change.
+func unlessText(s string) []byte {
+	if utf8.ValidString(s) {
+		return nil
+	}
+	return []byte(s)
+}
+
+// savedPrefix begins the names of the saved records of the source. Those of a recreated source have other names.
+func (m *Mirror) savedPrefix() string {
+	sum := sha256.Sum256([]byte(m.source.Origin))
+	return fmt.Sprintf("%s-%x/", m.Name, sum[:4])
+}
+
+// save stores a record in Oversize, and returns when that is durable. The description comes last, so its value is complete.
+func (m *Mirror) save(ctx context.Context, e *unfitError) error {
+	name := fmt.Sprintf("%s%d-%d", m.savedPrefix(), e.partition, e.offset)
+	s := savedRecord{Stream: m.Name, Origin: m.source.Origin, Partition: e.partition, Offset: e.offset, Sequence: e.sequence,
+		Time: millisOf(e.time), Subject: e.subject, RawSubject: unlessText(e.subject), Key: e.key, Headers: []savedHeader{},
+		Bytes: len(e.value), Sum: fmt.Sprintf("%x", sha256.Sum256(e.value)), Reason: e.why.Error()}
+	for _, h := range e.headers {
+		s.Headers = append(s.Headers, savedHeader{string(h.Name), unlessText(string(h.Name)), h.Value})
+	}
+	var err error
+	if e.value != nil || e.sequence > 0 {
+		s.ValueFile = new(fmt.Sprintf("%d-%d.value", e.partition, e.offset))
+		err = objects.PutBytes(ctx, m.Oversize, name+".value", e.value)
+	}
+	if err == nil {
+		description, _ := json.MarshalIndent(s, "", "  ") // these types always encode
+		err = objects.PutBytes(ctx, m.Oversize, name+".json", append(description, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("%s cannot be saved in %s: %w", e.name(), m.Oversize, err)
+	}
+	m.note("saved "+name, "%s is not copied, and leaves a gap: %v; it is saved in %s as %s.json", e.name(), e.why, m.Oversize, name)
+	return nil
+}
+
+// noteSaved tells the user how many records are in Oversize instead of the target.
+func (m *Mirror) noteSaved(ctx context.Context) error {
+	if m.Oversize == nil {
+		return nil
+	}
+	count := 0
+	for info, err := range m.Oversize.List(ctx, m.savedPrefix(), "") {
+		if err != nil {
+			return err
+		}
+		if strings.HasSuffix(info.Name, ".json") {
+			count++
+		}
+	}
+	if count > 0 {
+		m.note("saved", "the target lacks %s that it cannot store; see %s in %s", prose.Plural(count, "record"), m.savedPrefix(), m.Oversize)
+	}
+	return nil
+}
+
+// readCopyable is Source.Read for comparisons. It leaves out the records that no stream can store.
+func (c *copier) readCopyable(ctx context.Context, st *Stream, from, end uint64) ([]wire.Run, uint64, error) {
+	runs, next, err := c.Source.Read(ctx, st, c.number, from, end)
+	if unfit, is := errors.AsType[*unfitError](err); is {
+		return nil, unfit.offset + 1, nil
+	}
+	return runs, next, err
+}
+
+// adaptLimit gives the target the largest record size of the source. The setting binds only publishers, after the
+// promotion. So if the target is too old for it, the mirror continues.
+func (m *Mirror) adaptLimit(ctx context.Context) error {
+	want := m.source.Settings.MaxRecordBytes
+	if want == m.target.MaxRecordBytes || m.limitRefused {
+		return nil
+	}
+	err := m.change(ctx, &adminv1.Stream{MaxRecordBytes: want}, "max_record_bytes")
+	if code := status.Code(err); code != codes.FailedPrecondition && code != codes.InvalidArgument {
+		return err
+	}
+	m.limitRefused = true
+	m.note("limit", "the source takes records of up to %s, and the target does not get this limit: %v", prose.Size(uint64(wire.RecordLimit(want).Bytes())), err)
+	return nil
+}
