@@ -307,7 +307,8 @@ func TestRefused(t *testing.T) {
 		{PublishConfig{Batch: 65536, Size: -1}, "size -1"},
 		{PublishConfig{Rate: -1}, "rate -1"},
 		{PublishConfig{Subject: "a b", Records: 1}, "space"},
-		{PublishConfig{Size: 1 << 20, Records: 10, Warmup: -1}, "limit"},
+		{PublishConfig{Size: 1 << 20, Records: 10, Warmup: -1}, "max_record_bytes"},
+		{PublishConfig{Size: 16<<20 + 1}, "size 16777217"},
 	} {
 		x.cfg.Server = addr
 		if _, err := Publish(t.Context(), x.cfg); err == nil || !strings.Contains(err.Error(), x.want) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/bench/internal/finetimer"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Publisher publishes records on one connection to a broker. A client.Client is one, and bench/peers has others for other brokers.
@@ -80,7 +81,7 @@ func (c PublishConfig) Validate() error {
 	check(c.Connections >= 0 && c.Connections <= 10000, "connections %d is not 1 to 10,000", c.Connections)
 	check(c.InFlight >= 0 && c.InFlight <= 1<<20, "in flight %d is not 1 to 1,048,576", c.InFlight)
 	check(c.Batch >= 0 && c.Batch <= 65535, "batch %d is not 1 to 65,535 records", c.Batch)
-	check(c.Size >= 0 && c.Size <= 1<<20, "size %d is not 1 to 1,048,576 bytes", c.Size)
+	check(c.Size >= 0 && c.Size <= wire.MaxRecord, "size %d is not 1 to 16,777,216 bytes", c.Size)
 	check(c.Subjects >= 0 && c.Subjects <= 1<<20, "subjects %d is not 1 to 1,048,576", c.Subjects)
 	check(c.Keys >= 0 && c.Keys <= 1<<20, "keys %d is not 1 to 1,048,576", c.Keys)
 	check(c.Partitions >= 0, "partitions %d is below 0", c.Partitions)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/bench/internal/finetimer"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // RoundTripConfig configures RoundTrip, which publishes at a fixed rate on one connection and receives on another. A zero field
@@ -71,8 +72,8 @@ func (c RoundTripConfig) withDefaults() RoundTripConfig {
 func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	cfg = cfg.withDefaults()
 	switch {
-	case cfg.Size < roundTripBytes || cfg.Size > 1<<20:
-		return nil, fmt.Errorf("size %d is not %d to 1,048,576 bytes", cfg.Size, roundTripBytes)
+	case cfg.Size < roundTripBytes || cfg.Size > wire.MaxRecord:
+		return nil, fmt.Errorf("size %d is not %d to 16,777,216 bytes", cfg.Size, roundTripBytes)
 	case cfg.Rate < 0 || cfg.Rate > 1e6:
 		return nil, fmt.Errorf("rate %v is not 1 to 1,000,000 a second", cfg.Rate)
 	case cfg.Keys < 0 || cfg.Keys > 1<<20:

@@ -76,7 +76,7 @@ func TestUsageErrors(t *testing.T) {
 		{"pub -", []string{"SUBJECT is missing before -"}},
 		{"bench pub --size 0", []string{"--size 0 is below 1"}},
 		{"bench rtt --size 0", []string{"--size 0 is below 16"}},
-		{"bench pub --size 2MiB", []string{"size 2097152 is not 1 to 1,048,576 bytes"}},
+		{"bench pub --size 17MiB", []string{"size 17825792 is not 1 to 16,777,216 bytes"}},
 		{"pub a b --from-json", []string{"DATA and --from-json exclude each other"}},
 		{"pub --from-json --whole", []string{"--whole and --from-json exclude each other"}},
 		{"pub a..b --from-json", []string{"empty token"}},

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,8 +14,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Everything that may stand in a record comes back as it was.
@@ -120,14 +118,13 @@ func TestPubRefused(t *testing.T) {
 	c := newCLI(t, n)
 	c.fails(problem.ExitUsage, []string{"pub", "a b", "x"}, "space")
 	c.fails(problem.ExitUsage, []string{"pub", "orders.*", "x"}, "wildcard")
-	c.fails(problem.ExitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "room for 1,048,5", "split it")
+	c.fails(problem.ExitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "max_record_bytes", "stream edit a --max-record-bytes")
 	c.fails(problem.ExitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject ümlaut.x")
-	// Far too long for the reader, and just too long with what a record needs besides: it is said in the same words.
-	room := regexp.MustCompile(`room for ([\d,]+)`).FindStringSubmatch(c.run("pub", "a", strings.Repeat("x", 1<<20)).err)
-	limit := sure(strconv.Atoi(strings.ReplaceAll(room[1], ",", "")))
-	for _, n := range []int{2 << 20, limit + 1} {
+	// Too long for any stream, and just too long with what a record needs besides.
+	limit := wire.MaxBatch - (wire.SizeOf("a", nil, make([]byte, wire.MaxBatch), nil).Batch - wire.MaxBatch)
+	for n, why := range map[int]string{wire.MaxRecord + 1: "line 2 is longer than 16,777,216 bytes", limit + 1: "line 2 is too long: the record has"} {
 		over := c.typing("fine\n" + strings.Repeat("x", n) + "\nnever read\n")
-		over.fails(problem.ExitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+prose.Count(limit)+" bytes here",
+		over.fails(problem.ExitError, []string{"pub", "a", "-"}, "TW-6006", why,
 			"the lines after it were not published", "split it", "line 1 is stored; continue from line 2")
 	}
 	c.typing(strings.Repeat("x", limit)+"\n").ok("pub", "a", "-")
@@ -145,7 +142,8 @@ func TestPubWhole(t *testing.T) {
 	if got := c.ok("sub", "s", "--no-follow", "--format", "<%v>"); got != "<"+in+"><>" {
 		t.Errorf("it came back as %q", got)
 	}
-	c.typing(strings.Repeat("x", 1<<20)).fails(problem.ExitError, []string{"pub", "s", "--whole"}, "TW-1003: the record was not stored", "it is longer, and a record on s has room for")
+	c.typing(strings.Repeat("x", 1<<20)).fails(problem.ExitError, []string{"pub", "s", "--whole"}, "TW-1003: the record was not stored", "max_record_bytes")
+	c.typing(strings.Repeat("x", wire.MaxRecord+1)).fails(problem.ExitError, []string{"pub", "s", "--whole"}, "TW-1003", "longer than 16,777,216 bytes")
 	c.fails(problem.ExitUsage, []string{"pub", "s", "data", "--whole"}, "DATA and --whole exclude each other")
 	file := filepath.Join(t.TempDir(), "f.json")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
@@ -176,7 +174,6 @@ func TestPubFromJSON(t *testing.T) {
 	to.typing(printed+"hello\n"+printed).fails(problem.ExitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
 		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; continue from line 4")
 	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(problem.ExitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
-	to.typing(strings.Repeat(" ", recordjson.MaxLineBytes+1)).fails(problem.ExitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
 	if got := to.ok("sub", "c", "--no-follow", "--quiet"); got != "\xff\x00\nplain\nold\n" {
 		t.Errorf("stored is %q", got)
 	}

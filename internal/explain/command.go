@@ -88,7 +88,7 @@ var commandEntries = []Entry{
 		"Correct that, and continue from the first line that is not stored."},
 	{LineTooLong, "line too long",
 		"A line of the input is longer than a record can be. Publishing stops at this line. Earlier lines are stored.",
-		"Split the line, or store it elsewhere and publish a reference to it."},
+		"Raise the limit with `tidewire stream edit --max-record-bytes`, split the line, or store it elsewhere and publish a reference to it."},
 	{InputFailed, "input not read",
 		"The command could not read standard input to its end.",
 		"Find out why the input ended, and continue from the line that the message names."},

@@ -31,8 +31,8 @@ type recordRead struct {
 	Encoding  string          `json:"encoding"`
 }
 
-// MaxLineBytes is more than a line of Append can have: a header of 3 bytes takes up to 29, all else grows less.
-const MaxLineBytes = 10*wire.MaxBatch + 4<<10
+// MaxLineBytes is more than a line of Append can have: a header of 3 bytes takes up to 29, and a byte of the value up to 6.
+const MaxLineBytes = 10*wire.MaxBatch + 6*wire.MaxRecord + 4<<10
 
 var (
 	// ErrNoRecord is wrapped by all errors of Parse.

@@ -18,8 +18,10 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/errortext"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -93,6 +95,7 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 
 func kvCreateCommand(a *cli.App) *cobra.Command {
 	cfg := client.StreamConfig{}
+	var largest cli.ByteCount
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -113,9 +116,17 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 			if cfg.Partitions < 1 {
 				return cli.Usage(c, fmt.Errorf("--partitions %d is below 1", cfg.Partitions))
 			}
+			if largest > wire.MaxRecord {
+				return cli.Usage(c, fmt.Errorf("--max-record-bytes %d is above 16MiB", largest))
+			}
+			var more streamops.Settings
+			if largest > 0 {
+				more = streamops.Settings{Values: &adminv1.Stream{MaxRecordBytes: uint32(largest)}, Paths: []string{"max_record_bytes"},
+					Flags: []string{"--max-record-bytes"}}
+			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, "KV bucket")
+				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, more, "KV bucket")
 				if err != nil {
 					return err
 				}
@@ -129,18 +140,20 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 	cn = a.Connection(c)
 	c.Flags().IntVar(&cfg.KeepLatest, "history", 1, "keep the newest `N` values of each key, at most 64")
 	c.Flags().IntVar(&cfg.Partitions, "partitions", 1, "number of partitions, for buckets with many changes")
+	c.Flags().Var(&largest, "max-record-bytes", "the largest size of a key with its value, at most 16MiB (default 1MiB)")
 	v = a.View(c, streamops.StreamJSON{})
 	return c
 }
 
 func kvGetCommand(a *cli.App) *cobra.Command {
+	var raw bool
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:     "get NAME KEY",
 		Short:   "Print the value of a key",
 		Long:    "Print the value of a key, and a newline. If the key has no value, the exit code is 1.",
-		Example: "  tidewire kv get users 4711\n  tidewire kv get users 4711 --json | jq .revision",
+		Example: "  tidewire kv get users 4711\n  tidewire kv get users 4711 --json | jq .revision\n  tidewire kv get pictures cat --raw > cat.png",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
@@ -150,12 +163,15 @@ func kvGetCommand(a *cli.App) *cobra.Command {
 				}
 				return v.Print(kvOf(&e), func() {
 					a.ExactIfPiped()
-					fmt.Fprintf(a.Out, "%s\n", e.Value)
+					if _, _ = a.Out.Write(e.Value); !raw { // as for all output, the command checks errors at its end
+						fmt.Fprintln(a.Out)
+					}
 				})
 			})
 		},
 	}
 	cn = a.Connection(c)
+	c.Flags().BoolVar(&raw, "raw", false, "print only the bytes of the value, without a newline")
 	cn.CompleteStreams(c)
 	v = a.View(c, kvJSON{})
 	return c
@@ -193,10 +209,14 @@ the exit code is 1, and nothing is stored.`,
 			value, failed := []byte(args[2]), fmt.Sprintf("key %s was not changed", args[1])
 			if args[2] == "-" {
 				var err error
-				if value, err = io.ReadAll(io.LimitReader(a.In, wire.MaxBatch+1)); err != nil {
+				if value, err = io.ReadAll(io.LimitReader(a.In, wire.MaxRecord+1)); err != nil {
 					return &problem.Error{ID: explain.InputFailed, What: failed, Err: err}
 				}
 			}
+			if len(value) > wire.MaxRecord {
+				return &problem.Error{ID: explain.Wire(3), What: failed, Err: fmt.Errorf("the value is %w", errTooLong), Todo: splitIt}
+			}
+			cn.Timeout = link.AllowRecord(len(value), cn.Timeout)
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) (err error) {
 				kv, out := cl.KV(args[0]), storedJSON{Key: args[1]}
 				var options []client.PutOption

@@ -9,7 +9,6 @@ import (
 	"os"
 	"reflect"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -20,7 +19,9 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/errortext"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -36,7 +37,8 @@ sends lines in order, as it reads them. Lines that arrive while a batch is in fl
 the next batch. A record has every byte of its line, except the newline. If the input begins
 with a byte-order mark, the command stores the text in UTF-8, without the mark.
 
-A record can have up to 1 MiB, including its subject, key, headers and about 50 more bytes.
+By default, a record can have up to 1 MiB, including its subject, key, headers and about 50
+more bytes. "tidewire stream edit --max-record-bytes" raises that limit to at most 16 MiB.
 Publishing stops at the first oversized line; earlier lines are stored. If it stops early
 for another reason, the command says which lines are stored. If you press Ctrl-C while the
 command waits for input, it stores all complete lines and ends.
@@ -192,24 +194,20 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 	if fromInput && !v.whole {
 		return v.lines(ctx, cl, m)
 	}
-	limit := valueLimit(&m, cl.Server().BatchLimit)
-	long := ""
 	if v.whole {
-		m.Value, err = v.input(ctx, limit)
+		m.Value, err = v.input(ctx, wire.MaxRecord)
 		if errors.Is(err, context.Canceled) {
 			return &problem.Error{ID: explain.NotStored, What: "interrupted before the input ended: nothing was stored", Todo: "publish it again", Code: problem.ExitInterrupted}
 		}
 		if err != nil {
 			return &problem.Error{ID: explain.InputFailed, What: "the record was not stored", Err: err, Todo: "see why the input ended, and publish it again"}
 		}
-		long = "longer"
 	} else {
 		m.Value = []byte(args[1])
-		long = prose.Plural(len(m.Value), "byte") + " long"
 		v.noteFile(args[1])
 	}
-	if len(m.Value) > limit {
-		return &problem.Error{ID: explain.Wire(3), What: "the record was not stored", Err: fmt.Errorf("it is %s, and %w", long, errTooLong(m.Subject, limit)), Todo: splitIt}
+	if len(m.Value) > wire.MaxRecord {
+		return &problem.Error{ID: explain.Wire(3), What: "the record was not stored", Err: fmt.Errorf("it is %w", errTooLong), Todo: splitIt}
 	}
 	return v.one(ctx, cl, m)
 }
@@ -332,6 +330,7 @@ func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) erro
 // publish stores one record, in time. If it does not, it closes the client, which says only then whether the record is on its
 // way: if every attempt was refused, or none was made, it is not.
 func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) (ack client.Ack, took time.Duration, err error) {
+	v.Timeout = link.AllowRecord(len(m.Value), v.Timeout)
 	ctx, cancel := v.Request(ctx)
 	defer cancel()
 	began := time.Now()
@@ -408,38 +407,16 @@ func (v *pub) refused(ctx context.Context, err error) error {
 
 const splitIt = "split it, or store it elsewhere and publish a reference"
 
-// errTooLong names the most that a record can hold.
-func errTooLong(subject string, limit int) error {
-	return fmt.Errorf("a record on %s has room for %s bytes here", subject, prose.Count(limit))
-}
-
-// valueLimit is the longest value that fits a batch of so many bytes with the rest of m around it; -1: none does.
-func valueLimit(m *client.Message, batchLimit int) int {
-	headers := make([]wire.Header, len(m.Headers))
-	for i, h := range m.Headers {
-		headers[i] = wire.Header{Name: []byte(h.Name), Value: h.Value}
-	}
-	for name, d := range map[string]time.Duration{wire.TTLHeader: m.TTL, wire.DelayHeader: m.Delay} {
-		if d > 0 {
-			headers = append(headers, wire.Header{Name: []byte(name), Value: strconv.AppendInt(nil, d.Milliseconds(), 10)})
-		}
-	}
-	var b wire.Builder
-	value, buf := make([]byte, batchLimit), make([]byte, batchLimit)
-	tooLong := sort.Search(batchLimit, func(n int) bool {
-		b.Reset(buf[:0], batchLimit)
-		_, large := errors.AsType[*wire.TooLargeError](b.Append(m.Subject, m.Key, value[:n], headers, 0))
-		return large
-	})
-	return tooLong - 1
-}
+// errTooLong says that an input exceeds the highest limit. For all shorter ones, the limit of the stream decides.
+var errTooLong = fmt.Errorf("longer than %s bytes, which no stream takes", prose.Count(wire.MaxRecord))
 
 // lines publishes each line of the input.
 func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) error {
 	t := newTracker()
+	t.timeout = v.Timeout
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stopWatching := t.watch(v.Timeout, cancel)
+	stopWatching := t.watch(cancel)
 	defer stopWatching()
 	bar := v.App.Progress("published", inputSize(v.App.In), t.progress)
 
@@ -449,7 +426,7 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	input := &stoppable{r: plaintext.NewUTF8Reader(v.App.In)}
 	limit := recordjson.MaxLineBytes
 	if !v.fromJSON {
-		limit = valueLimit(&m, cl.Server().BatchLimit)
+		limit = wire.MaxRecord
 	}
 	in := cli.NewLineReader(input, limit)
 	go func() { read <- v.feed(ctx, cl, m, in, t, cancel) }()
@@ -565,7 +542,9 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 			if cause := context.Cause(ctx); cause != nil {
 				return cause
 			}
-			v.subject = m.Subject
+			if v.subject = m.Subject; errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
+				return fmt.Errorf("line %s is too long: %s; %w", prose.Count(in.Line), errortext.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
+			}
 			return err
 		}
 	}
@@ -584,7 +563,7 @@ func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error 
 	case errors.Is(err, cli.ErrLongLine) && v.fromJSON:
 		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
 	case errors.Is(err, cli.ErrLongLine):
-		return fmt.Errorf("%s is longer: %w; %w", at, errTooLong(v.subject, in.Limit), errLine)
+		return fmt.Errorf("%s is %w; %w", at, errTooLong, errLine)
 	}
 	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
 }

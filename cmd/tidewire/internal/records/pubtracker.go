@@ -11,14 +11,16 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // tracker follows records from the hand-over to the ack.
 type tracker struct {
-	began time.Time
-	spare []*inFlight // of the goroutine that hands over
+	timeout time.Duration // for an ack
+	began   time.Time
+	spare   []*inFlight // of the goroutine that hands over
 
 	mu             sync.Mutex
 	back           []*inFlight // returned by acks, taken over by spare as a whole
@@ -30,6 +32,7 @@ type tracker struct {
 	quorum, voters int
 	err            error
 	last           time.Time
+	patientUntil   time.Time // a large record may be on its way until then
 
 	// Lines that are not acknowledged; 0: none.
 	failedFrom               int // the first one
@@ -56,6 +59,9 @@ func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFu
 	t.mu.Lock()
 	t.handed++
 	t.read += int64(length) + 1
+	if more := link.AllowRecord(value, t.timeout) - t.timeout; more > 0 && time.Until(t.patientUntil) < more {
+		t.patientUntil = time.Now().Add(more)
+	}
 	if len(t.spare) == 0 {
 		t.spare, t.back = t.back, t.spare
 	}
@@ -179,12 +185,15 @@ func (t *tracker) progress() (done int64, text string) {
 
 // watch ends everything when something is in flight and no ack has come for so long. The function it
 // returns stops the watch.
-func (t *tracker) watch(timeout time.Duration, cancel context.CancelCauseFunc) (stop func()) {
-	return bench.Watch(timeout, func() (handed, acked uint64) {
+func (t *tracker) watch(cancel context.CancelCauseFunc) (stop func()) {
+	return bench.Watch(t.timeout, func() (handed, acked uint64) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		if time.Now().Before(t.patientUntil) {
+			return t.acked, t.acked
+		}
 		return t.handed, t.acked
-	}, func() { cancel(noAck(timeout)) })
+	}, func() { cancel(noAck(t.timeout)) })
 }
 
 func noAck(timeout time.Duration) error {

@@ -75,7 +75,8 @@ const subExample = `  tidewire sub orders.new
   tidewire sub 'jobs.>' --queue workers --count 1
   tidewire sub '>' --format '%t %s %o %v\n' --from next
   tidewire sub 'orders.>' --from 2h --until 1h
-  tidewire sub '>' --partition orders/3 --from 4711 --until 4711 --json`
+  tidewire sub '>' --partition orders/3 --from 4711 --until 4711 --json
+  tidewire sub pictures.cat --last 1 --count 1 --format %v > cat.png`
 
 type sub struct {
 	*cli.Connection

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -78,10 +77,7 @@ the node setting tiering.store names. Clients read them as before, and the limit
 			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, "stream")
-				if err == nil {
-					err = setRemaining(ctx, cn, settings, &j)
-				}
+				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, settings.remaining(), "stream")
 				if err != nil {
 					return err
 				}
@@ -101,25 +97,15 @@ the node setting tiering.store names. Clients read them as before, and the limit
 	return c
 }
 
-// setRemaining gives a new stream the settings that the native protocol cannot set.
-func setRemaining(ctx context.Context, cn *cli.Connection, settings settingFlags, j *streamops.StreamJSON) error {
-	settings = slices.DeleteFunc(slices.Clone(settings), func(f *settingFlag) bool { return f.Native || !f.given })
-	if len(settings) == 0 {
-		return nil
+// remaining returns the given settings that the native protocol cannot set.
+func (all settingFlags) remaining() streamops.Settings {
+	all = slices.DeleteFunc(slices.Clone(all), func(f *settingFlag) bool { return f.Native || !f.given })
+	more := streamops.Settings{Values: new(adminv1.Stream)}
+	more.Paths = all.applyTo(more.Values)
+	for _, f := range all {
+		more.Flags = append(more.Flags, "--"+f.Flag())
 	}
-	var flags []string
-	for _, f := range settings {
-		flags = append(flags, "--"+f.Flag())
-	}
-	with := &adminv1.Stream{Name: j.Name}
-	change := &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: &fieldmaskpb.FieldMask{Paths: settings.applyTo(with)}}
-	failed := "stream " + j.Name + " exists, but does not have this " + strings.Join(flags, " and ")
-	return cn.Admin(ctx, failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.UpdateStream(ctx, change)
-		j.SetSettings(got.GetStream())
-		j.SetTiering(got.GetStream())
-		return err
-	})
+	return more
 }
 
 // spreadOver says how many partitions a stream has, and on how many nodes.
