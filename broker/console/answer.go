@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// mostRequestBytes has room for the largest record in base64.
+	// mostRequestBytes has room for a record of 1 MiB in base64.
 	mostRequestBytes = 2 * wire.MaxBatch
 	// elementBytes is about what an object or an element of a list needs when it is decoded.
 	elementBytes = 64
@@ -58,7 +58,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		refuseFull(w, err)
 		return
 	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: a record can have at most 1 MiB"})
+		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: the console publishes records of up to 1 MiB, and `tidewire pub SUBJECT --whole < FILE` larger ones"})
 		return
 	} else if err != nil {
 		answer(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})

@@ -49,7 +49,7 @@ func (c *Console) allCalls() map[string]call {
 		"Search":             callOf(logv1.LogService_Consume_FullMethodName, c.search),
 		"ListDeadLetters":    callOf(logv1.LogService_Consume_FullMethodName, c.listDeadLetters),
 		"ListKeys":           callOf(logv1.LogService_Consume_FullMethodName, c.listKeys),
-		"GetValue":           callOf(logv1.LogService_GetValue_FullMethodName, c.log.GetValue),
+		"GetValue":           callOf(logv1.LogService_GetValue_FullMethodName, c.keyValue),
 		"GetHistory":         callOf(logv1.LogService_GetHistory_FullMethodName, c.keyHistory),
 		"Produce":            callOf(logv1.LogService_Produce_FullMethodName, c.produce),
 	}

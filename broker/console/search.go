@@ -89,6 +89,23 @@ func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*found, error) 
 		}})
 }
 
+// value is the current value of a key. Its entry has the first logapi.PieceBytes.
+type value struct {
+	Entry      *message `json:"entry,omitempty"`
+	ValueBytes int      `json:"valueBytes"`
+}
+
+func (c *Console) keyValue(ctx context.Context, r *logv1.GetValueRequest) (*value, error) {
+	got, err := c.log.GetValue(ctx, r)
+	e := got.GetEntry()
+	if err != nil || e == nil {
+		return new(value), err
+	}
+	size := len(e.Value)
+	e.Value = e.Value[:min(size, logapi.PieceBytes)]
+	return &value{&message{e}, size}, nil
+}
+
 // revision is one entry in the history of a key.
 type revision struct {
 	Revision   uint64    `json:"revision,string"`

@@ -54,6 +54,16 @@ var formFields = map[string]formField{
 		st.Retention.MaxRecords, err = units.ParseCount(cmp.Or(text, "0"))
 		return err
 	}},
+	"maxRecordBytes": {"max_record_bytes", func(st *adminv1.Stream) string {
+		return unlessZero(uint64(st.MaxRecordBytes), bytesText)
+	}, func(st *adminv1.Stream, text string) error {
+		n, err := units.ParseBytes(cmp.Or(text, "0"))
+		if err == nil && n > wire.MaxRecord {
+			return fmt.Errorf("give at most %s", bytesText(wire.MaxRecord))
+		}
+		st.MaxRecordBytes = uint32(n)
+		return err
+	}},
 }
 
 // countField is a field for a number from 1 to most.

@@ -40,7 +40,7 @@ type consoleHit struct {
 		Key, Value []byte
 		Headers    []client.Header
 	}
-	ValueStart, KeyBytes int
+	ValueStart, ValueBytes, KeyBytes int
 }
 
 // allHits returns the hits of all pages of a search, none of which may have more than 100.
@@ -88,6 +88,30 @@ func TestConsoleCalls(t *testing.T) {
 		hits := allHits(t, Browse(t, n), "Search", object{"stream": "texts", "text": []byte("needle"), "limit": 10})
 		if len(hits) != 1 || string(hits[0].Record.Value) != strings.Repeat("€", 10)+"needle" || hits[0].ValueStart != 299_970 {
 			t.Errorf("%+v", hits)
+		}
+	})
+
+	t.Run("a large value comes in pieces", func(t *testing.T) {
+		b, value := Browse(t, n), []byte(strings.Repeat("0123456789", wire.MaxBatch/10+5))
+		create(t, cluster.StreamSpec{Name: "files", KeepLatest: 1, RecordLimit: wire.MaxRecord})
+		publish(t, client.Message{Subject: "files", Key: []byte("k"), Value: value})
+		for start, want := range map[int][]byte{0: value[:wire.MaxBatch], wire.MaxBatch: value[wire.MaxBatch:], wire.MaxRecord: nil} {
+			hits := allHits(t, b, "Search", object{"stream": "files", "whole": true, "limit": 1, "at": object{"0": 0}, "valueStart": start})
+			if len(hits) != 1 || !slices.Equal(hits[0].Record.Value, want) || hits[0].ValueBytes != len(value) {
+				t.Errorf("the piece at %d is wrong", start)
+			}
+		}
+		got := ask[struct {
+			Entry      struct{ Value []byte }
+			ValueBytes int
+		}](t, b, "GetValue", object{"stream": "files", "key": []byte("k")}, http.StatusOK)
+		if !slices.Equal(got.Entry.Value, value[:wire.MaxBatch]) || got.ValueBytes != len(value) {
+			t.Errorf("the key has %d of %d bytes", len(got.Entry.Value), got.ValueBytes)
+		}
+		refused := ask[struct{ Message string }](t, b, "Produce", object{"message": object{"subject": "files", "value": make([]byte, 2<<20)}},
+			http.StatusRequestEntityTooLarge)
+		if !strings.Contains(refused.Message, "tidewire pub") {
+			t.Error(refused.Message)
 		}
 	})
 
@@ -214,8 +238,10 @@ func TestConsoleCalls(t *testing.T) {
 			return ask[parsed](t, b, "ParseStream", form{"shop", etag, settings}, http.StatusOK).Request
 		}
 		saved := func() form { return ask[form](t, b, "StreamForm", object{"name": "shop"}, http.StatusOK) }
-		settings := map[string]string{"subjects": "shop.> returns.>", "partitions": "1", "replicas": "1", "keepLatest": "", "maxAge": "7d", "maxBytes": "10GiB", "maxRecords": ""}
-		ask[object](t, b, "CreateStream", request("", map[string]string{"subjects": " shop.>  returns.>", "maxAge": "1 week", "maxBytes": "10 GiB"}), http.StatusOK)
+		settings := map[string]string{"subjects": "shop.> returns.>", "partitions": "1", "replicas": "1", "keepLatest": "", "maxAge": "7d", "maxBytes": "10GiB", "maxRecords": "",
+			"maxRecordBytes": "2MiB"}
+		ask[object](t, b, "CreateStream", request("", map[string]string{"subjects": " shop.>  returns.>", "maxAge": "1 week", "maxBytes": "10 GiB",
+			"maxRecordBytes": "2 MiB"}), http.StatusOK)
 		first := saved()
 		if !maps.Equal(first.Settings, settings) {
 			t.Errorf("%q", first.Settings)
@@ -240,7 +266,8 @@ func TestConsoleCalls(t *testing.T) {
 			t.Errorf("%s: %q", late.Reason, saved().Settings)
 		}
 
-		wrong := map[string]string{"subjects": "a..b", "partitions": "0", "replicas": "many", "keepLatest": "65", "maxAge": "-1h", "maxBytes": "1 truck", "maxRecords": "1.5"}
+		wrong := map[string]string{"subjects": "a..b", "partitions": "0", "replicas": "many", "keepLatest": "65", "maxAge": "-1h", "maxBytes": "1 truck", "maxRecords": "1.5",
+			"maxRecordBytes": "17MiB"}
 		if got := ask[parsed](t, b, "ParseStream", form{"a b", "", wrong}, http.StatusOK); got.Request != nil || len(got.Fields) != len(wrong)+1 {
 			t.Errorf("%+v", got)
 		}

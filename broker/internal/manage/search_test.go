@@ -21,6 +21,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // intercept makes a call as the console does.
@@ -189,5 +190,69 @@ func TestSearchFindsKeyThatChanges(t *testing.T) {
 	}})
 	if err != nil || len(found.Hits) != 2 || found.Hits[1].Offset != 2 || len(found.Next) > 0 {
 		t.Error(found, err)
+	}
+}
+
+// A backward search does not read a whole window of large records before it answers. Its pages still have each record.
+func TestSearchAmongLargeRecords(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "files", RecordLimit: wire.MaxRecord})
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	const large = wire.MaxBatch + 1
+	for _, size := range []int{1, large, 1, large, large, large, 1} {
+		if _, err := c.Publish(t.Context(), client.Message{Subject: "files", Value: make([]byte, size)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var pages [][]uint64
+	for q := (logapi.Search{Stream: "files", Backward: true, Limit: 50}); len(pages) == 0 || len(q.At) > 0; {
+		found, err := search(t, n, q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var page []uint64
+		for _, h := range found.Hits {
+			page = append(page, h.Offset)
+		}
+		pages, q.At = append(pages, page), found.Next
+	}
+	if len(pages[0]) != 1 || !slices.Equal(slices.Concat(pages...), []uint64{6, 5, 4, 3, 2, 1, 0}) {
+		t.Errorf("the pages are %v", pages)
+	}
+}
+
+// A search that is out of time does not read a large record in each of many partitions.
+func TestSearchLeavesPartitionsWithLargeRecordsToLaterPages(t *testing.T) {
+	t.Parallel()
+	const partitions = 10 // more than a search reads at a time
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "files", Partitions: partitions, RecordLimit: wire.MaxRecord})
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for i := range uint32(partitions) {
+		if _, err := c.Publish(t.Context(), client.Message{Subject: "files", Placement: client.ToPartition(i), Value: make([]byte, wire.MaxBatch+1)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, backward := range []bool{false, true} {
+		hits, pages := 0, 0
+		for q := (logapi.Search{Stream: "files", Backward: backward, Limit: 50}); pages == 0 || len(q.At) > 0; pages++ {
+			found, err := search(t, n, q)
+			if err != nil {
+				t.Fatal(err)
+			}
+			hits, q.At = hits+len(found.Hits), found.Next
+		}
+		if hits != partitions || pages < 2 {
+			t.Errorf("backward %v: %d hits in %d pages", backward, hits, pages)
+		}
 	}
 }

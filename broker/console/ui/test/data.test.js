@@ -50,6 +50,28 @@ test('three nodes', async (t) => {
     }
   })
 
+  await t.test('a large value is shown in part, and saved whole', async (t) => {
+    const text = Array.from({ length: 400_000 }, (_, i) => `${i + 1}\n`).join('')
+    node.sh(`tidewire kv create files --max-record-bytes 4MiB; seq 400000 | tidewire kv put files numbers -`)
+    for (const [place, table] of [['records?stream=files', 'Records'], ['store?name=files', 'Keys']]) {
+      const page = await open(t, node, place)
+      await page.getByRole('table', { name: table }).getByRole('row').nth(1).getByRole('button').click()
+      await page.getByText('These are the first 128 KiB').waitFor()
+      assert.equal(await value(page).textContent(), text.slice(0, 128 << 10))
+      await inspect(page, `large-${table}`)
+      const [saved] = await Promise.all([page.waitForEvent('download'), click(page, 'Save the value')])
+      assert.ok(Buffer.concat(await (await saved.createReadStream()).toArray()).toString() === text)
+    }
+    const page = await open(t, node, 'edit-stream?name=files')
+    assert.equal(await field(page, 'Largest record').inputValue(), '4MiB')
+    await field(page, 'Largest record').fill('16MiB')
+    await inspect(page, 'large-form')
+    await click(page, 'Save')
+    await page.getByText(/^16(\.0)? MiB$/).waitFor()
+    assert.equal(show('files').max_record_bytes, 16 << 20)
+    node.sh('tidewire stream rm files --purge --yes')
+  })
+
   await t.test('dead letters are listed, and published again after a preview', async (t) => {
     node.sh(queue)
     const page = await open(t, node, 'consumer?name=workers')

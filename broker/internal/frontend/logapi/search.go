@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -29,7 +30,11 @@ const (
 	mostSearches   = 4   // that run at a time; the others wait
 	previewBytes   = 256 // of a key or a value, unless the search asks for whole records
 	leadBytes      = 32  // of a preview, before the text that the search has found
+	largeInWindow  = 2   // large records that a backward search reads before it tries a smaller window
 )
+
+// PieceBytes is how much of a value a search for a whole record returns. Only a large record has more.
+const PieceBytes = wire.MaxBatch
 
 // Search asks for a page of the records of one stream.
 type Search struct {
@@ -52,11 +57,13 @@ type Search struct {
 	// below it.
 	At    map[uint32]uint64 `json:"at"`
 	Limit int               `json:"limit"` // records, 1 to mostFound
-	// Whole asks for one record with its headers and all its bytes.
-	Whole bool `json:"whole"`
+	// Whole asks for one record with its key and headers, and PieceBytes of its value from ValueStart on.
+	Whole      bool   `json:"whole"`
+	ValueStart uint32 `json:"valueStart"`
 	// PastLosses continues after lost records, and lists them in Found.Losses. Otherwise they end the search with an error.
 	PastLosses bool `json:"-"`
-	// Patience is how long the search goes on if it finds too few records. It always makes one step in each partition.
+	// Patience is how long the search goes on if it finds too few records. It makes one step in each partition, unless
+	// it has met large records.
 	Patience time.Duration `json:"-"`
 }
 
@@ -84,7 +91,7 @@ type Loss struct {
 type Hit struct {
 	*logv1.Record
 	ValueBytes int // size of the whole value
-	ValueStart int // where the preview begins in the value: shortly before Search.Text, or at 0
+	ValueStart int // where Value begins in the whole value. A preview begins shortly before Search.Text, or at 0
 	KeyBytes   int // size of the whole key
 
 	key string // the whole key, with Search.Newest
@@ -205,7 +212,7 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 	if len(numbers) > mostPartitions {
 		return nil, calls.BadField("partition", fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", mostPartitions, len(numbers)))
 	}
-	until := time.Now().Add(q.Patience)
+	until, heavy := time.Now().Add(q.Patience), new(atomic.Bool)
 	for _, number := range numbers {
 		if int64(number) >= int64(len(partitions)) {
 			return nil, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", q.Stream, len(partitions), number)}
@@ -215,7 +222,7 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 			return nil, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 				Message: fmt.Sprintf("partition %d of stream %s has no leader right now: choose another partition, or try again later", number, q.Stream)}
 		}
-		sc := &scan{Search: q, client: c, until: until, number: number, start: p.LogStart, end: p.HighWatermark}
+		sc := &scan{Search: q, client: c, until: until, heavy: heavy, number: number, start: p.LogStart, end: p.HighWatermark}
 		if at, given := q.At[number]; given && q.Backward {
 			sc.end = min(sc.end, at)
 		} else if given {
@@ -269,11 +276,13 @@ func (q *Search) precedes(a, b Hit) bool {
 type scan struct {
 	*Search
 	client     *client.Client
-	until      time.Time // the scan begins no step after this time, except the first
+	until      time.Time    // the scan begins no step after this time, except the first
+	heavy      *atomic.Bool // a scan of the search has made a step with a large record
 	number     uint32
 	start, end uint64 // the offsets that the scan has not passed
 	hits       []Hit  // in the order of the search
 	losses     []Loss
+	large      int // how many large records the scan has read in its current window
 }
 
 // Sizes of the steps. The first fetch is small, as most searches have no filter and need few records.
@@ -287,6 +296,18 @@ func (sc *scan) run(ctx context.Context) error {
 		return sc.backward(ctx)
 	}
 	return sc.forward(ctx)
+}
+
+func (sc *scan) late() bool { return !time.Now().Before(sc.until) }
+
+// yields reports whether the scan leaves even its first step to the next page. A large record in each of many partitions would take too long.
+func (sc *scan) yields() bool { return sc.late() && sc.heavy.Load() }
+
+// stepped notes the end of a step.
+func (sc *scan) stepped() {
+	if sc.large > 0 {
+		sc.heavy.Store(true)
+	}
 }
 
 func (sc *scan) forward(ctx context.Context) error {
@@ -303,7 +324,7 @@ func (sc *scan) forward(ctx context.Context) error {
 			sc.start = got.Next
 		}
 	}
-	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit; size = wire.MaxBatch {
+	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit && !sc.yields(); size = wire.MaxBatch {
 		records, next, err := sc.read(ctx, sc.start, sc.end, size)
 		if err != nil {
 			return err
@@ -312,7 +333,7 @@ func (sc *scan) forward(ctx context.Context) error {
 			records, next = records[:room], records[room].Offset
 		}
 		sc.hits, sc.start = append(sc.hits, sc.hitsOf(records)...), next
-		if !time.Now().Before(sc.until) {
+		if sc.stepped(); sc.late() {
 			break
 		}
 	}
@@ -320,12 +341,19 @@ func (sc *scan) forward(ctx context.Context) error {
 }
 
 // backward reads windows of offsets, each before the last one and larger. A log can be read only forward, so it reads each window to its end.
+// Among large records that would take too long, so there a window has one offset.
 func (sc *scan) backward(ctx context.Context) error {
-	for window, first := uint64(sc.Limit), true; sc.start < sc.end && len(sc.hits) < sc.Limit; window, first = min(4*window, largestWindow), false {
+windows:
+	for window, first := uint64(sc.Limit), true; sc.start < sc.end && len(sc.hits) < sc.Limit; {
 		begin, room := sc.end-min(window, sc.end-sc.start), sc.Limit-len(sc.hits)
 		var newest []Hit
+		sc.large = 0
 		for at := begin; at < sc.end; {
-			if !first && !time.Now().Before(sc.until) {
+			if sc.large >= largeInWindow || sc.large > 0 && sc.late() {
+				window = 1
+				continue windows
+			}
+			if !first && sc.late() || sc.yields() {
 				return nil // the next page reads this window again
 			}
 			records, next, err := sc.read(ctx, at, sc.end, wire.MaxBatch)
@@ -345,7 +373,10 @@ func (sc *scan) backward(ctx context.Context) error {
 			})
 		}
 		slices.Reverse(newest)
-		sc.hits = append(sc.hits, newest...)
+		sc.stepped()
+		if sc.hits, first = append(sc.hits, newest...), false; sc.large == 0 {
+			window = min(4*window, largestWindow)
+		}
 	}
 	return nil
 }
@@ -372,7 +403,11 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 	}
 	records = got.Records[:0]
 	for i := range got.Records {
-		if r := &got.Records[i]; r.Offset < to && sc.fits(r) {
+		r := &got.Records[i]
+		if len(r.Value) > wire.MaxBatch && r.Offset < to {
+			sc.large++
+		}
+		if r.Offset < to && sc.fits(r) {
 			records = append(records, *r)
 		}
 	}
@@ -416,6 +451,9 @@ func (sc *scan) hitsOf(found []client.Record) []Hit {
 			hits[i].key = string(r.Key)
 		}
 		if sc.Whole {
+			hits[i].ValueStart = int(min(int64(sc.ValueStart), int64(len(r.Value))))
+			r.Value = r.Value[hits[i].ValueStart:]
+			r.Value = r.Value[:min(len(r.Value), PieceBytes)]
 			continue
 		}
 		hits[i].ValueStart = previewStart(r.Value, sc.Text)

@@ -8,6 +8,8 @@ import { href } from '../route.js'
 import { Session } from '../session.js'
 import { publishCommand } from '../shell.js'
 
+const mostPublished = 1 << 20 // bytes of a value
+
 // messageOf reads the form. It returns the message, or the error in the form.
 function messageOf({ subject, key, headers, value, encoding }) {
   try {
@@ -17,7 +19,9 @@ function messageOf({ subject, key, headers, value, encoding }) {
       return { name, value: text }
     })
     if (encoding === 'json') JSON.parse(value)
-    return { message: { subject: subject.trim(), key, headers: named, value: encoding === 'hex' ? fromHex(value) : fromText(value) } }
+    const bytes = encoding === 'hex' ? fromHex(value) : fromText(value)
+    if (bytes.length > mostPublished) throw new Error('the console publishes values of up to 1 MiB: put a larger one into a file, and run `tidewire pub SUBJECT --whole < FILE`')
+    return { message: { subject: subject.trim(), key, headers: named, value: bytes } }
   } catch (error) {
     return { error: error instanceof SyntaxError ? new Error(`the value is not JSON: ${error.message}`) : error }
   }

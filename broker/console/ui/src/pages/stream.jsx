@@ -67,6 +67,7 @@ export function Stream({ params: { name = '' } }) {
                   stream.tiering && ['In object storage', size(look.archived)],
                   ['Acks', `after fsync on ${Math.floor(stream.replicas / 2) + 1} of ${stream.replicas}`],
                   ['Keeps', keeps(stream)],
+                  ['Largest record', size(stream.maxRecordBytes || 1 << 20)],
                   ['Created', clock(stream.createTime).slice(0, 16)],
                 ]} />
               </div>

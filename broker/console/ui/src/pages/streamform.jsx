@@ -8,7 +8,7 @@ import { go, href } from '../route.js'
 import { Session } from '../session.js'
 import { streamCommand } from '../shell.js'
 
-const blank = { subjects: '', partitions: '', replicas: '', maxAge: '', maxBytes: '', maxRecords: '', keepLatest: '' }
+const blank = { subjects: '', partitions: '', replicas: '', maxAge: '', maxBytes: '', maxRecords: '', maxRecordBytes: '', keepLatest: '' }
 
 export const NewStream = ({ params }) => <Page title="New stream"><Form saved={blank} first={params.kind === 'store' ? { keepLatest: '1' } : {}} /></Page>
 
@@ -74,12 +74,12 @@ function Form({ stream, etag, saved, first, reload }) {
     setTyped((t) => ({ ...t, [field]: text }))
     forget()
   }
-  const field = (key, hint) => ({
+  const field = (key, hint, unset = 'no limit') => ({
     value: typed[key] ?? saved[key],
     onValue: (text) => type(key, text),
     readOnly: action.busy,
     error: problems[key],
-    hint: !creating && key in changes ? `${hint} Currently: ${saved[key] || 'no limit'}.` : hint,
+    hint: !creating && key in changes ? `${hint} Currently: ${saved[key] || unset}.` : hint,
   })
   const [store, setStore] = useState(Boolean(first.keepLatest || saved.keepLatest))
   const choose = (kind) => {
@@ -101,6 +101,7 @@ function Form({ stream, etag, saved, first, reload }) {
           <Field label="Subjects" wide placeholder={creating ? `${name || 'NAME'} ${name || 'NAME'}.>` : ''} {...field('subjects', `Filters with blanks between them. They may have * and >.${store ? ' A bucket needs its own name among them.' : ''}`)} />
           <Field label="Partitions" placeholder={creating ? '1' : ''} {...field('partitions', store ? 'Their number cannot change later.' : 'Their number can only grow.')} />
           <Field label="Replicas" placeholder={creating ? '3, or all nodes if fewer' : ''} {...field('replicas', 'The number of nodes that store each partition.')} />
+          <Field label="Largest record" placeholder="1MiB" {...field('maxRecordBytes', 'That clients may publish, at most 16MiB.', '1MiB')} />
         </div>
         <h2 class="group">Retention</h2>
         <div class="settings">

@@ -6,7 +6,7 @@ import { usePoll } from '../poll.js'
 import { Session } from '../session.js'
 import { keyCommand } from '../shell.js'
 import { Command } from './command.jsx'
-import { Badge, Dialog, Facts, Loaded } from './page.jsx'
+import { Badge, Dialog, Facts, Failure, Loaded } from './page.jsx'
 import { Preview, Value, wholeRecord } from './record.jsx'
 import { Table } from './table.jsx'
 
@@ -18,8 +18,11 @@ export function KeyDialog({ record, cut, onClose }) {
   const { stream } = record
   const got = usePoll(async (signal) => {
     const { key } = cut ? await wholeRecord(record, signal) : record
-    const [{ entry }, history] = await Promise.all(['GetValue', 'GetHistory'].map((name) => call(name, { stream, key }, signal)))
-    return { key, entry, history: history.reverse() }
+    const [{ entry, valueBytes }, history] = await Promise.all([
+      call('GetValue', { stream, key }, signal),
+      call('GetHistory', { stream, key }, signal).then((all) => ({ rows: all.reverse() }), (error) => ({ error })), // large values may be too many
+    ])
+    return { key, entry, valueBytes, history }
   }, 'key', 0)
   const [chosen, setChosen] = useState() // an entry of the history
   const older = usePoll((signal) => chosen && wholeRecord({ ...record, offset: chosen.revision }, signal), chosen?.revision, 0)
@@ -29,25 +32,27 @@ export function KeyDialog({ record, cut, onClose }) {
     { title: 'Value', class: 'grow', cell: valueCell },
     { title: 'Size', class: 'number minor', cell: (e) => size(e.valueBytes) },
   ]
-  const value = (base64, revision) => <Value key={revision} base64={base64} file={`${stream}-${record.partition}-${revision}`} />
+  const value = (found) => <Value key={found.offset} record={found} />
   return (
     <Dialog title={`A key of ${stream}`} onClose={onClose}>
       <Loaded from={got}>
-        {({ key, entry, history }) => {
+        {({ key, entry, valueBytes, history }) => {
           const shown = chosen ?? entry
           const isOlder = shown?.revision !== entry?.revision
           const line = keyCommand(server, 'kv history', stream, fromBase64(key))
           return (
             <>
               {!entry && <p class="notice note">The key has no value: it was deleted, or its value has expired.</p>}
-              {isOlder ? <Loaded from={older}>{(r) => value(r.value, r.offset)}</Loaded> : entry && value(entry.value, entry.revision)}
+              {isOlder ? <Loaded from={older}>{value}</Loaded> : entry && value({ ...record, offset: entry.revision, value: entry.value, valueBytes })}
               <Facts of={[
                 ['Key', <code>{brief(key)}</code>],
                 shown && ['Revision', <span role="status">{shown.revision} {isOlder && <Badge level="warning">not the current value</Badge>}</span>],
                 shown && ['Changed', clock(shown.time)],
               ]} />
               <h3>History</h3>
-              <Table label="History" columns={columns} rows={history} id={(e) => e.revision} empty="The bucket has no values of this key." />
+              {history.error
+                ? <Failure error={history.error} />
+                : <Table label="History" columns={columns} rows={history.rows} id={(e) => e.revision} empty="The bucket has no values of this key." />}
               {line && <Command line={line} />}
             </>
           )
