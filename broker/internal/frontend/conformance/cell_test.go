@@ -318,7 +318,7 @@ func (c *cell) finds(want ...string) {
 		want = slices.DeleteFunc(want, func(v string) bool { return v != target })
 	}
 	if got, err := c.do(); err != nil || !slices.Equal(got, want) {
-		c.t.Errorf("%s through %s gets %q, %v; want %q", c.op, c.door.describe().name, got, err, want)
+		c.t.Errorf("%s through %s gets %.100q, %v; want %q", c.op, c.door.describe().name, got, err, want)
 	}
 }
 
@@ -364,7 +364,7 @@ func values(value []byte) []string {
 	if len(value) == 0 || strings.HasPrefix(string(value), filler) {
 		return nil
 	}
-	return []string{string(value)}
+	return []string{strings.TrimSuffix(string(value), padding)}
 }
 
 func ended(got []string) bool { return slices.Contains(got, last) }

@@ -33,8 +33,9 @@ var kafkaDoor = &adapter[*kafkaClient]{
 		lacks: map[operation]string{restore: "a client cannot choose offsets", newest: "a client reads by offset only",
 			erase: "a client can delete only the oldest records"},
 		beside: map[string]string{
-			"they concern the connection, and no stream": "ApiVersions DescribeCluster SASLHandshake SASLAuthenticate InitProducerID",
-			"they describe, and return no record":        "DescribeConfigs DescribeLogDirs ListGroups DescribeGroups",
+			"they concern the connection, and no stream":      "ApiVersions DescribeCluster SASLHandshake SASLAuthenticate InitProducerID",
+			"they describe, and return no record":             "DescribeConfigs DescribeLogDirs ListGroups DescribeGroups DescribeACLs ListPartitionReassignments",
+			"it changes where the records are, and not which": "AlterPartitionAssignments",
 		},
 	},
 	dial: dialKafka,

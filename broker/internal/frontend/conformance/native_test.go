@@ -35,13 +35,13 @@ var nativeDoor = &adapter[*native]{
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
 			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES HEALTH",
-			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED RAFT",
+			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED CONTINUE ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED RAFT",
 			"it describes, and returns no record":        "LAG PAUSED POLL",
 		},
 	},
 	dial: dialNative,
 	do: []way[*native]{
-		{route{publish, "Publish", "METADATA OPEN PUBLISH CLOSE"}, withID(func(n *native, c *cell) ([]string, error) {
+		{route{publish, "Publish", "METADATA OPEN ANNOUNCE PUBLISH CLOSE"}, withID(func(n *native, c *cell) ([]string, error) {
 			return nil, n.writing(c, func(ctx context.Context) error { _, err := n.Publish(ctx, c.record); return err })
 		})},
 		{route{put, "Put", "PUBLISH"}, withID(func(n *native, c *cell) ([]string, error) {
@@ -225,6 +225,7 @@ func batchOf(t *testing.T, m client.Message) []byte {
 	}
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
+	b.AllowLarge()
 	if err := b.Append(m.Subject, m.Key, m.Value, headers, time.Now().UnixMilli()); err != nil {
 		t.Fatal(err)
 	}

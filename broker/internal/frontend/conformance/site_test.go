@@ -21,6 +21,7 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/internal/nodeswitch"
 	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // site is a cluster that several behaviours share.
@@ -61,7 +62,7 @@ var sites = map[string]func(*testing.T) *site{
 
 func openDoors(c *env.Config) {
 	ServeNATS(c)
-	c.KafkaEnabled = true
+	c.KafkaEnabled, c.NATSMaxPayload = true, wire.MaxRecord
 	c.ConsoleMode, c.SegmentBytes = env.ConsoleWrite, 64<<10
 	c.HandshakeTimeout = Patience // many cells connect at the same time
 	c.Dev = c.Certs == ""         // otherwise a publish creates its stream

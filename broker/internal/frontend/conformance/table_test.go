@@ -139,6 +139,18 @@ var table = []behaviour{
 		not(oldDelay, only(restore)),
 		not(storesNothing, reads, removals, changes),
 	}},
+	{"large record", "cold", []row{
+		on(readsLarge, reads),
+		on(storesLarge, writes),
+		on(removesLarge, removals),
+		not("it moves no record", changes),
+	}},
+	{"record above the limit", "cold", []row{
+		on(refusesAboveLimit, only(publish, put)),
+		on(restoresAboveLimit, only(restore)),
+		on(readsAboveLimit, reads),
+		not(storesNothing, removals, changes),
+	}},
 	{"replaced certificate", "secure", []row{
 		on(replacesCertificate, reads, writes),
 		not(sharesNothing, removals, changes),
