@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // These flags replace choices of the seed.
@@ -89,7 +90,12 @@ func (r *trial) bootRandomCluster() {
 	if r.largestValue >= largeValueBytes {
 		segmentBytes *= 8 // a record may still be larger
 	}
-	r.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.TieringStore = segmentBytes, objects }
+	r.configure = func(_ *machine, c *env.Config) {
+		c.SegmentBytes, c.TieringStore = segmentBytes, objects
+		if r.huge() {
+			c.NATSMaxPayload = wire.MaxRecord
+		}
+	}
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
 	r.upgraded = pick(true, false) && !r.huge() // older formats have no large batches

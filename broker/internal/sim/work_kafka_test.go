@@ -41,11 +41,12 @@ func (r *trial) kafkaWork() {
 	}
 	partitions := r.takePartitions(2)
 	r.create(&adminv1.Stream{Name: "topic", Partitions: partitions})
-	producer, member := r.connectKafka(), r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("topic"))
+	producer := r.connectKafka(kgo.ProducerBatchMaxBytes(int32(max(2*r.largestValue, 1_000_000))))
+	member := r.connectKafka(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("topic"))
 	acked, seen := ledger{}, ledger{}
 	r.goWriter("the Kafka producer", func() {
 		for i := 0; r.pause(200 * time.Millisecond); i++ {
-			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%(keys*int(partitions))), Value: r.ordinaryValue(fmt.Sprint(i))}
+			record := &kgo.Record{Topic: "topic", Key: fmt.Append(nil, i%(keys*int(partitions))), Value: r.value(fmt.Sprint(i))}
 			producer.Produce(r.ctx, record, func(record *kgo.Record, err error) {
 				if r.ok(err, "Kafka produce") {
 					acked.addKafka(record)

@@ -35,7 +35,7 @@ func (r *trial) natsWork() {
 	r.goWriter("the NATS producer", func() {
 		for r.pause(200 * time.Millisecond) {
 			id := fmt.Sprint(len(acked)) // the same again after an error
-			if a, err := js.Publish(r.ctx, "n.x", r.ordinaryValue(id), jetstream.WithMsgID(id)); err == nil {
+			if a, err := js.Publish(r.ctx, "n.x", r.value(id), jetstream.WithMsgID(id)); err == nil {
 				acked[id] = place{0, a.Sequence}
 				r.counts["nats"]++
 			}
