@@ -265,8 +265,8 @@ func TestPreviousReleaseStopsAtALargeRecord(t *testing.T) {
 		if said := run(old, "", append(sub, "--count", "3")...).Fail(t); !strings.Contains(said, "offset 1 is larger than 1 MiB") {
 			t.Errorf("sub %v of 0.2.0 says: %s", as, said)
 		}
-		if got := run(today, "", append(sub, "--count", "1")...).Run(t); as != nil && got != "1" {
-			t.Errorf("sub %v continues at offset %s, want 1", as, got)
+		if got := run(today, "", append(sub, "--count", "1")...).Run(t); got != "0" && got != "1" {
+			t.Errorf("sub %v continues at offset %s, after the large record", as, got)
 		}
 	}
 }

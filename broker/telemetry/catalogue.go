@@ -78,7 +78,7 @@ var (
 	deliverRecords = define("tidewire_deliver_records_total", counter, "records", "Records that were sent to readers.", "kind")
 	deliverBytes   = define("tidewire_deliver_bytes_total", counter, "bytes", "Bytes of RECORDS frames that were sent to readers.", "kind")
 
-	memoryUsed  = define("tidewire_memory_used_bytes", gauge, "bytes", "Memory in use, by budget. publish: batches that are queued or in flight. hot: recent entries for readers. outbound: bytes that clients have not taken. inbound: incomplete frames. state: subscriptions, consumers and calls. transit: messages of gRPC, NATS and the console. prefetch: records that wait for gRPC and HTTP readers. index: subjects of streams, for NATS. keys: keys of KV buckets and compacted streams. large_in, large_out, large_transit: large records of producers, for readers, and in transit.", "budget")
+	memoryUsed  = define("tidewire_memory_used_bytes", gauge, "bytes", "Memory in use, by budget. publish: batches that are queued or in flight. hot: recent entries for readers. outbound: bytes that clients have not taken. inbound: incomplete frames. state: subscriptions, consumers and calls. transit: messages of gRPC, NATS and the console. prefetch: records that wait for gRPC and HTTP readers. index: subjects of streams, for NATS. keys: keys of KV buckets and compacted streams. large_in, large_out, large_transit, large_copy: large records of producers, for readers, in transit, and for copies.", "budget")
 	memoryLimit = define("tidewire_memory_limit_bytes", gauge, "bytes", "The limit of each budget of memory.", "budget")
 
 	diskFree       = define("tidewire_disk_free_bytes", gauge, "bytes", "Bytes free for this process on the file system of the data directory.")
