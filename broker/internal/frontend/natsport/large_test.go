@@ -192,12 +192,16 @@ func TestLowMaxMsgSizeCountsOnlyClientBytes(t *testing.T) {
 
 func TestLargeMessagesNeedFormat(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, OldDir(t), maxPayload(8<<20), BeforeUpgrade)
+	n := StartNode(t, OldDir(t), maxPayload(8<<20))
 	nc, js := natsGo(t, n)
 	s := must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "s", MaxMsgSize: 32 << 20}))
 	if size, limit := s.CachedInfo().Config.MaxMsgSize, n.Catalog.State().Stream("s").RecordLimit; size != 32<<20 || limit != 0 || nc.MaxPayload() != protocol.MaxPayload {
 		t.Errorf("max_msg_size is %d, the limit %d, and max_payload %d", size, limit, nc.MaxPayload())
 	}
+	if err := n.Catalog.Upgrade(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "the client learns the new max_payload", func() bool { return nc.MaxPayload() == 8<<20 })
 }
 
 func TestLargeMessagesWaitForMemory(t *testing.T) {
@@ -261,4 +265,20 @@ func TestMaxPayloadNamesSetting(t *testing.T) {
 	h := holderAt(t, StartNode(t, t.TempDir(), maxPayload(2<<20)))
 	h.Say(fmt.Sprintf("PUB a %d\r\n", 2<<20+1))
 	h.Expect("-ERR 'Maximum Payload Violation: the limit is 2097152 bytes, see the node setting nats.max-payload'")
+}
+
+// The second message is sent while the first request is open, and then fills the window alone.
+func TestFlowControlAfterLargeMessage(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), maxPayload(4<<20))
+	nc, js := natsGo(t, n)
+	must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "s"}))
+	for _, size := range []int{3 << 19, 3 << 20, 1} {
+		must(js.Publish(t.Context(), "s", make([]byte, size)))
+	}
+	sub := must(must(nc.JetStream(nats.MaxWait(Patience))).SubscribeSync("s", nats.EnableFlowControl(), nats.IdleHeartbeat(time.Hour)))
+	Eventually(t, "two messages have arrived", func() bool { count, _, _ := sub.Pending(); return count == 2 })
+	for range 3 {
+		must(sub.NextMsg(Patience))
+	}
 }
