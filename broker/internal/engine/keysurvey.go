@@ -82,7 +82,7 @@ func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (surveye
 	if p.Erasures.Expire.Load() {
 		return surveyed{Expires: true}, nil
 	}
-	return en.surveys.of(p.Group).step(p)
+	return en.surveys.of(p.Group).step(p, surveyStep)
 }
 
 // drain waits until all batches are committed that a leader has admitted under earlier settings of its stream.
@@ -145,8 +145,8 @@ func (s *keySurvey) add(key []byte) {
 	}
 }
 
-// step reads on, up to the high watermark or for surveyStep.
-func (s *keySurvey) step(p *replica.Partition) (got surveyed, err error) {
+// step reads on, up to the high watermark or until a chunk ends after limit.
+func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyed, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	high, start, began := p.High(), p.Start(), time.Now()
@@ -156,7 +156,7 @@ func (s *keySurvey) step(p *replica.Partition) (got surveyed, err error) {
 	}
 	reader := p.Reader(max(s.next, start))
 	defer reader.Close()
-	for reader.Position() < high && time.Since(began) < surveyStep {
+	for late := false; reader.Position() < high && !late; late = time.Since(began) >= limit {
 		chunk, err := reader.Next(high, replica.ChunkBytes)
 		if gap := replica.Unread(err); gap.Final() {
 			reader.Seek(gap.End)
