@@ -23,7 +23,8 @@ import (
 //
 //  1. The leaders read their partitions (keysurvey.go).
 //  2. The stream gets streamnotes.KeyCheck. Leaders hold back records without a key while it has that note.
-//  3. All nodes with a replica confirm that they know the note, because each of them may lead next.
+//  3. All nodes with a replica confirm that they know the note, because each of them may lead next. A node that
+//     restarts may forget it, and takes no records until its catalog has caught up (errCatalogBehind).
 //  4. The leaders read the records that have come since step 1.
 //  5. One command turns compaction on and removes the note, unless the stream has changed since step 2.
 //
@@ -183,9 +184,9 @@ func (p *Producer) keyRuleIn(st *cluster.Stream) keyRule {
 	return keyOptional
 }
 
-// admitKeyless applies the keyRule to the records of a batch.
-func (p *Producer) admitKeyless(b *wire.Batch, raw []byte) error {
-	st := p.part.Stream()
+// admitKeyless applies the keyRule to the records of a batch. st is from the catalog, because the partition of a node
+// that has just started may still lack a note that the node has confirmed.
+func (p *Producer) admitKeyless(st *cluster.Stream, b *wire.Batch, raw []byte) error {
 	p.admittedIn = st
 	rule := p.keyRuleIn(st)
 	switch {
@@ -206,7 +207,7 @@ func (p *Producer) holdBack() error {
 
 // enqueueLocked gives a batch to Raft, unless the keyRule has changed since its admission.
 func (p *Producer) enqueueLocked(batch *Batch, encoded []byte) error {
-	if st := p.part.Stream(); st != p.admittedIn && p.keyRuleIn(st) > p.keyRuleIn(p.admittedIn) {
+	if st := p.engine.LatestOf(p.part); st != p.admittedIn && p.keyRuleIn(st) > p.keyRuleIn(p.admittedIn) {
 		return p.holdBack()
 	}
 	return p.part.Raft.Enqueue(batch, encoded)

@@ -176,6 +176,33 @@ func TestKeylessRecordDoesNotOvertakeTheCheck(t *testing.T) {
 	}
 }
 
+// slowListener keeps the partitions from taking over a change of their stream.
+type slowListener struct {
+	replica.Listener
+	until <-chan struct{}
+}
+
+func (l slowListener) Narrow([]*replica.Partition, *cluster.Stream) { <-l.until }
+
+// A node that starts serves Kafka clients as soon as its catalog has caught up. Its partitions follow a moment later.
+func TestKeyRuleDoesNotWaitForThePartition(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	n.Replicas.Hooks.Listener = slowListener{n.Replicas.Hooks.Listener, t.Context().Done()}
+	if _, err := n.Catalog.UpdateStream(t.Context(), "users", cluster.StreamUpdate{KeepLatest: new(uint32(1)), Compact: true}); err != nil {
+		t.Fatal(err)
+	}
+	p, err := Operator(n).Open(&wire.Open{Stream: st.ID, MapVersion: st.MapVersion})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Kafka = true
+	_, err = p.Publish(new(engine.Workspace), [][]byte{Batch(t, 0, Message{Subject: "users"})})
+	if err == nil || !strings.Contains(err.Error(), "needs a key") {
+		t.Fatalf("got %v, want a refusal", err)
+	}
+}
+
 // The record is in the leader's queue, and not committed yet.
 func TestCheckSeesQueuedRecords(t *testing.T) {
 	nodes := StartCluster(t, 3)

@@ -120,15 +120,15 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if err := b.Verify(); err != nil {
 		return err
 	}
-	st := p.part.Stream()
-	if b.Large() { // the client may know of a higher limit before the partition does
-		st = p.engine.LatestOf(p.part)
+	st, latest := p.part.Stream(), p.engine.LatestOf(p.part)
+	if b.Large() || latest.Sealed { // the client may know of a higher limit or a seal before the partition does
+		st = latest
 	}
 	raw, err := p.gate.pass(w, st, b)
 	if err != nil {
 		return err
 	}
-	if err := p.admitKeyless(b, raw); err != nil {
+	if err := p.admitKeyless(latest, b, raw); err != nil {
 		return err
 	}
 	format := 0 // that the batch needs
@@ -168,6 +168,13 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	return err
 }
 
+// errCatalogBehind refuses records in a node that starts. After a crash, the node may lack a change of a stream that it has
+// confirmed, such as a seal or a key check.
+var errCatalogBehind = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
+	About: wire.About{Detail: wire.DetailStarting},
+	Message: "this node takes no records yet, because it has not caught up with a leader of the catalog since its start: " +
+		"try again. If this lasts, start the nodes that are down"}
+
 // writable returns an error unless a partition takes records at present.
 func (en *Engine) writable(part *replica.Partition) error {
 	if part.Gone.Load() {
@@ -177,6 +184,9 @@ func (en *Engine) writable(part *replica.Partition) error {
 	err := en.peers.CheckRoom(st, part.Number)
 	if err == nil && en.disk.Space.Full.Load() {
 		err = en.disk.Space.Refusal(len(st.Partitions[part.Number].Nodes) > 1)
+	}
+	if err == nil && en.Clustered && !en.CaughtUp.Load() {
+		err = errCatalogBehind
 	}
 	if err != nil { // if this node has handed the leadership over, the client must follow it
 		return cmp.Or(part.CheckLeads(), err)
