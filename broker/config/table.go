@@ -82,6 +82,8 @@ var table = finish([]Setting{
 		Doc: "create a missing topic when a Kafka client asks for it. The client's ACLs and quotas apply. Set it on all nodes; tidewire dev always does this"},
 	{Key: "kafka.partitions", Kind: Count, Min: 1, Max: cluster.MaxPartitions, field: func(c *Config) any { return &c.KafkaPartitions },
 		Doc: "`N` partitions for a new topic whose Kafka client names no number. Set it on all nodes"},
+	{Key: "kafka.rack-reads", Kind: Bool, field: func(c *Config) any { return &c.KafkaRackReads },
+		Doc: "send a Kafka consumer to a replica in the zone that its client.rack names. If that replica crashes, some clients stall for minutes. Set it on all nodes"},
 	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
 		Doc: "one more `ADDRESS` for Kafka clients. They learn the own addresses of the nodes there. It counts only with kafka.enabled"},
 	{Key: "kafka.group-expiry", Kind: Duration, None: true, Min: 1000 * ms, Max: 3650 * day, field: func(c *Config) any { return &c.KafkaGroupExpiry },

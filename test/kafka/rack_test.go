@@ -21,7 +21,7 @@ func TestOtherRack(t *testing.T) {
 	t.Parallel()
 	sw := harness.NewSwitch(t)
 	c := startCluster(t, harness.ClusterConfig{Switch: sw, Place: func(i int, node *harness.Config) {
-		node.Flags = append(node.Flags, "--node-zone", fmt.Sprint("zone-", i+1))
+		node.Flags = append(node.Flags, "--kafka-rack-reads", "--node-zone", fmt.Sprint("zone-", i+1))
 	}}, "")
 	bypassSwitch(t, c)
 	admin := kadm.NewClient(c.client)

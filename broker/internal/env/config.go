@@ -54,6 +54,9 @@ type Config struct {
 	// KafkaPartitions is the number of partitions of a new topic whose client names none. Default 1; at most
 	// cluster.MaxPartitions.
 	KafkaPartitions int
+	// KafkaRackReads makes a leader send a Kafka consumer to a replica in the zone that its client.rack names. If that
+	// replica crashes, some clients stall for minutes.
+	KafkaRackReads bool
 	// KafkaGroupExpiry is how long a Kafka group keeps its offsets without a member or a commit. All nodes of a cluster need
 	// the same value. Default: for ever.
 	KafkaGroupExpiry time.Duration

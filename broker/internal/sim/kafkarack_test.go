@@ -12,9 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
+
+func withRackReads(c *env.Config) { c.KafkaRackReads = true }
 
 // rackReader is franz-go with a rack. It reads stream a.
 type rackReader struct {
@@ -87,7 +90,7 @@ func TestKafkaReadsInItsRack(t *testing.T) {
 		"killed":      func(_ *world, follower *machine) { follower.kill() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, leader, follower := newZones(t)
+			w, leader, follower := newZones(t, withRackReads)
 			var options []kgo.Opt
 			if name == "killed" { // nothing else makes franz-go leave a dead follower
 				options = append(options, kgo.RecheckPreferredReplicaInterval(30*time.Second))
@@ -109,7 +112,7 @@ func TestKafkaReadsInItsRack(t *testing.T) {
 
 // A client may not reach the replica in its rack, or ignore that it was sent there.
 func TestKafkaLeaderServesWhoReturnsFromItsRack(t *testing.T) {
-	w, leader, follower := newZones(t)
+	w, leader, follower := newZones(t, withRackReads)
 	c := w.connectKafka(kgo.Rack(follower.zone()))
 	defer c.Close()
 	must(w.connect().Publish(w.ctx, client.Message{Subject: "a"}))
@@ -132,7 +135,7 @@ func TestKafkaLeaderServesWhoReturnsFromItsRack(t *testing.T) {
 }
 
 func TestKafkaReadsAtTheLeaderWithoutAReplicaInItsRack(t *testing.T) {
-	w, leader, follower := newZones(t)
+	w, leader, follower := newZones(t, withRackReads)
 	for _, rack := range []string{"elsewhere", leader.zone()} {
 		w.readInRack(rack).getsFrom(leader, 5*time.Second, 10)
 	}
@@ -142,4 +145,12 @@ func TestKafkaReadsAtTheLeaderWithoutAReplicaInItsRack(t *testing.T) {
 	w.ok(err, "update")
 	w.placeOn("a", uint64(leader.id))
 	r.getsFrom(leader, 20*time.Second, 10)
+}
+
+func TestKafkaIgnoresTheRackByDefault(t *testing.T) {
+	w, leader, follower := newZones(t)
+	r := w.readInRack(follower.zone())
+	r.getsFrom(leader, 5*time.Second, 10)
+	follower.kill()
+	r.getsFrom(leader, 5*time.Second, 10)
 }

@@ -20,9 +20,14 @@ import (
 func (m *machine) zone() string { return fmt.Sprint("zone-", m.id) }
 
 // newZones returns a cluster with a zone for each node, and the leader and a follower of its stream a.
-func newZones(t *testing.T) (w *world, leader, follower *machine) {
+func newZones(t *testing.T, options ...func(*env.Config)) (w *world, leader, follower *machine) {
 	w = newWorld(t)
-	w.configure = func(m *machine, cfg *env.Config) { cfg.Zone = m.zone() }
+	w.configure = func(m *machine, cfg *env.Config) {
+		cfg.Zone = m.zone()
+		for _, set := range options {
+			set(cfg)
+		}
+	}
 	w.boot(3)
 	w.create(&adminv1.Stream{Name: "a"})
 	time.Sleep(10 * time.Second)

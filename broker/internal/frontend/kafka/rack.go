@@ -16,6 +16,10 @@ import (
 // A client whose client.rack is the zone of a node reads from a replica there (KIP-392). The leader names that replica in
 // place of records. A follower that cannot serve the client names the leader in the same way: after an error, franz-go
 // would stay with the follower for half an hour.
+//
+// It needs KafkaRackReads, because no live node can call back the readers of a follower that has crashed. librdkafka
+// leaves it only after 5 minutes, or if Metadata names another leader (rd_kafka_toppar_leader_update). A new leader
+// epoch, a missing broker and offline replicas do not count there.
 
 const (
 	// redirectPause is the least time between two redirects of a partition on one connection, unless they go to the leader.
@@ -35,8 +39,11 @@ func (d *Door) AwaitRackReaders(ctx context.Context) {
 	}
 }
 
-// zoneOf returns the rack of a client if a node has that zone, and otherwise "".
+// zoneOf returns the rack of a client if it may read there and a node has that zone, and otherwise "".
 func (d *Door) zoneOf(rack string) string {
+	if !d.Config().KafkaRackReads {
+		return ""
+	}
 	for _, n := range d.Catalog.State().Nodes {
 		if n.Zone == rack {
 			return rack
