@@ -106,6 +106,12 @@ func (p *Partition) alone(me raft.ServerID) bool {
 // Leads reports whether this replica leads, as far as it knows.
 func (p *Partition) Leads() bool { return p.Raft.IsLeader() }
 
+// Leader returns the server that leads, as far as this replica knows; "" if it knows none.
+func (p *Partition) Leader() raft.ServerID {
+	leader, _ := p.Raft.Leader()
+	return leader
+}
+
 // NotLeader returns the error that has a client look for the leader of the partition again.
 func (p *Partition) NotLeader() error { return &raft.NotLeaderError{Group: p.Group} }
 

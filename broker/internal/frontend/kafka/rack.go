@@ -86,7 +86,7 @@ func (d *Door) leaderElsewhere(p *replica.Partition) uint64 {
 	if p == nil || p.Gone.Load() {
 		return 0
 	}
-	if leader, _ := p.Raft.Leader(); slices.Contains(d.peers.WorkingServers(), leader) {
+	if leader := p.Leader(); slices.Contains(d.peers.WorkingServers(), leader) {
 		return d.replicas.NodeOf(leader)
 	}
 	return 0
