@@ -44,6 +44,7 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 	err = s.gate.Serve(ctx, gated, func(ctx context.Context) (err error) {
 		gated.Received(request)
 		if c := h2flow.CallOf(ctx); c != nil && readsRecords(request) {
+			gated.Transit = c.Transit()
 			answer, err = c.Read(ctx, func() (any, error) { return handler(ctx, request) })
 		} else {
 			answer, err = handler(ctx, request)

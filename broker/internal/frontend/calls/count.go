@@ -49,11 +49,25 @@ func (c *Call) read(ctx context.Context, records, bytes int) error {
 	if records == 0 {
 		return nil
 	}
-	if c.meter.Await(ctx, quota.Read, nil) != nil {
-		return context.Cause(ctx)
+	if err := c.AwaitReadQuota(ctx); err != nil {
+		return err
 	}
 	c.meter.Charge(quota.Read, records, bytes)
 	c.client.Read(records, bytes)
+	return nil
+}
+
+// AwaitReadQuota waits until the client may read. A call for which a large answer has got its memory does not wait again,
+// or others would wait for that memory meanwhile. The client's next call waits instead.
+func (c *Call) AwaitReadQuota(ctx context.Context) error {
+	if c.Transit != nil && !c.Lasts {
+		if large, _ := c.Transit.HasLarge(); large {
+			return nil
+		}
+	}
+	if c.meter.Await(ctx, quota.Read, nil) != nil {
+		return context.Cause(ctx)
+	}
 	return nil
 }
 

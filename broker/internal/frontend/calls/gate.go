@@ -99,6 +99,7 @@ type Call struct {
 	Lasts         bool     // it is a stream, and has no deadline
 	// Authorize returns an error if the caller may not make the call. nil: every client may that the node knows.
 	Authorize func(*auth.Identity) error
+	Transit   *memory.Account // has the request and the answer; may be nil
 
 	id     *auth.Identity
 	client *roster.Client // nil unless the call is about records

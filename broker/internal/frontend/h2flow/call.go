@@ -186,6 +186,9 @@ func elements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
 // answerCopies is how often the node holds a large answer at once: decoded and encoded.
 const answerCopies = 2
 
+// Transit returns the account of the call's messages.
+func (c *Call) Transit() *memory.Account { return c.transit }
+
 // Read returns the answer of a handler that reads records. It may call the handler again, after a wait for memory.
 func (c *Call) Read(ctx context.Context, handle func() (any, error)) (any, error) {
 	return memory.ReadLarge(ctx, c.transit, answerCopies, func() (answer any, size int, err error) {

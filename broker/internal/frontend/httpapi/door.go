@@ -70,6 +70,7 @@ func (d *Door) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
 	}
 	x := &exchange{Door: d, conn: c, from: calls.Call{Conn: s.(*calls.Conn)}, w: w, r: r, held: d.env.Memory.Transit.Open()}
 	defer x.held.Close()
+	x.from.Transit = x.held
 	if err := x.serve(); err != nil {
 		x.fail(x.failureOf(err))
 	}

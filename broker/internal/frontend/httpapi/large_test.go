@@ -9,9 +9,13 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -49,5 +53,24 @@ func TestBodyAboveTheLimitIsRefusedBeforeItArrives(t *testing.T) {
 	}
 	if body, _ := io.ReadAll(got.Body); got.StatusCode != 413 || !strings.Contains(string(body), `3000000 bytes, and max_record_bytes of stream \"a\" is 2097152`) {
 		t.Errorf("got %d %s", got.StatusCode, body)
+	}
+}
+
+func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
+	n, u := visitSecure(t, func(*env.Config) {})
+	shop, large := team(t, n, cluster.StreamSpec{Name: "shop", KeepLatest: 1, RecordLimit: 4 << 20}), strings.Repeat("x", 2<<20)
+	u.do(200, "PUT /v1/kv/shop/large", large, shop...)
+	setQuota(t, n, "shop", auth.Amounts{auth.ReadBytes: 1000})
+	line := &n.Memory.LargeTransit
+	others := line.Hold(int(line.Limit()))
+	var meanwhile sync.WaitGroup
+	meanwhile.Go(func() {
+		defer others.Release()
+		Eventually(t, "the request waits for memory", line.Crowded)
+		n.Usage.Meter("shop").Charge(quota.Read, 1, len(large)) // as another request of the client would
+	})
+	defer meanwhile.Wait()
+	if got := u.do(200, "GET /v1/kv/shop/large", "", shop...); got.body != large {
+		t.Errorf("got %d bytes", len(got.body))
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -74,8 +73,10 @@ func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, 
 		return inside.ErrStopping
 	default:
 	}
-	if use == inside.Requests && action == auth.Read && calls.Of(ctx).Meter().Await(ctx, quota.Read, nil) != nil { // before it needs memory
-		return context.Cause(ctx)
+	if use == inside.Requests && action == auth.Read {
+		if err := calls.Of(ctx).AwaitReadQuota(ctx); err != nil { // before it needs memory
+			return err
+		}
 	}
 	id := calls.Caller(ctx)
 	c, err := s.pool.Acquire(ctx, *id, use)

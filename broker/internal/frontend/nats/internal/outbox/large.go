@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"io"
 	"slices"
 	"time"
 
@@ -40,11 +41,34 @@ func (b *Box) Blocks(now time.Time, stall, lag time.Duration) bool {
 	return slow && slices.ContainsFunc(b.large, func(s shared) bool { return s.hold.Blocks() })
 }
 
-// firstLarge returns the first large message. It stays in the box until dropLarge.
-func (b *Box) firstLarge() shared {
+// firstLarge returns the place and the size of the first large message. It stays in the box until dropLarge.
+func (b *Box) firstLarge() (at, size int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.large[0]
+	for _, part := range b.large[0].parts {
+		size += len(part)
+	}
+	return b.large[0].at, size
+}
+
+// sendLarge writes that message and frees its memory. The pause for it comes afterwards, or a client with a low quota
+// would keep others from the memory for minutes.
+func (b *Box) sendLarge(socket io.Writer) bool {
+	b.mu.Lock()
+	s := b.large[0]
+	b.mu.Unlock()
+	for _, part := range s.parts {
+		for piece := range slices.Chunk(part, writePart) {
+			if !b.send(socket, piece) {
+				return false
+			}
+		}
+	}
+	b.mu.Lock()
+	b.large[0].parts, b.large[0].hold = nil, nil
+	b.mu.Unlock()
+	s.hold.Release()
+	return true
 }
 
 // dropLarge releases the first n large messages.

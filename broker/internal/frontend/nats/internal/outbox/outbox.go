@@ -29,7 +29,7 @@ type Box struct {
 	roomy   map[chan<- struct{}]struct{} // wait until little is left
 
 	large      []shared // in order, with those that are being written
-	largeBytes int      // of large, not written yet
+	largeBytes int      // of large, not paced yet
 }
 
 const (
@@ -122,20 +122,14 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		b.slowed = true
 		b.mu.Unlock()
 	}
-	write := func(buf []byte, all, left *int) bool {
+	write := func(buf []byte, all *int) bool {
 		for len(buf) > 0 {
 			part := buf[:pace(min(len(buf), writePart), *all, waiting)]
-			b.mu.Lock()
-			b.began = time.Now()
-			b.mu.Unlock()
-			if _, err := socket.Write(part); err != nil {
-				b.mu.Lock()
-				b.bytes, b.writing, b.ended = nil, 0, true
-				b.mu.Unlock()
+			if !b.send(socket, part) {
 				return false
 			}
 			buf = buf[len(part):]
-			*all = b.written(left, len(part))
+			*all = b.written(&b.writing, len(part))
 		}
 		return true
 	}
@@ -167,31 +161,44 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		spare = buf
 		from := 0
 		for range shares {
-			s := b.firstLarge()
-			if !write(buf[from:s.at], &all, &b.writing) {
+			at, unpaid := b.firstLarge()
+			if !write(buf[from:at], &all) || !b.sendLarge(socket) {
 				return
 			}
-			for _, part := range s.parts {
-				if !write(part, &all, &b.largeBytes) {
-					return
-				}
+			for unpaid > 0 {
+				paid := pace(min(unpaid, writePart), all, waiting)
+				unpaid, all = unpaid-paid, b.written(&b.largeBytes, paid)
 			}
-			from = s.at
+			from = at
 			b.dropLarge(1)
 		}
-		if !write(buf[from:], &all, &b.writing) {
+		if !write(buf[from:], &all) {
 			return
 		}
 	}
 }
 
-// written takes n bytes from left, which is a field of the box. It returns how many wait altogether.
-func (b *Box) written(left *int, n int) int {
+// send writes a part. It returns false if the connection has ended.
+func (b *Box) send(socket io.Writer, part []byte) bool {
 	b.mu.Lock()
+	b.began = time.Now()
+	b.mu.Unlock()
+	_, err := socket.Write(part)
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if time.Since(b.began) > hopeless {
 		b.crept = time.Now()
 	}
-	*left, b.began = *left-n, time.Time{}
+	if b.began = (time.Time{}); err != nil {
+		b.bytes, b.writing, b.ended = nil, 0, true
+	}
+	return err == nil
+}
+
+// written takes n bytes from left, which is a field of the box. It returns how many wait altogether.
+func (b *Box) written(left *int, n int) int {
+	b.mu.Lock()
+	*left -= n
 	waits, copied := b.waitsLocked(), int64(len(b.bytes)+b.writing)
 	b.slowed = b.slowed && waits > 0
 	if more := copied - b.counted; more < -countStep || copied == 0 && more < 0 {

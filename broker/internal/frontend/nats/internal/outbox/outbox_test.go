@@ -1,10 +1,12 @@
 package outbox
 
 import (
+	"bytes"
 	"io"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
@@ -28,4 +30,27 @@ func TestPaceIsNoSlowClient(t *testing.T) {
 		b.Stop()
 		return 1
 	}, new(memory.Account))
+}
+
+func TestPauseForALargeMessageHoldsNoMemory(t *testing.T) {
+	var b Box
+	b.Init(func(int64) int64 { return 1 << 20 }, func() { t.Error("the box overflows") })
+	line, data := &memory.New(1<<30).LargeOut, make([]byte, 3<<20)
+	hold := large.NewPool(line).Force(len(data))
+	b.AddLarge(hold, func(to []byte) []byte { return append(to, '>') }, data)
+	hold.Release()
+	var socket bytes.Buffer
+	paced := 0
+	b.Write(&socket, func(most, _ int, _ func()) int {
+		if paced == 1 && (line.Used() > 0 || socket.Len() != 1+len(data) || b.HasRoom(make(chan struct{}, 1), false)) {
+			t.Errorf("at the pause, %d bytes are written and %d are held; or the box takes the next message", socket.Len(), line.Used())
+		}
+		if paced += most; paced > len(data) {
+			b.Stop()
+		}
+		return most
+	}, new(memory.Account))
+	if paced != 1+len(data) {
+		t.Errorf("the client has paid for %d bytes", paced)
+	}
 }
