@@ -52,7 +52,7 @@ func TestMorePartitions(t *testing.T) {
 func TestMorePartitionsInEachTopologyVersion(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	for version, features := range []wire.Features{0, wire.FeatureReplicas, wire.FeatureReplicas | wire.FeatureSkipped,
-		^wire.FeatureLastTime, ^wire.Features(0)} {
+		^(wire.FeatureLastTime | wire.FeatureLarge), ^wire.FeatureLarge, ^wire.Features(0)} {
 		st := Connect(t, n).StreamOf(fmt.Sprint("v", version))
 		p, hello := Dial(t, n), Hello()
 		hello.Features = features &^ wire.FeatureRates
