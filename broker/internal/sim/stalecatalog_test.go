@@ -29,13 +29,11 @@ func TestRestartedLeaderAwaitsTheCatalog(t *testing.T) {
 			m := w.leader("a")
 			c := w.connectOnlyTo(m)
 			must(c.Publish(w.ctx, client.Message{Subject: "a", Key: []byte("k")})) // a new producer would need the catalog
-			time.Sleep(time.Second)
 			st := must(m.node().Catalog.UpdateStream(w.ctx, "a", update))
 			w.ok(m.node().Replicas.CatchUp(w.ctx, st.ID), "confirm")
 			m.kill()
 			m.isolate()
 			m.start()
-			time.Sleep(time.Second)
 
 			ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
 			defer cancel()
@@ -45,11 +43,8 @@ func TestRestartedLeaderAwaitsTheCatalog(t *testing.T) {
 			if name != "compacted" {
 				return
 			}
-			stored := make(chan error, 1)
-			w.connectKafka().Produce(w.ctx, &kgo.Record{Topic: "a"}, func(_ *kgo.Record, err error) { stored <- err })
-			time.Sleep(3 * time.Second)
 			w.heal()
-			if <-stored == nil {
+			if w.connectKafka().ProduceSync(w.ctx, &kgo.Record{Topic: "a"}).FirstErr() == nil {
 				t.Error("a Kafka record without a key is stored")
 			}
 			must(w.connect().Publish(w.ctx, client.Message{Subject: "a", Key: []byte("k")}))
