@@ -74,7 +74,7 @@ func (s *session) reserveUpload() {
 	})
 }
 
-// allow sends CONTINUE, unless the batch can no longer be stored.
+// allow checks the batch again after its wait for memory, and sends CONTINUE or a refusal.
 func (u *upload) allow(buffer *engine.LargeBuffer) {
 	p, s := u.producer, u.producer.session
 	if p.upload != u || s.state >= stateClosing {
