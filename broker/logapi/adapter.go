@@ -45,6 +45,7 @@ type adapter struct {
 }
 
 func (a adapter) State() *cluster.State                    { return a.Replicas().State }
+func (adapter) Confirm(context.Context) error              { return nil }
 func (adapter) Outside(net.Addr) bool                      { return false }
 func (adapter) SlowConsumerTimeout() time.Duration         { return time.Minute }
 func (adapter) Refused(*auth.Identity, auth.Action, error) {}

@@ -4,12 +4,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"time"
 
@@ -17,14 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/link"
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// bodyTime is how long each link.Piece of a request body may take to arrive.
-const bodyTime = time.Minute
 
 // writePiece is how many bytes of an answer one write has, at most. The kernel buffers about as many.
 const writePiece = 256 << 10
@@ -98,64 +90,14 @@ func read[R, A proto.Message](x *exchange, method string, do func(context.Contex
 	return answer, err
 }
 
-// body returns the body of the request, which may have so many bytes. What it reads counts as memory until the request ends.
-func (x *exchange) body(limit int64, lines bool, tooLarge error) (io.Reader, error) {
-	b := &body{x: x, from: http.MaxBytesReader(x.w, x.r.Body, limit), tooLarge: tooLarge, limit: limit, lines: lines}
-	if coding := x.r.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
-		return nil, refusal(http.StatusUnsupportedMediaType, wire.CodeUnsupported, "the node decodes no Content-Encoding: send the body without it")
-	}
-	if x.r.ContentLength > limit {
-		return nil, b.tooLarge
-	}
-	if x.r.ContentLength != 0 { // net/http removes the deadline at the end of a body; without a body, it would end the request
-		_ = x.conn.SetReadDeadline(time.Now().Add(bodyTime))
-	}
-	return b, nil
-}
-
-type body struct {
-	x        *exchange
-	from     io.Reader
-	tooLarge error
-	limit    int64
-	reserved bool
-	lines    bool // each line is a record; otherwise the body is one
-	record   int  // bytes of the last record so far
-	arrived  int  // bytes since the deadline was set
-}
-
-func (b *body) Read(p []byte) (int, error) {
-	if err := b.reserve(); err != nil {
-		return 0, err
-	}
-	n, err := b.from.Read(p[:min(len(p), writePiece)])
-	if i := bytes.LastIndexByte(p[:n], '\n'); b.lines && i >= 0 {
-		b.record = n - i
-	} else {
-		b.record += n
-	}
-	if full := b.x.held.TakeForRequest(bodyCopies * int64(n)); full != nil {
-		return 0, full
-	}
-	if b.arrived += n; b.arrived >= link.Piece && err == nil {
-		b.arrived = 0
-		_ = b.x.conn.SetReadDeadline(time.Now().Add(b.x.patience(bodyTime)))
-	}
-	_, large := errors.AsType[*http.MaxBytesError](err)
-	switch {
-	case err == nil, err == io.EOF:
-		return n, err
-	case large:
-		return 0, b.tooLarge
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return 0, refusal(http.StatusRequestTimeout, wire.CodeIdle, fmt.Sprintf("neither the rest of the body nor 64 KiB of it have arrived within %s", prose.Duration(b.x.patience(bodyTime))))
-	}
-	return 0, malformed("the body has not arrived whole: %v", err)
+// body returns the body of the request. What is read of it counts as memory until the request ends.
+func (x *exchange) body() httprules.Body {
+	return httprules.Body{Conn: x.conn, Writer: x.w, Request: x.r, Size: x.r.ContentLength, Held: x.held}
 }
 
 // allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
 func (x *exchange) allowTime(bytes int) {
-	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, x.patience(x.env.Config().SlowConsumerTimeout))))
+	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, httprules.Patience(x.held, x.env.Config().SlowConsumerTimeout))))
 }
 
 // begin sends the header of the answer.

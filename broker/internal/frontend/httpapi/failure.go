@@ -62,6 +62,9 @@ func (x *exchange) failureOf(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
+	if r, ok := errors.AsType[*httprules.Refusal](err); ok {
+		return refusal(r.Status, r.Code, r.Why)
+	}
 	told := x.gate.Explain("HTTP", err)
 	we := cmp.Or(told.Wire, errLate)
 	f := refusal(cmp.Or(closerStatuses[we.Code], httprules.Status(told.Code)), we.Code, we.Message)

@@ -78,7 +78,7 @@ func publishLines(x *exchange) error {
 	defer u.late.Stop()
 	err = x.pass(ctx, logv1.LogService_ProduceStream_FullMethodName, true, func(ctx context.Context) error {
 		u.late.Stop() // the body has its own deadline
-		from, err := x.body(mostLinesBytes, true, errLongBody)
+		from, err := x.body().Lines(mostLinesBytes, errLongBody)
 		if err == nil {
 			err = u.parse(from, x.held)
 		}

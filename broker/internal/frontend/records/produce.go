@@ -89,16 +89,25 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	return out, err
 }
 
-// RecordLimit returns the limit of the stream that captures a subject; the default if there is none.
-func (s *Service) RecordLimit(subject string) wire.RecordLimit {
+// RecordLimit returns the limit of the stream that captures a subject; the default if there is none. If size exceeds
+// it, RecordLimit first confirms the catalog, because another node may have just raised the limit.
+func (s *Service) RecordLimit(ctx context.Context, subject string, size int64) wire.RecordLimit {
+	limit := s.knownLimit(subject)
+	if size > int64(limit.Bytes()) && s.node.Confirm(ctx) == nil {
+		return s.knownLimit(subject)
+	}
+	return limit
+}
+
+func (s *Service) knownLimit(subject string) wire.RecordLimit {
 	if st := s.node.State().StreamOf(subject); st != nil {
 		return st.RecordLimit
 	}
 	return 0
 }
 
-// RefuseSize returns the error for a record that has at least size bytes, which is above the limit.
-func (s *Service) RefuseSize(ctx context.Context, subject string, limit wire.RecordLimit, size int) error {
+// CheckSize returns an error if the caller may not publish to a subject, or if size bytes exceed the limit.
+func (s *Service) CheckSize(ctx context.Context, subject string, limit wire.RecordLimit, size int) error {
 	who := calls.Caller(ctx)
 	if err := wire.ValidSubject(subject); err != nil {
 		return publishError(err)

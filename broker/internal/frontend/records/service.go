@@ -25,6 +25,8 @@ import (
 // Node is what the Service needs of its node. Its methods are safe for concurrent use.
 type Node interface {
 	State() *cluster.State
+	// Confirm returns when State has all changes that were committed before the call.
+	Confirm(context.Context) error
 	// SlowConsumerTimeout is how long a reader may take nothing while it keeps others waiting.
 	SlowConsumerTimeout() time.Duration
 	Rights(*auth.Identity) Rights
