@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -13,7 +14,9 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/auth"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -70,5 +73,51 @@ func TestLargeRecordsOverGRPC(t *testing.T) {
 	got := Next(t, ConsumeStream(t, c, &logv1.ConsumeStreamRequest{Filter: "a", Start: FromFirst()}), len(want))
 	if !slices.Equal(valuesOf(got), want) {
 		t.Error("the stream has other values, or another order")
+	}
+}
+
+func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
+	const bucket, size = "made.files", 2 << 20
+	key := []byte("large")
+	for name, read := range map[string]func(*testing.T, logv1.LogServiceClient) ([]byte, error){
+		"GetValue": func(t *testing.T, c logv1.LogServiceClient) ([]byte, error) {
+			got, err := c.GetValue(Short(t), &logv1.GetValueRequest{Stream: bucket, Key: key})
+			return got.GetEntry().GetValue(), err
+		},
+		"Consume": func(t *testing.T, c logv1.LogServiceClient) ([]byte, error) {
+			got, err := c.Consume(Short(t), &logv1.ConsumeRequest{Stream: bucket, Start: FromFirst()})
+			if len(got.GetRecords()) == 0 {
+				return nil, err
+			}
+			return got.Records[0].Value, err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := NewMatrix(t)
+			n, put := m.Node, &logv1.PutValueRequest{Stream: bucket, Key: key, Value: make([]byte, size)}
+			CreateOn(t, n, cluster.StreamSpec{Name: bucket, Subjects: []string{bucket}, KeepLatest: 1, RecordLimit: 2 * size})
+			if _, err := logv1.NewLogServiceClient(m.Grpc(Administrator)).PutValue(Short(t), put); err != nil {
+				t.Fatal(err)
+			}
+			if err := n.Catalog.SetQuota(t.Context(), auth.Quota{Who: string(Reader), Limits: auth.Amounts{auth.ReadBytes: 1000}}); err != nil {
+				t.Fatal(err)
+			}
+			line := &n.Memory.LargeTransit
+			Eventually(t, "the quota applies, and the memory is free", func() bool {
+				return len(n.Usage.Meter(string(Reader)).Tabs()) > 0 && line.Used() == 0
+			})
+			others := line.Hold(int(line.Limit()))
+			var meanwhile sync.WaitGroup
+			meanwhile.Go(func() {
+				defer others.Release()
+				Eventually(t, "the call waits for memory", line.Crowded)
+				n.Usage.Meter(string(Reader)).Charge(quota.Read, 1, size) // as another call of the client would
+			})
+			defer meanwhile.Wait()
+			if got, err := read(t, logv1.NewLogServiceClient(m.Grpc(Reader))); err != nil || len(got) != size {
+				t.Fatalf("got %d bytes, %v", len(got), err)
+			}
+			Eventually(t, "the memory is free again", func() bool { return line.Used() == 0 })
+		})
 	}
 }
