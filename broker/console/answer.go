@@ -14,27 +14,31 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
-	// mostRequestBytes has room for a record of 1 MiB in base64.
-	mostRequestBytes = 2 * wire.MaxBatch
+	// mostJSONBytes has room for a key and headers of 1 MiB in base64. The value of an upload does not count.
+	mostJSONBytes = 2 * wire.MaxBatch
 	// elementBytes is about what an object or an element of a list needs when it is decoded.
 	elementBytes = 64
 	// smallAnswer is up to how many bytes an answer is never refused. It may say that something was changed.
 	smallAnswer = 64 << 10
 	// callTimeout ends a call early enough that package web still sends its answer.
 	callTimeout = 15 * time.Second
+	// answerTime is how long the browser has to take the answer to an upload.
+	answerTime = 5 * time.Second
 )
 
 // serveCall decodes a call, runs it, and encodes its answer.
 func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Request, name string) {
-	if code, why := refuseCall(r); code != 0 {
+	if code, why := refuseCall(r, name); code != 0 {
 		if code == http.StatusMethodNotAllowed {
 			w.Header().Set("Allow", http.MethodPost)
 		}
@@ -50,23 +54,24 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		fail(w, status.Convert(err))
 		return
 	}
-	request := call.request()
+	request, handle, timeout := call.request(), call.handle, callTimeout
 	held := c.node.Transit(conn, r.Header.Values("Authorization"))
 	defer held.Close()
-	err := decode(counted{http.MaxBytesReader(w, r.Body, mostRequestBytes), held}, request)
-	if _, full := errors.AsType[*memory.FullError](err); full {
-		refuseFull(w, err)
-		return
-	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: the console publishes records of up to 1 MiB, and `tidewire pub SUBJECT --whole < FILE` larger ones"})
-		return
-	} else if err != nil {
-		answer(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})
+	var err error
+	if isUpload(r, name) {
+		handle, err = c.receiveUpload(conn, w, r, held, request.(*logv1.ProduceRequest))
+		timeout = calls.Deadline                                        // a large record needs time to replicate
+		_ = conn.SetWriteDeadline(time.Now().Add(timeout + answerTime)) // that of package web includes the time of the upload
+	} else {
+		err = decode(w, r.Body, held, request)
+	}
+	if err != nil {
+		refuseRequest(w, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
-	result, err := c.admin.Intercept(ctx, conn, r.Header.Get("Authorization"), call.method, request, call.handle)
+	result, err := c.admin.Intercept(ctx, conn, r.Header.Get("Authorization"), call.method, request, handle)
 	if err != nil {
 		fail(w, status.Convert(err))
 		return
@@ -101,12 +106,23 @@ func (c counted) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// refuseRequest answers a call whose request the node has failed to read.
+func refuseRequest(w http.ResponseWriter, err error) {
+	if _, full := errors.AsType[*memory.FullError](err); full {
+		refuseFull(w, err)
+	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
+		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: its JSON, which includes the key and headers of a record, may have 2 MiB"})
+	} else {
+		answer(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})
+	}
+}
+
 func refuseFull(w http.ResponseWriter, err error) {
 	answer(w, http.StatusTooManyRequests, failure{Message: err.Error(), ID: explain.Wire(uint16(wire.CodeOverloaded)).String()})
 }
 
-func decode(from io.Reader, request any) error {
-	body, err := io.ReadAll(from)
+func decode(w http.ResponseWriter, from io.Reader, held *memory.Account, request any) error {
+	body, err := io.ReadAll(counted{http.MaxBytesReader(w, io.NopCloser(from), mostJSONBytes), held})
 	if err != nil {
 		return err
 	}

@@ -52,6 +52,7 @@ func (c *Console) allCalls() map[string]call {
 		"GetValue":           callOf(logv1.LogService_GetValue_FullMethodName, c.keyValue),
 		"GetHistory":         callOf(logv1.LogService_GetHistory_FullMethodName, c.keyHistory),
 		"Produce":            callOf(logv1.LogService_Produce_FullMethodName, c.produce),
+		"CheckUpload":        callOf(logv1.LogService_Produce_FullMethodName, c.checkUpload),
 	}
 }
 
@@ -79,6 +80,10 @@ func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource str
 	if preview || c.node.Settings().Writable {
 		return nil
 	}
+	return c.refuseWrite(ctx, action, resource)
+}
+
+func (c *Console) refuseWrite(ctx context.Context, action auth.Action, resource string) error {
 	err := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: action, Resource: resource,
 		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
 	c.node.Refused(calls.Caller(ctx), action, err)
@@ -104,11 +109,4 @@ func (c *Console) disconnect(ctx context.Context, r *adminv1.DisconnectClientsRe
 		return nil, err
 	}
 	return c.admin.DisconnectClients(ctx, r)
-}
-
-func (c *Console) produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.ProduceResponse, error) {
-	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
-		return nil, err
-	}
-	return c.log.Produce(ctx, r)
 }

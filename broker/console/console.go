@@ -1,7 +1,7 @@
 // Package console serves the console of a node: a page for a browser at /console, and the calls that this page makes (docs/guides/console.md).
 //
 //	GET  /console            the page; its other files are below /console/ (files.go)
-//	POST /console/api/NAME   a call, with JSON as request and answer (calls.go)
+//	POST /console/api/NAME   a call, with JSON as request and answer (calls.go); a value to publish follows the JSON (publish.go)
 //
 // Everybody may get the files, which are the same in every node. Each call goes through admin.Server.Intercept, so the node identifies,
 // authorizes and audits it like a call over gRPC. Before that, guard.go refuses the requests that other sites make a browser send.

@@ -9,17 +9,25 @@ import (
 
 // refuseCall returns why a request cannot be a call of the console's own page, or 0.
 //
-// The type of the body protects older browsers too, which do not say where a request comes from. A page may send JSON to another site only if
-// that site agrees first (CORS), and the console never does.
-func refuseCall(r *http.Request) (status int, why string) {
-	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+// The type of the body protects older browsers too, which do not say where a request comes from. A page may send JSON or an upload to another
+// site only if that site agrees first (CORS), and the console never does.
+func refuseCall(r *http.Request, name string) (status int, why string) {
 	switch {
 	case r.Method != http.MethodPost:
 		return http.StatusMethodNotAllowed, "a call needs the method POST"
 	case httprules.CrossOrigin(r):
 		return http.StatusForbidden, "the request comes from a page of another site"
-	case kind != "application/json":
+	case mediaType(r) != "application/json" && !isUpload(r, name):
 		return http.StatusUnsupportedMediaType, "a call needs the Content-Type application/json"
 	}
 	return 0, ""
+}
+
+func isUpload(r *http.Request, name string) bool {
+	return name == uploadCall && mediaType(r) == uploadType
+}
+
+func mediaType(r *http.Request) string {
+	kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	return kind
 }

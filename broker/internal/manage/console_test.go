@@ -126,6 +126,8 @@ func TestMatrixOfConsole(t *testing.T) {
 		{"PastPulses", `{}`, Clients},
 		{"Produce", publishOne, Publishers},
 		{"Produce", `{"message": {"subject": "secret.plan"}}`, Admins},
+		{"CheckUpload", `{"subject": "orders.new", "valueBytes": 1}`, Publishers},
+		{"CheckUpload", `{"subject": "secret.plan", "valueBytes": 1}`, Admins},
 		{"Search", `{"stream": "orders", "limit": 1}`, Subscribers},
 		{"Search", `{"stream": "orders", "limit": 1, "filter": "orders.new"}`, Subscribers},
 		{"Search", `{"stream": "secret", "limit": 1}`, Admins},

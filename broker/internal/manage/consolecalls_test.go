@@ -108,11 +108,6 @@ func TestConsoleCalls(t *testing.T) {
 		if !slices.Equal(got.Entry.Value, value[:wire.MaxBatch]) || got.ValueBytes != len(value) {
 			t.Errorf("the key has %d of %d bytes", len(got.Entry.Value), got.ValueBytes)
 		}
-		refused := ask[struct{ Message string }](t, b, "Produce", object{"message": object{"subject": "files", "value": make([]byte, 2<<20)}},
-			http.StatusRequestEntityTooLarge)
-		if !strings.Contains(refused.Message, "tidewire pub") {
-			t.Error(refused.Message)
-		}
 	})
 
 	t.Run("keys", func(t *testing.T) {

@@ -44,8 +44,12 @@ var consoleDoor = &adapter[*browser]{
 		return b
 	},
 	do: []way[*browser]{
-		{route{publish, "Produce", "Produce"}, func(b *browser, c *cell) ([]string, error) {
-			return failure(b.call(c, "Produce", &logv1.ProduceRequest{Message: messageOf(c.record)}))
+		{route{publish, "Produce", "Produce"}, (*browser).upload},
+		{route{publish, "Produce after a check", "CheckUpload Produce"}, func(b *browser, c *cell) ([]string, error) {
+			if _, err := b.call(c, "CheckUpload", map[string]any{"subject": c.record.Subject, "valueBytes": len(c.record.Value)}); err != nil {
+				return nil, err
+			}
+			return b.upload(c)
 		}},
 		{route{read, "Search", "Search"}, func(b *browser, c *cell) ([]string, error) { return b.readAll(c, "") }},
 		{route{read, "Search in values", "Search"}, func(b *browser, c *cell) ([]string, error) { return b.readAll(c, "the ") }},
@@ -54,18 +58,27 @@ var consoleDoor = &adapter[*browser]{
 			if len(found.Hits) == 0 || found.Hits[0].Record.Offset != c.offset {
 				return nil, err
 			}
-			return values(found.Hits[0].Record.Value), err
+			return b.save(c, found.Hits[0])
 		}},
 		{route{newest, "GetValue", "GetValue"}, func(b *browser, c *cell) ([]string, error) {
-			var got struct{ Entry struct{ Value []byte } }
-			err := b.ask(c, "GetValue", &logv1.GetValueRequest{Stream: c.name, Key: []byte(key)}, &got)
-			return values(got.Entry.Value), err
+			var got struct {
+				Entry      entry
+				ValueBytes int
+			}
+			if err := b.ask(c, "GetValue", &logv1.GetValueRequest{Stream: c.name, Key: []byte(key)}, &got); err != nil {
+				return nil, err
+			}
+			got.Entry.ValueBytes = got.ValueBytes
+			return b.save(c, got.Entry.hit(c))
 		}},
 		{route{newest, "GetHistory", "GetHistory"}, func(b *browser, c *cell) (got []string, err error) {
-			var history []struct{ Value []byte }
+			var history []entry
 			err = b.ask(c, "GetHistory", &logv1.GetHistoryRequest{Stream: c.name, Key: []byte(key)}, &history)
 			for _, e := range history {
-				got = append(got, values(e.Value)...)
+				saved, err := b.save(c, e.hit(c))
+				if got = append(got, saved...); err != nil {
+					return got, err
+				}
 			}
 			return got, err
 		}},
@@ -99,11 +112,27 @@ func (b *browser) call(c *cell, name string, request any) ([]byte, error) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	return b.post(c, name, body, http.Header{"Content-Type": {"application/json"}})
+}
+
+// upload publishes the record of the cell, with its value after the JSON.
+func (b *browser) upload(c *cell) ([]string, error) {
+	m := messageOf(c.record)
+	m.Value = nil
+	head, err := protojson.Marshal(&logv1.ProduceRequest{Message: m})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	header := http.Header{"Content-Type": {"application/octet-stream"}, "Tidewire-Json-Bytes": {fmt.Sprint(len(head))}}
+	return failure(b.post(c, "Produce", append(head, c.record.Value...), header))
+}
+
+func (b *browser) post(c *cell, name string, body []byte, header http.Header) ([]byte, error) {
 	r, err := http.NewRequestWithContext(c.ctx, http.MethodPost, b.base+"/console/api/"+name, bytes.NewReader(body))
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	r.Header.Set("Content-Type", "application/json")
+	r.Header = header
 	answer, err := b.RoundTrip(c.user.authorize(r))
 	if err != nil {
 		return nil, err
@@ -116,14 +145,51 @@ func (b *browser) call(c *cell, name string, request any) ([]byte, error) {
 }
 
 type page struct {
-	Hits []struct {
-		Record struct {
-			Offset uint64 `json:",string"`
-			Value  []byte
-		}
-	}
+	Hits   []hit
 	Next   map[uint32]uint64
 	Losses []logapi.Loss
+}
+
+// hit has the part of a value that begins at ValueStart.
+type hit struct {
+	Record struct {
+		Partition uint32
+		Offset    uint64 `json:",string"`
+		Value     []byte
+	}
+	ValueStart, ValueBytes int
+}
+
+// entry has the beginning of a value of the target's key.
+type entry struct {
+	Revision   uint64 `json:",string"`
+	Value      []byte
+	ValueBytes int
+}
+
+func (e entry) hit(c *cell) (h hit) {
+	h.Record.Partition, h.Record.Offset, h.Record.Value, h.ValueBytes = c.partition, e.Revision, e.Value, e.ValueBytes
+	return h
+}
+
+// save returns the complete value of a hit. It reads the missing pieces, as the page does for a download.
+func (b *browser) save(c *cell, h hit) ([]string, error) {
+	value := h.Record.Value
+	if h.ValueStart > 0 {
+		value = nil
+	}
+	for len(value) < h.ValueBytes {
+		found, err := b.search(c, logapi.Search{Stream: c.name, At: map[uint32]uint64{h.Record.Partition: h.Record.Offset}, Limit: 1,
+			Whole: true, ValueStart: uint32(len(value))})
+		if err != nil {
+			return nil, err
+		}
+		if len(found.Hits) == 0 || found.Hits[0].Record.Offset != h.Record.Offset || len(found.Hits[0].Record.Value) == 0 {
+			return nil, fmt.Errorf("the value at offset %d ends after %d of %d bytes", h.Record.Offset, len(value), h.ValueBytes)
+		}
+		value = append(value, found.Hits[0].Record.Value...)
+	}
+	return values(value), nil
 }
 
 // ask makes a call, and decodes its answer.
@@ -146,7 +212,10 @@ func (b *browser) readAll(c *cell, text string) (got []string, err error) {
 		found, err := b.search(c, q)
 		for _, hit := range found.Hits {
 			if len(found.Losses) == 0 || hit.Record.Offset < found.Losses[0].End {
-				got = append(got, values(hit.Record.Value)...)
+				saved, err := b.save(c, hit)
+				if got = append(got, saved...); err != nil {
+					return got, err
+				}
 			}
 		}
 		if len(found.Losses) > 0 {

@@ -23,24 +23,9 @@ func (c *cell) buildLarge() {
 	c.build()
 }
 
-// findsLarge is finds for a stream with a large target. The console shows only the beginning of a value.
-func (c *cell) findsLarge() {
-	if c.door == consoleDoor {
-		use := c.use
-		c.use = func(c *cell) ([]string, error) {
-			got, err := use(c)
-			for i := range got {
-				got[i] = strings.TrimRight(got[i], ".")
-			}
-			return got, err
-		}
-	}
-	c.finds(first, target, last)
-}
-
 func readsLarge(c *cell) {
 	c.buildLarge()
-	c.findsLarge()
+	c.finds(first, target, last)
 }
 
 func removesLarge(c *cell) {
@@ -77,29 +62,16 @@ func (c *cell) stores() {
 func storesLarge(c *cell) {
 	c.spec.RecordLimit, c.record.Value = largeLimit, []byte(target+padding)
 	c.build()
-	if !c.sendsNoLarge() {
-		c.stores()
-	}
-}
-
-// sendsNoLarge checks the refusal if the client of the cell cannot send a large record to any stream.
-func (c *cell) sendsNoLarge() bool {
-	switch c.door {
-	case framesDoor: // it is an old client, without ANNOUNCE
+	if c.door == framesDoor { // it is an old client, without ANNOUNCE
 		c.refusedWith(wire.CodeTooLarge)
-	case consoleDoor:
-		if err := c.refused(); !strings.Contains(err.Error(), "1 MiB") {
-			c.t.Errorf("the refusal does not name the limit of the console: %v", err)
-		}
-	default:
-		return false
+		return
 	}
-	return true
+	c.stores()
 }
 
 func refusesAboveLimit(c *cell) {
 	c.spec.RecordLimit, c.record.Value = largeLimit, bytes.Repeat([]byte("x"), largeLimit+1)
-	if c.door == framesDoor || c.door == consoleDoor { // see sendsNoLarge
+	if c.door == framesDoor { // it cannot send a large record to any stream
 		c.spec.RecordLimit, c.record.Value = 1<<10, c.record.Value[:1<<10+1]
 	}
 	c.build()
@@ -111,7 +83,7 @@ func refusesAboveLimit(c *cell) {
 	if c.door == natsDoor {
 		setting = "max_msg_size"
 	}
-	if err := c.refused(); !strings.Contains(err.Error(), setting) || c.door != natsDoor && c.door != kafkaDoor && c.door != consoleDoor && !is(err, wire.CodeTooLarge) {
+	if err := c.refused(); !strings.Contains(err.Error(), setting) || c.door != natsDoor && c.door != kafkaDoor && !is(err, wire.CodeTooLarge) {
 		c.t.Errorf("the refusal does not name %s: %v", setting, err)
 	}
 }
@@ -130,5 +102,5 @@ func readsAboveLimit(c *cell) {
 		return failure(Operator(c.site.nodes[0]).UpdateStream(c.ctx, c.name, cluster.StreamUpdate{RecordLimit: new(wire.RecordLimit(1 << 10))}, false))
 	}))
 	c.site.confirm(c.t)
-	c.findsLarge()
+	c.finds(first, target, last)
 }

@@ -55,6 +55,9 @@ func New(node Node, rs *records.Service) *Service {
 	return &Service{unary: rs, node: node, records: rs, watch: watch{node: node}, searches: make(chan struct{}, mostSearches)}
 }
 
+// Records returns the service that s calls. It is not a method, because package broker/logapi exports those of Service.
+func Records(s *Service) *records.Service { return s.records }
+
 // ProduceStream implements logv1.LogServiceServer.
 func (s *Service) ProduceStream(stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse]) error {
 	return s.records.Publish(stream.Context(), stream)
