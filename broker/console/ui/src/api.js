@@ -1,5 +1,5 @@
 // The calls to the node (calls.go). Numbers of 64 bits arrive as strings, bytes in base64, and durations like "1.5s".
-import { toBase64 } from './bytes.js'
+import { fromText, toBase64 } from './bytes.js'
 
 const tokenKey = 'tidewire.token'
 
@@ -16,12 +16,28 @@ export class CallError extends Error {
 }
 
 // call makes one call. If the node does not know who the user is, the window also gets the event "unknown-user".
-export async function call(name, request = {}, signal) {
-  const headers = { 'Content-Type': 'application/json' }
+export const call = (name, request = {}, signal) => post(name, { 'Content-Type': 'application/json' }, JSON.stringify(request), signal)
+
+// checkedBytes is the size of a value above which the page asks before it uploads. The node skips a smaller body that it refuses, and
+// keeps the connection.
+const checkedBytes = 128 << 10
+
+// upload publishes a message, and returns the ack (publish.go). The value is a Blob or a File.
+export async function upload(message, value) {
+  if (value.size > checkedBytes) await call('CheckUpload', { subject: message.subject, valueBytes: value.size })
+  const bytes = await value.arrayBuffer().catch(() => { // fetch would report this as a network error
+    throw new Error('the file has changed or cannot be read: choose it again')
+  })
+  const json = fromText(JSON.stringify({ message }))
+  const { ack } = await post('Produce', { 'Content-Type': 'application/octet-stream', 'Tidewire-Json-Bytes': json.length }, new Blob([json, bytes]))
+  return ack
+}
+
+async function post(name, headers, sent, signal) {
   if (hasToken()) headers.Authorization = `Bearer ${sessionStorage.getItem(tokenKey)}`
   let response, text
   try {
-    response = await fetch(`/console/api/${name}`, { method: 'POST', headers, body: JSON.stringify(request), signal })
+    response = await fetch(`/console/api/${name}`, { method: 'POST', headers, body: sent, signal })
     text = await response.text()
   } catch {
     throw new CallError(0, { message: 'the node does not answer' })

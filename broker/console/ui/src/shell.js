@@ -25,9 +25,14 @@ export function command(server, verb, args = [], flags = []) {
 // withServer adds the address of the node to a command line that the node has written.
 export const withServer = (server, line) => (server === defaultServer || line.includes(' --server ') ? line : `${line} --server ${quote(server)}`)
 
-// publishCommand passes a value that is not one line of text through printf, as an argument cannot hold every byte.
+const mostArgument = 128 << 10 // bytes of one argument on Linux, with its final zero
+
+// publishCommand passes a value that is not one line of text through printf, as an argument cannot hold every byte. The value is bytes or a
+// File. For a file that the user has yet to choose, or to write because the value is too long for an argument, the command says FILE.
 export function publishCommand(server, { subject, key, headers, value }) {
   const flags = [['key', key], ...headers.map((h) => ['header', `${h.name}=${h.value}`])]
+  const whole = command(server, 'pub', [subject], [...flags, ['whole', true]])
+  if (!(value instanceof Uint8Array) || value.length >= mostArgument) return `${whole} < ${quote(value?.name ?? 'FILE')}`
   const text = asText(value)
   if (text !== null && text !== '-' && !/[\r\n\t]/.test(text)) return command(server, 'pub', [subject, text], flags)
   const plain = (b) => b >= 32 && b < 127 && !'\\%'.includes(String.fromCharCode(b))
@@ -35,7 +40,7 @@ export function publishCommand(server, { subject, key, headers, value }) {
     if (b === 10) return '\\n'
     return plain(b) && (i > 0 || b !== 45) ? String.fromCharCode(b) : octal(b)
   })
-  return `printf ${quote(escaped.join(''))} | ${command(server, 'pub', [subject], [...flags, ['whole', true]])}`
+  return `printf ${quote(escaped.join(''))} | ${whole}`
 }
 
 // searchCommand reads what a search finds: with one command for each filter, and with jq for what `tidewire sub` cannot select.

@@ -49,6 +49,7 @@ export async function dev(t, ...flags) {
     url,
     welcome,
     certs,
+    dir, // in which sh runs
     // sh runs a command line in a shell, and returns what it prints. Unless the line is one of the console, it gets the node's address.
     sh: (line, { shown = false } = {}) => execFileSync('sh', ['-ec', line], { env: { ...env, ...(!shown && { TIDEWIRE_SERVER: new URL(url).host }) }, encoding: 'utf8', stdio: 'pipe', cwd: dir }),
   }

@@ -1,6 +1,7 @@
 import { useContext, useRef, useState } from 'preact/hooks'
-import { call, newID } from '../api.js'
+import { newID, upload } from '../api.js'
 import { fromHex, fromText, toBase64 } from '../bytes.js'
+import { size } from '../format.js'
 import { Command } from '../parts/command.jsx'
 import { Failure, Field, Page, submit } from '../parts/page.jsx'
 import { useAction } from '../poll.js'
@@ -8,10 +9,8 @@ import { href } from '../route.js'
 import { Session } from '../session.js'
 import { publishCommand } from '../shell.js'
 
-const mostPublished = 1 << 20 // bytes of a value
-
-// messageOf reads the form. It returns the message, or the error in the form.
-function messageOf({ subject, key, headers, value, encoding }) {
+// messageOf reads the form. It returns the message, or the error in the form. The message's value is bytes, or the chosen File.
+function messageOf({ subject, key, headers, value, file, encoding }) {
   try {
     const named = headers.split('\n').filter(Boolean).map((line) => {
       const [, name, text] = /^([^=]+)=(.*)$/s.exec(line) ?? []
@@ -19,9 +18,8 @@ function messageOf({ subject, key, headers, value, encoding }) {
       return { name, value: text }
     })
     if (encoding === 'json') JSON.parse(value)
-    const bytes = encoding === 'hex' ? fromHex(value) : fromText(value)
-    if (bytes.length > mostPublished) throw new Error('the console publishes values of up to 1 MiB: put a larger one into a file, and run `tidewire pub SUBJECT --whole < FILE`')
-    return { message: { subject: subject.trim(), key, headers: named, value: bytes } }
+    const content = encoding === 'file' ? file : encoding === 'hex' ? fromHex(value) : fromText(value)
+    return { message: { subject: subject.trim(), key, headers: named, value: content } }
   } catch (error) {
     return { error: error instanceof SyntaxError ? new Error(`the value is not JSON: ${error.message}`) : error }
   }
@@ -34,20 +32,21 @@ export function Publish({ params }) {
   const [form, setForm] = useState({ subject: params.subject ?? '', key: '', headers: '', value: '', encoding: 'text' })
   // After a failure the record may be stored. So the user's next try with the same form has the same id, and the node stores it once.
   const id = useRef()
-  const field = (name) => ({
-    value: form[name],
-    onValue: (value) => {
-      id.current = undefined
-      setForm((f) => ({ ...f, [name]: value }))
-    },
-  })
+  const change = (fields) => {
+    id.current = undefined
+    setForm((f) => ({ ...f, ...fields }))
+  }
+  const field = (name) => ({ value: form[name], onValue: (value) => change({ [name]: value }) })
+  // If the user chooses the same file again, the event is "cancel", and the input has the file's current state.
+  const choose = ({ target: { files: [file] } }) => file !== form.file && change({ file })
   const action = useAction()
   const { message, error } = messageOf(form)
   const publish = () => action.run(async () => {
     if (error) throw error
     const headers = message.headers.map((h) => ({ name: h.name, value: encoded(h.value) }))
     id.current ??= newID()
-    const { ack } = await call('Produce', { message: { subject: message.subject, key: encoded(message.key), headers, value: toBase64(message.value), id: id.current } })
+    const value = form.file ?? new Blob([message.value])
+    const ack = await upload({ subject: message.subject, key: encoded(message.key), headers, id: id.current }, value)
     id.current = undefined
     return { ...ack, subject: message.subject }
   })
@@ -58,12 +57,16 @@ export function Publish({ params }) {
       <form class="fields card" onSubmit={submit(publish)}>
         <Field label="Subject" placeholder="orders.new" required {...field('subject')} />
         <Field label="Key" placeholder="none" {...field('key')} />
-        <Field as="select" label="Type of the value" {...field('encoding')}>
+        <Field as="select" label="Type of the value" value={form.encoding} onValue={(encoding) => change({ encoding, file: undefined })}>
           <option value="text">text</option>
           <option value="json">JSON</option>
           <option value="hex">bytes in hex</option>
+          <option value="file">a file</option>
         </Field>
-        <Field as="textarea" label="Value" rows={7} wide {...field('value')} />
+        {form.encoding === 'file'
+          ? <Field label="File" type="file" required wide onInput={choose} onCancel={choose}
+              hint={`${form.file ? `${size(form.file.size)}. ` : ''}The file becomes the value of one record, up to the stream's max_record_bytes.`} />
+          : <Field as="textarea" label="Value" rows={7} wide {...field('value')} />}
         <Field as="textarea" label="Headers" rows={2} wide hint="One NAME=VALUE in each line." {...field('headers')} />
         <button class="primary" disabled={!writable}>{action.busy ? 'Publishing…' : 'Publish'}</button>
       </form>
