@@ -1,6 +1,13 @@
 // Keys and values are any bytes. These functions show them as text, JSON or hex.
 
-export const fromBase64 = (text) => Uint8Array.from(atob(text), (c) => c.charCodeAt(0))
+// fromBase64 uses a loop, because Uint8Array.from is many times slower for a large value.
+export function fromBase64(text) {
+  const chars = atob(text)
+  const bytes = new Uint8Array(chars.length)
+  for (let i = 0; i < bytes.length; i++) bytes[i] = chars.charCodeAt(i)
+  return bytes
+}
+
 export const toBase64 = (bytes) => btoa(Array.from(bytes, (b) => String.fromCharCode(b)).join(''))
 export const fromText = (text) => new TextEncoder().encode(text)
 
