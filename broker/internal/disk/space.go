@@ -29,7 +29,8 @@ type Space struct {
 	floor    atomic.Int64  // bytes that stay free; 0: none
 	resume   atomic.Int64  // bytes that must be free before publishes go on: the floor, what is about to be taken, and some more
 	step     atomic.Int64  // half the floor: about how much may be written before the disk has to be looked at again
-	left     atomic.Int64  // what may still be written of step; below 0, down to minus step, writes use the floor
+	left     atomic.Int64  // what may still be written of step; it is negative if the look is late
+	grace    atomic.Int64  // how far left may fall below 0: step, or half the space above the floor if that is more
 	look     chan struct{} // asks WatchDisk for a look at the disk
 	since    time.Time     // when the disk became full; only lookAtDisk uses it
 	identity fs.FileInfo   // of the data directory
@@ -42,7 +43,7 @@ type Space struct {
 }
 
 // spaceInterval is how often the node looks at the disk if nothing is stored. Otherwise it looks whenever publishes have used a part of the
-// floor's size. So neither a burst nor another program that fills the disk can use up the floor.
+// floor's size. So it soon notices a burst, or another program that fills the disk.
 const spaceInterval = time.Second
 
 // StateAge is how old Disk.State is at most, unless the disk hangs.
@@ -69,7 +70,7 @@ func (s *Space) CountWrite(bytes int64) {
 	if left < step/2 {
 		env.Signal(s.look)
 	}
-	if left < -step {
+	if left < -s.grace.Load() {
 		s.Full.Store(true) // until the disk has been looked at
 	}
 }
@@ -136,6 +137,7 @@ func (s *Space) endLook(began looking, free, total, floor, admitted int64) (room
 	}
 	s.resume.Store(free - room + floor/resumeShare)
 	step := floor / 2
+	s.grace.Store(max(step, room/2))
 	s.step.Store(step)
 	s.left.Add(min(room, step) - began.left) // not Store, as event loops subtract from it meanwhile
 	return room

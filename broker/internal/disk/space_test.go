@@ -155,3 +155,19 @@ func TestRoomToRewrite(t *testing.T) {
 		}
 	}
 }
+
+// Between two looks, publishes are refused only if they may have used much of the free space. One record can be larger than the floor.
+func TestBurstIsRefusedOnlyNearTheFloor(t *testing.T) {
+	const floor, record = 1 << 20, 16 << 20
+	for free, want := range map[int64]int{floor + 1: 1, 5 * record: 3, 200 * record: 100} {
+		s := &Space{look: make(chan struct{}, 1)}
+		s.endLook(s.beginLook(), free, 1<<40, floor, 0)
+		admitted := 0
+		for ; !s.Full.Load(); admitted++ {
+			s.CountWrite(record)
+		}
+		if admitted != want || len(s.look) != 1 {
+			t.Errorf("with %d bytes free, %d records are admitted and %d looks asked for, want %d and 1", free, admitted, len(s.look), want)
+		}
+	}
+}
