@@ -282,3 +282,24 @@ func TestFlowControlAfterLargeMessage(t *testing.T) {
 		must(sub.NextMsg(Patience))
 	}
 }
+
+// These requests only look at a large record, so slow readers must not hold them up.
+func TestLooksAtLargeMessagesDoNotWaitForReaders(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), maxPayload(8<<20))
+	ctx := t.Context()
+	_, js := natsGo(t, n)
+	s := must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "s"}))
+	must(js.Publish(ctx, "s", noise(3<<20), jetstream.WithMsgID("large")))
+	stored := must(s.GetMsg(ctx, 1)).Time
+
+	release := fill(t, &n.Memory.LargeOut)
+	if state := must(s.Info(ctx)).State; !state.FirstTime.Equal(stored) || !state.LastTime.Equal(stored) {
+		t.Errorf("the stream has messages from %v to %v, want %v", state.FirstTime, state.LastTime, stored)
+	}
+	if _, err := js.Publish(ctx, "s", nil, jetstream.WithExpectLastMsgID("large")); err != nil {
+		t.Errorf("a publish after the expected message gets %v", err)
+	}
+	release()
+	largeIsFree(t, n)
+}

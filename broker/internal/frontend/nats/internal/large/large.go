@@ -6,12 +6,14 @@
 //	a client publishes        Pool.Await, in LargeTransit
 //	a request reads a record  Pool.Read, in LargeOut
 //	a consumer or tail does   Turn.Read, in LargeOut
+//	a request looks at one    Pool.Look, one at a time
 //	another node sends it     Pool.AwaitForPeer
 package large
 
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -22,12 +24,13 @@ const readCopies = 2
 
 // Pool hands out the memory of one line. It is safe for concurrent use.
 type Pool struct {
-	line  *memory.Line
-	peers *memory.Line
+	line    *memory.Line
+	peers   *memory.Line
+	looking sync.Mutex // held while Look has a large record
 }
 
 // NewPool returns the pool of a line.
-func NewPool(line *memory.Line) *Pool { return &Pool{line, line.Half()} }
+func NewPool(line *memory.Line) *Pool { return &Pool{line: line, peers: line.Half()} }
 
 // Await waits for memory until ctx ends. Error: *memory.FullError.
 func (p *Pool) Await(ctx context.Context, bytes int) (*Hold, error) {
@@ -66,6 +69,22 @@ func (p *Pool) Read(ctx context.Context, read func(*Hold) error) (h *Hold, err e
 		h.entry = need
 	}
 	return h.unless(err)
+}
+
+// Look is Read for a caller that keeps no bytes. It does not wait in the line, where slow clients may be ahead of it.
+func (p *Pool) Look(read func(entry int) error) error {
+	err := read(0)
+	for need := memory.Needs(err); need > 0; need = memory.Needs(err) {
+		err = p.lookAlone(need, read)
+	}
+	return err
+}
+
+func (p *Pool) lookAlone(entry int, read func(int) error) error {
+	p.looking.Lock()
+	defer p.looking.Unlock()
+	defer p.line.Hold(entry).Release()
+	return read(entry)
 }
 
 func (p *Pool) hold(r *memory.Reservation) *Hold {

@@ -12,41 +12,35 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 )
 
-const (
-	// getTime is how long a request for a large message waits for memory.
-	getTime = time.Minute
-	// lookTime is the same for a request that only looks at the record. Clients give up after five seconds.
-	lookTime = 4 * time.Second
-)
+// getTime is how long a request for a large message waits for memory.
+const getTime = time.Minute
 
-// read is Log.At, but waits for the memory of a large record.
-func (s Stream) read(ctx context.Context, most time.Duration, offset uint64, visit func(*streamrules.Record)) (h *large.Hold, found bool, err error) {
-	if found, err = s.Log.AtWithin(offset, memory.Allowing(0), visit); memory.Needs(err) == 0 {
-		return nil, found, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, most)
-	defer cancel()
-	h, err = s.Large.Read(ctx, func(h *large.Hold) (err error) {
-		found, err = s.Log.AtWithin(offset, memory.Allowing(h.Entry()), visit)
+// lookAt is Log.At for a caller that keeps no bytes of the record.
+func (s Stream) lookAt(offset uint64, visit func(*streamrules.Record)) (found bool, err error) {
+	err = s.Large.Look(func(entry int) (err error) {
+		found, err = s.Log.AtWithin(offset, memory.Allowing(entry), visit)
 		return err
 	})
-	return h, found, err
-}
-
-// lookAt is read for a caller that keeps no bytes of the record.
-func (s Stream) lookAt(offset uint64, visit func(*streamrules.Record)) (found bool, err error) {
-	h, found, err := s.read(context.Background(), lookTime, offset, visit)
-	h.Release()
 	return found, err
 }
 
-// copyAt returns the message at an offset; nil if there is none, or if want refuses its record.
+// copyAt returns the message at an offset; nil if there is none, or if want refuses its record. It waits for the memory
+// of a large record.
 func (s Stream) copyAt(ctx context.Context, offset uint64, want func(*streamrules.Record) bool) (m *Message, found bool, err error) {
-	h, found, err := s.read(ctx, getTime, offset, func(r *streamrules.Record) {
-		if want(r) {
-			m = CopyOf(r)
-		}
-	})
+	read := func(h *large.Hold) (err error) {
+		found, err = s.Log.AtWithin(offset, memory.Allowing(h.Entry()), func(r *streamrules.Record) {
+			if want(r) {
+				m = CopyOf(r)
+			}
+		})
+		return err
+	}
+	if err := read(nil); memory.Needs(err) == 0 { // an ordinary record needs no timer
+		return m, found, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, getTime)
+	defer cancel()
+	h, err := s.Large.Read(ctx, read)
 	return m.holding(h), found, err
 }
 
