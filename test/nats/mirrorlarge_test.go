@@ -53,7 +53,7 @@ func TestLongMirrorOfLargeMessages(t *testing.T) {
 	m.publish("FILES", 300)
 	m.ends(m.start("tidewire mirror FILES --once"+sides), 1, "message 3: ")
 	m.ends(m.start("tidewire mirror FILES --once --oversize "+dir+sides), 0, "copied 300 records")
-	m.ends(m.start("tidewire mirror promote FILES --yes --oversize "+dir+sides), 0, "the target lacks 1 record")
+	m.ends(m.start("tidewire mirror promote FILES --yes"+sides), 0, "which are saved in "+dir+"\nno other record is missing")
 	m.ends(m.start("tidewire stream show FILES --server new:7420"), 0, "records of up to 16.0 MiB")
 	got := m.ends(m.start("tidewire sub FILES --count 3 --quiet --format %o=%v, --server new:7420"), 0, "")
 	if got != "0=0,1="+string(large)+",3=0," {

@@ -29,6 +29,8 @@ const (
 	Lineage Text = "restore.lineage"
 	// Origin overrides the origin with which a mirror was created.
 	Origin Text = "mirror.origin"
+	// Oversize is Mirror.oversize of the admin API.
+	Oversize Text = "mirror.oversize"
 	// Promoted is the last time at which the stream was a mirror.
 	Promoted Time = "mirror.promoted"
 )

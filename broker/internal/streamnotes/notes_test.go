@@ -13,13 +13,13 @@ import (
 var stored = cluster.Notes{
 	"nats": `{"name":"a"}`, "kafka.cleanup.policy": "compact,delete", "kafka.message.timestamp.type": "LogAppendTime",
 	"nats.consumer.billing": "{}", "copy.0f": `{"kind":"backup"}`, "restore.lineage": "first", "mirror.origin": "east",
-	"mirror.promoted": "1700000000123", "gaps": "copied", "keys.scattered": "yes",
+	"mirror.promoted": "1700000000123", "gaps": "copied", "keys.scattered": "yes", "mirror.oversize": "/saved",
 }
 
 func TestStoredForm(t *testing.T) {
 	got := KafkaChanges(kafkatopic.Settings{kafkatopic.TimestampType: kafkatopic.LogAppendTime}, nil)
 	for note, text := range map[Text]string{NATS: `{"name":"a"}`, KafkaPolicy: "compact,delete", Lineage: "first", Origin: "east",
-		NATSConsumers.Of("billing"): "{}", Copies.Of("0f"): `{"kind":"backup"}`} {
+		NATSConsumers.Of("billing"): "{}", Copies.Of("0f"): `{"kind":"backup"}`, Oversize: "/saved"} {
 		note.Set(got, text)
 	}
 	if Gaps.Set(Scattered.Set(Promoted.Set(got, 1700000000123))); !maps.Equal(got, stored) {

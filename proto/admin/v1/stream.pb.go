@@ -329,7 +329,9 @@ type Mirror struct {
 	// Identifies that stream. It changes if the stream is deleted and created again.
 	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
 	// A digest of the settings that it had when the mirror began.
-	Settings      string `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	Settings string `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Where the mirror has last saved a record that no stream can store, for people. Empty if it has left out none.
+	Oversize      string `protobuf:"bytes,4,opt,name=oversize,proto3" json:"oversize,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -381,6 +383,13 @@ func (x *Mirror) GetOrigin() string {
 func (x *Mirror) GetSettings() string {
 	if x != nil {
 		return x.Settings
+	}
+	return ""
+}
+
+func (x *Mirror) GetOversize() string {
+	if x != nil {
+		return x.Oversize
 	}
 	return ""
 }
@@ -1149,8 +1158,8 @@ type UpdateStreamRequest struct {
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
 	// id_window, max_record_bytes, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
-	// mirror.origin (no effect unless the stream is a mirror). Without a mask, all fields that are set in stream, except
-	// the last four. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
+	// mirror.origin and mirror.oversize (no effect unless the stream is a mirror). Without a mask, all fields that are set in
+	// stream, except the last five. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -2360,11 +2369,12 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\x12'\n" +
 	"\x0frestore_lineage\x18\x19 \x01(\tR\x0erestoreLineage\x12%\n" +
 	"\x0ekafka_settings\x18\x1a \x03(\tR\rkafkaSettings\x12(\n" +
-	"\x10max_record_bytes\x18\x1b \x01(\rR\x0emaxRecordBytes\"T\n" +
+	"\x10max_record_bytes\x18\x1b \x01(\rR\x0emaxRecordBytes\"p\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
-	"\bsettings\x18\x03 \x01(\tR\bsettings\"[\n" +
+	"\bsettings\x18\x03 \x01(\tR\bsettings\x12\x1a\n" +
+	"\boversize\x18\x04 \x01(\tR\boversize\"[\n" +
 	"\aTiering\x12/\n" +
 	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
 	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +

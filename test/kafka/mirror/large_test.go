@@ -41,7 +41,7 @@ func TestLongLargeRecords(t *testing.T) {
 		t.Fatalf("the target ends at %d, although the record at 172 is not saved", next)
 	}
 	m.ends(m.mirror("--once", "--oversize", dir), 0, "copied 1 record", "0-172.json")
-	m.ends(m.start("mirror", "promote", m.topic, "--from", "kafka://"+m.from, "--yes", "--oversize", dir), 0, "the target lacks 1 record")
+	m.ends(m.start("mirror", "promote", m.topic, "--from", "kafka://"+m.from, "--yes", "--oversize", dir), 0, "which are saved in "+dir)
 	if got := m.ok("sub", m.topic, "--no-follow", "--format", `%o %v\n`); got != want.String() {
 		t.Errorf("the target has %d lines and %d bytes", strings.Count(got, "\n"), len(got))
 	}

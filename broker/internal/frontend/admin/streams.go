@@ -42,7 +42,8 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	p.Sealed, p.FormerSubjects, p.MaxRecordBytes = st.Sealed, st.Former, uint32(st.RecordLimit)
 	if m := st.Mirror; m != nil {
-		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings}
+		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings,
+			Oversize: streamnotes.Oversize.In(st.Notes)}
 	}
 	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
 	streamnotes.Export(st, p)
@@ -340,7 +341,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			if in.Mirror.GetOrigin() == "" {
 				return nil, badField("stream.mirror.origin", "is empty")
 			}
-			update.Notes = streamnotes.Origin.Set(nil, in.Mirror.Origin)
+			update.Notes = streamnotes.Origin.Set(update.Notes, in.Mirror.Origin)
+		case "mirror.oversize":
+			update.Notes = streamnotes.Oversize.Set(update.Notes, in.Mirror.GetOversize())
 		case "sealed":
 			if !in.Sealed {
 				return nil, badField("stream.sealed", "is false: a seal cannot be undone")

@@ -22,6 +22,7 @@ type promotedJSON struct {
 	Source  string   `json:"source" doc:"where the mirror has copied it from"`
 	Missing *uint64  `json:"missing_records,omitempty" doc:"the source has at most so many records after the last one of the target; absent if that is not known"`
 	Unknown string   `json:"unknown,omitempty" doc:"why it is not known how many records are missing"`
+	Saved   string   `json:"oversize,omitempty" doc:"the target also lacks records that no stream can store, and the mirror has saved them here"`
 	Sealed  bool     `json:"sealed,omitempty" doc:"the stream is sealed, as its source is"`
 	Notes   []string `json:"notes,omitempty" doc:"what else differs from the source, such as consumers that were not copied"`
 }
@@ -41,7 +42,8 @@ asks the source how many records are missing. If the source does not answer, or 
 it promotes what the target has, and says that it does not know. A mirror that still runs ends by
 itself.
 
-The exit code is 0 if the stream is promoted. A script can read the field missing_records.`,
+The exit code is 0 if the stream is promoted. A script can read the fields missing_records and
+oversize.`,
 		Example: "  tidewire mirror promote ORDERS --from nats://old:4222 --to-nats 127.0.0.1:4222\n" +
 			"  tidewire mirror promote orders --to standby --yes   # the source is lost",
 		Args: cobra.ExactArgs(1),
@@ -57,9 +59,14 @@ The exit code is 0 if the stream is promoted. A script can read the field missin
 					state = "is sealed, as its source is"
 				}
 				fmt.Fprintf(a.Out, "stream %s has stopped mirroring %s, and %s\n", out.Stream, out.Source, state)
+				if out.Saved != "" {
+					fmt.Fprintf(a.Out, "missing: the records that no stream can store, which are saved in %s\n", prose.Printable(out.Saved))
+				}
 				switch {
 				case out.Missing == nil:
 					fmt.Fprintf(a.Out, "it is not known how many records are missing: %s\n", out.Unknown)
+				case *out.Missing == 0 && out.Saved != "":
+					fmt.Fprintln(a.Out, "no other record is missing")
 				case *out.Missing == 0:
 					fmt.Fprintln(a.Out, "no record is missing")
 				default:
@@ -122,7 +129,7 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	if err != nil {
 		return out, mirrorProblem(failed, err)
 	}
-	if out.Stream, out.Sealed = m.Name, p.Sealed; p.Unknown == nil {
+	if out.Stream, out.Sealed, out.Saved = m.Name, p.Sealed, p.Saved; p.Unknown == nil {
 		out.Missing, out.Unknown = &p.Missing, ""
 	} else {
 		out.Unknown = cmp.Or(out.Unknown, p.Unknown.Error())

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -108,27 +107,33 @@ func (m *Mirror) save(ctx context.Context, e *unfitError) error {
 		return fmt.Errorf("%s cannot be saved in %s: %w", e.name(), m.Oversize, err)
 	}
 	m.note("saved "+name, "%s is not copied, and leaves a gap: %v; it is saved in %s as %s.json", e.name(), e.why, m.Oversize, name)
+	return m.storeOversize(ctx)
+}
+
+// storeOversize notes at the target where records are saved, so that a promotion from any machine can say so.
+func (m *Mirror) storeOversize(ctx context.Context) error {
+	m.widen.Lock()
+	defer m.widen.Unlock()
+	if m.target.Mirror.GetOversize() == m.Oversize.String() {
+		return nil
+	}
+	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Oversize: m.Oversize.String()}}, "mirror.oversize")
+	if code := status.Code(err); code != codes.InvalidArgument && code != codes.PermissionDenied { // the first: an older node
+		return err
+	}
+	m.note("refused oversize", "the target does not remember that it lacks such records, so give --oversize to the promotion too: %v", err)
 	return nil
 }
 
-// noteSaved tells the user how many records are in Oversize instead of the target.
-func (m *Mirror) noteSaved(ctx context.Context) error {
-	if m.Oversize == nil {
-		return nil
+// saved returns where the records are that no stream can store; "" if the target lacks none.
+func (m *Mirror) saved(ctx context.Context) (place string, err error) {
+	if place = m.target.Mirror.GetOversize(); place != "" || m.Oversize == nil || m.source == nil {
+		return place, nil
 	}
-	count := 0
-	for info, err := range m.Oversize.List(ctx, m.savedPrefix(), "") {
-		if err != nil {
-			return err
-		}
-		if strings.HasSuffix(info.Name, ".json") {
-			count++
-		}
+	for _, err := range m.Oversize.List(ctx, m.savedPrefix(), "") { // the target may be too old to remember it
+		return m.Oversize.String(), err
 	}
-	if count > 0 {
-		m.note("saved", "the target lacks %s that it cannot store; see %s in %s", prose.Plural(count, "record"), m.savedPrefix(), m.Oversize)
-	}
-	return nil
+	return "", nil
 }
 
 // readCopyable is Source.Read for comparisons. It leaves out the records that no stream can store.

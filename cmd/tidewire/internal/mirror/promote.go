@@ -14,6 +14,7 @@ type Promotion struct {
 	Missing uint64 // offsets that the source has beyond the end of the target; some may have no record
 	Unknown error  // why Missing is not known; nil if it is
 	Sealed  bool
+	Saved   string // where the records are that no stream can store; empty if the target lacks none
 }
 
 var errNoSource = errors.New("no source was given")
@@ -48,9 +49,6 @@ const RemovalsStay = "records that the source deletes, purges or erases after th
 // compare notes how the target differs from the source after a round.
 func (m *Mirror) compare(ctx context.Context) error {
 	if err := m.checkDropped(ctx); err != nil {
-		return err
-	}
-	if err := m.noteSaved(ctx); err != nil {
 		return err
 	}
 	ranges, _, err := m.Target.ranges(ctx, m.target)
@@ -98,6 +96,9 @@ func (m *Mirror) compareConsumers(ctx context.Context) error {
 // its records, Promote seals the target too. Source may be nil.
 func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	if _, err := m.Find(ctx); err != nil {
+		return p, err
+	}
+	if p.Saved, err = m.saved(ctx); err != nil {
 		return p, err
 	}
 	if err := m.removeOldNames(ctx); err != nil { // this must not prevent a failover
