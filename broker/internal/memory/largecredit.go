@@ -14,7 +14,7 @@ type credit struct {
 }
 
 // AwaitLarge waits until the account may take so many bytes beside its budget. It first waits for the bytes of an earlier
-// call to be given back. The reservation lasts until EndLarge or Close.
+// EndLarge to be given back. The reservation lasts until EndLarge or Close.
 //
 // Errors: *FullError, when ctx ends; TOO_LARGE if the node has too little memory even for this alone.
 func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
@@ -30,7 +30,7 @@ func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
 		return nil
 	}
 	if last != nil {
-		a.EndLarge()
+		a.EndLarge(0)
 		select {
 		case <-last.ended:
 		case <-ctx.Done():
@@ -51,11 +51,17 @@ func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
 	return nil
 }
 
-// EndLarge releases the reservation as soon as the bytes that it covers are given back.
-func (a *Account) EndLarge() {
+// EndLarge releases the reservation as soon as so many bytes are given back. All other bytes that it covers count in the
+// budget from now on: they may be the beginning of a message that waits for the next reservation. A second call does nothing.
+func (a *Account) EndLarge(bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.endLargeLocked()
+	if c := a.large; c != nil && !c.ending {
+		others := max(c.used-bytes, 0)
+		c.used -= others
+		_ = a.changeLocked(others, forced)
+		a.endLargeLocked()
+	}
 }
 
 // HasLarge reports whether the account has a reservation, and whether others wait for one meanwhile.

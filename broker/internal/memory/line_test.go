@@ -74,8 +74,9 @@ func TestLargeBytesLeaveTransitAlone(t *testing.T) {
 	if _, full := errors.AsType[*FullError](m.Transit.Open().AwaitLarge(ended, 64<<20)); !full {
 		t.Error("a second account has found room")
 	}
-	a.EndLarge()
-	a.Add(50)
+	a.Add(20)
+	a.EndLarge(60 << 20)
+	a.Add(30)
 	want(150, 64<<20)
 	a.Add(-60 << 20)
 	want(150, 0)

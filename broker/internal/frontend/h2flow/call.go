@@ -224,7 +224,7 @@ func (c *Call) Streams(ctx context.Context, answer any) error {
 		if err := c.transit.AwaitLarge(ctx, int(size)); err != nil {
 			return err
 		}
-		defer c.transit.EndLarge()
+		defer c.transit.EndLarge(size)
 		c.watchAnswer(size)
 	}
 	if c.transit.TakeShare(size) == nil {

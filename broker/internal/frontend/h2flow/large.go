@@ -36,7 +36,7 @@ func (c *Call) awaitRequest(ctx context.Context, size int) error {
 func (c *Call) endRequest() {
 	if c.reserved {
 		c.reserved = false
-		c.transit.EndLarge()
+		c.transit.EndLarge(c.request)
 	}
 }
 

@@ -164,7 +164,7 @@ func (e *events) record(r *logv1.Record) error {
 		if err := e.held.AwaitLarge(e.call, (answerCopies-1)*size); err != nil { // the record itself is prefetched
 			return err
 		}
-		defer e.held.EndLarge()
+		defer e.held.EndLarge(0)
 	}
 	return e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), r) })
 }

@@ -134,7 +134,7 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 		s.err = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
 	}
 	var room int
-	defer p.held.EndLarge()
+	defer p.held.EndLarge(0)
 	if s.err == nil && size > mostPacked && f.has(size) {
 		room, s.err = p.admitLarge(topic, size)
 	}
