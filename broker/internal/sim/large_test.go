@@ -255,6 +255,32 @@ func TestStalledClientsGiveUpTheirLargeRecords(t *testing.T) {
 	}
 }
 
+// The node takes no more records from a gRPC producer that leaves many acks unread, so its request stays in memory.
+func TestProducerThatReadsNoAcksGivesUpItsLargeRequest(t *testing.T) {
+	w := newCrowdedCluster(t)
+	w.create(&adminv1.Stream{Name: "small"})
+	value := sized(crowdedBytes).Value
+	request := &logv1.ProduceStreamRequest{Messages: []*logv1.Message{{Subject: "big", Key: []byte("k"), Value: value}}}
+	for range 10_000 {
+		request.Messages = append(request.Messages, &logv1.Message{Subject: "small"})
+	}
+	stream, lastSent := must(w.logService().ProduceStream(w.ctx)), time.Now()
+	go func() {
+		for stream.Send(request) == nil {
+			lastSent = time.Now()
+		}
+	}()
+	w.catch("stall", time.Minute, time.Second, func() bool { return time.Since(lastSent) > 5*time.Second })
+	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
+	defer cancel()
+	began := time.Now()
+	_, err := w.logService().PutValue(ctx, &logv1.PutValueRequest{Stream: "big", Key: []byte("other"), Value: value})
+	if waited := time.Since(began); err != nil || waited < time.Second {
+		t.Fatalf("another call takes %v, and should have waited for some seconds: %v", waited, err)
+	}
+	w.awaitEmptyLines()
+}
+
 func (w *world) connectFrom(h *Host) *client.Client {
 	c := must(client.Connect(w.ctx, w.addresses(clientPort, nil), client.WithDialer(h.DialContext)))
 	w.t.Cleanup(func() { go c.Close() })

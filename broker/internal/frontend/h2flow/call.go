@@ -34,7 +34,9 @@ type Call struct {
 	refused  chan struct{} // closed when data have found no room
 	why      error         // set before that
 	frames   atomic.Int64  // that have arrived since the last whole request
-	sent     atomic.Int64  // bytes of answers that have left
+	queued   atomic.Int64  // bytes of answers that gRPC has taken
+	sent     atomic.Int64  // of those, the ones that have left
+	watched  atomic.Bool   // see watchLarge
 	reserved bool          // the request that is being received has memory for large messages
 	request  int64         // size of the last request; only the goroutine that receives uses it
 }
@@ -202,8 +204,8 @@ func (c *Call) Read(ctx context.Context, handle func() (any, error)) (any, error
 // Answers counts an answer before it is sent. It refuses only a large one of a call that has changed nothing.
 func (c *Call) Answers(answer any, changed bool) error {
 	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
-	if size >= memory.LargeBytes && c.window.meter != nil {
-		c.watchAnswer(size)
+	if size >= memory.LargeBytes {
+		c.watchLarge()
 	}
 	if changed || size <= smallAnswer {
 		c.transit.Add(size)
@@ -225,7 +227,7 @@ func (c *Call) Streams(ctx context.Context, answer any) error {
 			return err
 		}
 		defer c.transit.EndLarge(size)
-		c.watchAnswer(size)
+		c.watchLarge()
 	}
 	if c.transit.TakeShare(size) == nil {
 		return nil
@@ -247,6 +249,8 @@ func (h Sizes) HandleRPC(ctx context.Context, s stats.RPCStats) {
 		c.transit.Add(-int64(s.WireLength) - frameBytes*c.frames.Swap(0))
 		c.window.took(int64(s.WireLength))
 	case *stats.OutPayload:
-		CallOf(ctx).transit.Add(int64(s.CompressedLength - s.Length))
+		c := CallOf(ctx)
+		c.transit.Add(int64(s.CompressedLength - s.Length))
+		c.queued.Add(int64(s.WireLength))
 	}
 }

@@ -29,6 +29,7 @@ func (c *Call) reserve(ctx context.Context, size int) error {
 
 func (c *Call) awaitRequest(ctx context.Context, size int) error {
 	c.reserved = true
+	defer c.watchLarge()
 	return c.transit.AwaitLarge(ctx, requestCopies*size)
 }
 
@@ -52,30 +53,28 @@ func (c *Call) receiveLarge(ctx context.Context, r announced) error {
 		return err
 	}
 	c.window.allow()
-	c.watchLarge(func() (int64, bool) { return c.window.position(), c.window.position() >= r.end })
 	return nil
 }
 
-// watchLarge closes the connection if the call keeps others from the memory for large messages, and hardly advances.
-// gRPC has no other way to drop a message that it has begun.
-func (c *Call) watchLarge(progress func() (bytes int64, complete bool)) {
-	before, _ := progress()
+// watchLarge closes the connection if the client keeps others from the memory for large messages: it hardly advances with
+// a request, or with the answers that wait for it. gRPC has no other way to drop a message that it has begun.
+func (c *Call) watchLarge() {
+	if c.window.meter == nil || c.watched.Swap(true) {
+		return
+	}
+	arrived, announced := c.window.progress()
+	sent, queued := c.sent.Load(), c.queued.Load()
 	time.AfterFunc(largePatience, func() {
-		now, complete := progress()
+		c.watched.Store(false)
+		arrivedNow, sentNow := c.window.position(), c.sent.Load()
+		behind := arrivedNow < announced || sentNow < queued
 		switch has, blocks := c.transit.HasLarge(); {
-		case complete || !has:
-		case blocks && now-before < link.Piece:
+		case blocks && behind && arrivedNow-arrived+sentNow-sent < link.Piece:
 			_ = c.window.meter.Close()
-		default:
-			c.watchLarge(progress)
+		case has:
+			c.watchLarge()
 		}
 	})
-}
-
-// watchAnswer is watchLarge for an answer of this size, which is about to be sent.
-func (c *Call) watchAnswer(size int64) {
-	end := c.sent.Load() + size
-	c.watchLarge(func() (int64, bool) { return c.sent.Load(), c.sent.Load() >= end })
 }
 
 // KeepGzip is a decompressor for gRPC that leaves the work to Call.Receive, which first finds the memory for the result.

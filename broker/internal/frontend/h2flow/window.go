@@ -37,7 +37,6 @@ type window struct {
 // announced is a request whose prefix has arrived.
 type announced struct {
 	size       int
-	end        int64
 	compressed bool
 }
 
@@ -69,6 +68,13 @@ func (w *window) position() int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.arrived
+}
+
+// progress returns position, and the end of the last large request that the handler has waited for.
+func (w *window) progress() (arrived, announced int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.arrived, w.told
 }
 
 // want notes that the handler waits for a request.
@@ -107,7 +113,7 @@ func (w *window) renewLocked() {
 	switch next, size := w.wanted && w.start == w.taken, int(w.end-w.start-prefixBytes); {
 	case next && size > OrdinaryBytes && w.told < w.end:
 		w.told = w.end
-		w.large <- announced{size, w.end, w.prefix[0] != 0}
+		w.large <- announced{size, w.prefix[0] != 0}
 	case next && w.end > w.granted && size <= OrdinaryBytes:
 		w.grantLocked(w.end + w.size) // a request may be larger than the window
 	case w.taken+w.size-w.granted > w.size/4:
