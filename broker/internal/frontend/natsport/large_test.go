@@ -177,6 +177,14 @@ func TestMaxMsgSizeSetsRecordLimit(t *testing.T) {
 		t.Errorf("a large message gets %v", err)
 	}
 	set("old", 5<<20, 5<<20, 5<<20)
+
+	// The backups and mirrors of version 0.2.0 copy the note, but not the limit.
+	set("low", 100, 100, 100)
+	notes = must(jsapi.RestoredNotes(jsapi.SavedSettings(n.Catalog.State().Stream("low"))))
+	CreateOn(t, n, cluster.StreamSpec{Name: "copy", Subjects: []string{"copy"}, Notes: notes})
+	if _, err := js.Publish(ctx, "copy", noise(101)); !strings.Contains(fmt.Sprint(err), "max_msg_size of the stream is 100") {
+		t.Errorf("a message above the limit of the copy gets %v", err)
+	}
 }
 
 // The node adds headers to some messages, and writes markers.

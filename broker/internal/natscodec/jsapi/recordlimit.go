@@ -8,7 +8,8 @@ import (
 
 // max_msg_size sets max_record_bytes of a stream, from format 21 on. The note of the stream has the value that the client
 // asked for, and the limit that the stream had then. If the stream has another limit now, an operator has changed it, and
-// max_msg_size reports that.
+// max_msg_size reports that. If it has none, as in a copy that version 0.2.0 has made, the value of the note holds for
+// NATS clients.
 //
 // Without max_msg_size, nats-server takes all that max_payload admits. So such a stream gets the max_payload of the node
 // that creates or updates it.
@@ -22,7 +23,7 @@ type sizing struct {
 
 // readLimit completes settings from a note, which was written when the stream had the limit noted.
 func (c *StreamConfig) readLimit(st *cluster.Stream, noted wire.RecordLimit) {
-	if c.sizing = (sizing{limit: st.RecordLimit, unasked: c.MaxSize <= 0}); st.RecordLimit != noted {
+	if c.sizing = (sizing{limit: st.RecordLimit, unasked: c.MaxSize <= 0}); st.RecordLimit != noted && st.RecordLimit != 0 {
 		c.MaxSize = int64(st.RecordLimit)
 	}
 }
