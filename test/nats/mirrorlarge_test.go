@@ -41,6 +41,7 @@ func TestLongMirrorOfLargeMessages(t *testing.T) {
 	}
 	m.ends(m.start("tidewire mirror JOBS --once"+sides), 0, "copied 6 records")
 	m.ends(m.start("tidewire stream show JOBS --server new:7420"), 0, "records of up to 10.0 MiB")
+	m.ends(m.start("tidewire mirror promote JOBS --yes"+sides), 0, "only if nats.max-payload")
 	if said, _ := os.ReadFile(old.log); bytes.Contains(said, []byte("Slow Consumer")) {
 		t.Errorf("the source has disconnected the mirror:\n%s", said)
 	}

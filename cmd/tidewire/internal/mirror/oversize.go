@@ -160,3 +160,13 @@ func (m *Mirror) adaptLimit(ctx context.Context) error {
 	m.note("limit", "the source takes records of up to %s, and the target does not get this limit: %v", prose.Size(uint64(wire.RecordLimit(want).Bytes())), err)
 	return nil
 }
+
+// notePayload warns if NATS clients may be unable to publish the large messages that the stream takes.
+func (m *Mirror) notePayload() {
+	limit := int64(m.target.MaxRecordBytes)
+	allowed := m.TargetNATS != nil && m.TargetNATS.conn.MaxPayload() >= limit
+	if m.target.NatsSettings != "" && limit > wire.MaxBatch && !allowed {
+		m.note("payload", "the stream takes messages of up to %s; NATS clients can publish them only if nats.max-payload of the target's nodes is as high",
+			prose.Size(uint64(limit)))
+	}
+}

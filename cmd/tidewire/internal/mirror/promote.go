@@ -29,6 +29,7 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	if m.target.RemovesFinished == "workqueue" {
 		m.note("workqueue", "the stream is a work queue: records that were acked after its oldest unacked one stay at the target until you purge them")
 	}
+	m.notePayload()
 	if m.Source == nil {
 		return errNoSource, nil
 	}
