@@ -63,7 +63,8 @@ var wireEntries = []Entry{
 	{Wire(23), "bad name",
 		"A stream name, subject or filter is not valid. Its tokens are separated by dots and must not be empty. " +
 			"Only filters can have wildcards. Control characters are not allowed.",
-		"Correct the name. A stream name has 1 to 128 of these characters: A-Z a-z 0-9 _ - and dot."},
+		"Correct the name. A stream name has 1 to 128 of these characters: A-Z a-z 0-9 _ - and dot. " +
+			"If a NATS client has used others, `tidewire stream ls` shows the name that commands take."},
 	{Wire(24), "subject outside the stream",
 		"The stream does not capture the subject of a record.",
 		"Look at the subjects of the stream with `tidewire stream show NAME`. " +

@@ -115,7 +115,8 @@ func (en *Engine) prepareReplicas(ctx context.Context, st *cluster.Stream, plan 
 		}
 		switch {
 		case r.Err != nil:
-			return notCompactedYet(st, "that needs all its replicas, and node %d does not answer (%v): try again when it is back", node, r.Err)
+			en.Log.Debug("a node does not confirm a check of keys", zap.Uint64("node", node), zap.Error(r.Err))
+			return notCompactedYet(st, "that needs all its replicas, and node %d does not answer: try again when it is back", node)
 		case r.Reply.Needed > r.Reply.Free:
 			return notCompacted(st, wire.CodeLimit, "its keys need about %s of memory on node %d, which has %s left for keys: raise memory.limit, or purge records",
 				prose.Size(uint64(r.Reply.Needed)), node, prose.Size(uint64(r.Reply.Free)))
