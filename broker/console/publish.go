@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -46,7 +47,10 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 	}
 	records := logapi.Records(c.log)
 	body := httprules.Body{Conn: conn, Writer: w, Request: r, Size: r.ContentLength - jsonBytes, Held: held}
-	limit := records.RecordLimit(r.Context(), m.Subject, body.Size)
+	caller := func() (*auth.Identity, error) {
+		return c.admin.Identify(r.Context(), conn, []string{r.Header.Get("Authorization")})
+	}
+	limit := records.RecordLimit(r.Context(), caller, m.Subject, body.Size)
 	if m.Value, err = body.Value(limit); errors.Is(err, httprules.ErrOverLimit) {
 		return func(ctx context.Context, _ any) (any, error) {
 			return nil, records.CheckSize(ctx, m.Subject, limit, max(int(body.Size), limit.Bytes()+1))
@@ -74,6 +78,6 @@ func (c *Console) checkUpload(ctx context.Context, r *plannedUpload) (struct{}, 
 	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
 		return struct{}{}, err
 	}
-	records := logapi.Records(c.log)
-	return struct{}{}, records.CheckSize(ctx, r.Subject, records.RecordLimit(ctx, r.Subject, int64(r.ValueBytes)), r.ValueBytes)
+	records, caller := logapi.Records(c.log), func() (*auth.Identity, error) { return calls.Caller(ctx), nil }
+	return struct{}{}, records.CheckSize(ctx, r.Subject, records.RecordLimit(ctx, caller, r.Subject, int64(r.ValueBytes)), r.ValueBytes)
 }

@@ -1,6 +1,10 @@
 package memory
 
-import "context"
+import (
+	"context"
+	"sync"
+	"time"
+)
 
 // A large request or answer would take most of Memory.Transit, and get all small ones refused. So its account first waits
 // in Memory.LargeTransit. What it takes then counts there.
@@ -70,6 +74,39 @@ func (a *Account) HasLarge() (has, blocks bool) {
 	defer a.mu.Unlock()
 	return a.large != nil, a.large != nil && a.large.reserved.line.Crowded()
 }
+
+// Hurry guards one read from a client, or one write to it, which has the usual time from since on. If others wait for
+// the account's reservation, the client has only an eighth of that: then Hurry calls setDeadline with a past time. The
+// others may come at any moment before stop.
+func (a *Account) Hurry(since time.Time, usual time.Duration, setDeadline func(time.Time) error) (stop func()) {
+	if has, _ := a.HasLarge(); !has {
+		return func() {}
+	}
+	var mu sync.Mutex // guards timer, which is nil after stop
+	var timer *time.Timer
+	mu.Lock()
+	defer mu.Unlock()
+	timer = time.AfterFunc(time.Until(since.Add(usual/8)), func() {
+		mu.Lock()
+		defer mu.Unlock()
+		switch _, blocks := a.HasLarge(); {
+		case timer == nil:
+		case blocks:
+			_ = setDeadline(since)
+		default:
+			timer.Reset(hurryEvery)
+		}
+	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		timer.Stop()
+		timer = nil
+	}
+}
+
+// hurryEvery is how often Hurry looks for others once the client is late.
+const hurryEvery = time.Second
 
 func (a *Account) endLargeLocked() {
 	if c := a.large; c != nil {

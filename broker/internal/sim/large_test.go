@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -108,8 +109,9 @@ func (w *world) awaitEmptyLines() {
 	})
 }
 
-func (w *world) httpClient() *http.Client {
-	h := w.newHost()
+func (w *world) httpClient() *http.Client { return httpClientFrom(w.newHost()) }
+
+func httpClientFrom(h *Host) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 		return h.DialContext(ctx, address)
 	}}}
@@ -215,20 +217,36 @@ func TestStalledClientsGiveUpTheirLargeRecords(t *testing.T) {
 	getGRPC := func() error {
 		return errorOf(w.logService().GetValue(w.ctx, &logv1.GetValueRequest{Stream: "big", Key: []byte("k")}))
 	}
+	kafkaFrom := func(h *Host, options ...kgo.Opt) *kgo.Client {
+		dial := func(ctx context.Context, _, address string) (net.Conn, error) { return h.DialContext(ctx, address) }
+		return must(kgo.NewClient(append(options, kgo.SeedBrokers(w.machines[0].address()), kgo.Dialer(dial))...))
+	}
 	for _, tc := range []struct {
 		name    string
 		line    *memory.Line
 		stalls  func(*Host)
 		another func() error
+		within  time.Duration
 	}{
-		{"native producer", &m.LargeIn, func(h *Host) { _, _ = w.connectFrom(h).KV("big").Put(w.ctx, "other", value) }, put},
-		{"native reader", &m.LargeOut, func(h *Host) { _, _ = w.connectFrom(h).KV("big").Get(w.ctx, "k") }, get},
+		{"native producer", &m.LargeIn, func(h *Host) { _, _ = w.connectFrom(h).KV("big").Put(w.ctx, "other", value) }, put, 10 * time.Second},
+		{"native reader", &m.LargeOut, func(h *Host) { _, _ = w.connectFrom(h).KV("big").Get(w.ctx, "k") }, get, 10 * time.Second},
 		{"gRPC producer", &m.LargeTransit, func(h *Host) {
 			_, _ = w.logServiceFrom(h).PutValue(w.ctx, &logv1.PutValueRequest{Stream: "big", Key: []byte("other"), Value: value})
-		}, putHTTP},
+		}, putHTTP, 10 * time.Second},
 		{"gRPC reader", &m.LargeTransit, func(h *Host) {
 			_, _ = w.logServiceFrom(h).GetValue(w.ctx, &logv1.GetValueRequest{Stream: "big", Key: []byte("k")})
-		}, getGRPC},
+		}, getGRPC, 10 * time.Second},
+		{"HTTP producer", &m.LargeTransit, func(h *Host) {
+			_, _ = bodyOf(httpClientFrom(h).Do(must(http.NewRequestWithContext(w.ctx, http.MethodPut, url+"/v1/kv/big/other", bytes.NewReader(value)))))
+		}, getGRPC, 10 * time.Second},
+		{"HTTP reader", &m.LargeTransit, func(h *Host) {
+			_, _ = bodyOf(httpClientFrom(h).Do(must(http.NewRequestWithContext(w.ctx, http.MethodGet, url+"/v1/kv/big/k", nil))))
+		}, getGRPC, 20 * time.Second},
+		{"Kafka producer", &m.LargeTransit, func(h *Host) {
+			kafkaFrom(h, kgo.ProducerBatchMaxBytes(4<<20), kgo.ProducerBatchCompression(kgo.NoCompression())).
+				ProduceSync(w.ctx, &kgo.Record{Topic: "big", Key: []byte("other"), Value: value})
+		}, getGRPC, 10 * time.Second},
+		{"Kafka reader", &m.LargeTransit, func(h *Host) { kafkaFrom(h, kgo.ConsumeTopics("big")).PollFetches(w.ctx) }, getGRPC, 20 * time.Second},
 	} {
 		for tc.line.Limit()-tc.line.Used() > crowdedBytes {
 			before, h := tc.line.Used(), w.newHost()
@@ -241,7 +259,7 @@ func TestStalledClientsGiveUpTheirLargeRecords(t *testing.T) {
 			}
 		}
 		began := time.Now()
-		if err := tc.another(); err != nil || time.Since(began) > 10*time.Second {
+		if err := tc.another(); err != nil || time.Since(began) > tc.within {
 			t.Fatalf("after a stalled %s, another call takes %v: %v", tc.name, time.Since(began), err)
 		} else if time.Since(began) < time.Second {
 			t.Fatalf("the stalled %s has kept nobody waiting", tc.name)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 )
 
@@ -36,6 +37,12 @@ func (s *Server) Authenticate(ctx context.Context, c net.Conn, authorization []s
 		return s.finish(ctx, method, nil, began, err)
 	}
 	return nil
+}
+
+// Identify returns who makes a call of the console.
+func (s *Server) Identify(ctx context.Context, c net.Conn, authorization []string) (*auth.Identity, error) {
+	ctx = overHTTP(ctx, c, authorization)
+	return s.gate.Identify(ctx, s.gated(ctx, "", nil))
 }
 
 // overHTTP returns a context like the one that gRPC gives a call.

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -14,17 +15,19 @@ import (
 )
 
 // takesLarge decides about a request above h2flow.OrdinaryBytes before it has arrived. Its stream is not known yet, so
-// the highest limit of all streams counts. The status is the one that gRPC has for a message above its own limit.
+// the highest limit of all streams that the caller sees counts. The status is the one that gRPC has for a message above
+// its own limit.
 func (s *Server) takesLarge(ctx context.Context, method string, size int) error {
-	limit, advice := h2flow.OrdinaryBytes, ""
-	switch {
-	case method == adminv1.StreamService_RestoreRecords_FullMethodName:
-		limit = h2flow.LargestBytes
-	case calls.AboutRecords(method):
-		if limit = s.largestRequest(); size > limit && s.node.Confirm(ctx) == nil {
-			limit = s.largestRequest()
-		}
-		advice = ": max_record_bytes of no stream allows such a record; it can be at most 16 MiB"
+	id, err := s.gate.Identify(ctx, s.gated(ctx, method, nil))
+	if err != nil {
+		return err
+	}
+	limit, advice := s.largestRequest(id, method), ""
+	if size > limit && s.node.Confirm(ctx) == nil {
+		limit = s.largestRequest(id, method)
+	}
+	if calls.AboutRecords(method) {
+		advice = ": none of the streams that you may use has such a max_record_bytes; it can be at most 16 MiB"
 	}
 	if size > limit {
 		return status.Errorf(codes.ResourceExhausted, "the request has %d bytes, and the limit is %d%s", size, limit, advice)
@@ -32,12 +35,21 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 	return nil
 }
 
-func (s *Server) largestRequest() int {
-	largest := wire.MaxBatch
+func (s *Server) largestRequest(id *auth.Identity, method string) int {
+	largest, sees := h2flow.OrdinaryBytes, s.node.Sees(id)
 	for _, st := range s.node.State().Living() {
-		largest = max(largest, st.RecordLimit.Bytes())
+		var size int
+		switch {
+		case method == adminv1.StreamService_RestoreRecords_FullMethodName: // a copy may have any size
+			size = h2flow.LargestBytes
+		case calls.AboutRecords(method):
+			size = st.RecordLimit.Bytes() + h2flow.OrdinaryBytes - wire.MaxBatch
+		}
+		if size > largest && sees(st) {
+			largest = size
+		}
 	}
-	return largest + h2flow.OrdinaryBytes - wire.MaxBatch
+	return largest
 }
 
 // readsRecords reports whether the answer to a request may have a large record, and the request may be served twice.

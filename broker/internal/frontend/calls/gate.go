@@ -168,16 +168,25 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 
 // allow returns who the caller is, if it may make the call: the holder of its token, or of the connection's certificate.
 func (g *Gate) allow(ctx context.Context, c *Call) (*auth.Identity, error) {
+	id, err := g.Identify(ctx, c)
+	switch {
+	case err != nil:
+		return nil, err
+	case c.Authorize != nil:
+		return id, c.Authorize(id)
+	}
+	return id, g.node.Authorize(id, auth.DescribeNode, "")
+}
+
+// Identify returns who the caller is, without a look at its permissions.
+func (g *Gate) Identify(ctx context.Context, c *Call) (*auth.Identity, error) {
 	id := c.Conn.identity()
 	for _, header := range c.Authorization {
 		if err := g.node.Identify(ctx, &id, header); err != nil {
 			return nil, err
 		}
 	}
-	if c.Authorize != nil {
-		return &id, c.Authorize(&id)
-	}
-	return &id, g.node.Authorize(&id, auth.DescribeNode, "")
+	return &id, nil
 }
 
 // checkLater ends a call that publishes or reads at a partitioned node, and a lasting call that is not allowed any more.

@@ -31,6 +31,9 @@ type exchange struct {
 	held *memory.Account // the body and the answer
 	sent int             // bytes of the answer
 
+	since   time.Time     // of the last allowTime
+	allowed time.Duration // by it
+
 	path  []string // the values of the names in the route's path
 	query query
 }
@@ -97,7 +100,8 @@ func (x *exchange) body() httprules.Body {
 
 // allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
 func (x *exchange) allowTime(bytes int) {
-	_ = x.conn.SetWriteDeadline(time.Now().Add(link.Allow(bytes, httprules.Patience(x.held, x.env.Config().SlowConsumerTimeout))))
+	x.since, x.allowed = time.Now(), link.Allow(bytes, x.env.Config().SlowConsumerTimeout)
+	_ = x.conn.SetWriteDeadline(x.since.Add(x.allowed))
 }
 
 // begin sends the header of the answer.
@@ -142,6 +146,7 @@ func (x *exchange) send(b []byte) error {
 func (x *exchange) write(b []byte) error {
 	x.held.Add(int64(len(b)))
 	defer x.held.Add(-int64(len(b)))
+	defer x.held.Hurry(x.since, x.allowed, x.conn.SetWriteDeadline)()
 	_, err := x.w.Write(b)
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 )
 
@@ -11,7 +12,7 @@ import (
 const answerCopies = 3
 
 // value returns the body as the value of a record with this subject, for a call of method. It reads nothing from an
-// unknown sender, or of a body that is too large for the stream.
+// unknown sender, or of a large body that the stream would refuse.
 func (x *exchange) value(method, subject string) ([]byte, error) {
 	began, c := time.Now(), x.from
 	c.Method = method
@@ -19,7 +20,8 @@ func (x *exchange) value(method, subject string) ([]byte, error) {
 		return nil, x.finish(method, began, err)
 	}
 	body := x.body()
-	limit := x.records.RecordLimit(x.r.Context(), subject, body.Size)
+	caller := func() (*auth.Identity, error) { return x.gate.Identify(x.r.Context(), &c) }
+	limit := x.records.RecordLimit(x.r.Context(), caller, subject, body.Size)
 	value, err := body.Value(limit)
 	if err == httprules.ErrOverLimit {
 		err = x.pass(x.r.Context(), method, false, func(ctx context.Context) error {

@@ -4,6 +4,7 @@ package httpapi_test
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -72,5 +73,24 @@ func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
 	defer meanwhile.Wait()
 	if got := u.do(200, "GET /v1/kv/shop/large", "", shop...); got.body != large {
 		t.Errorf("got %d bytes", len(got.body))
+	}
+}
+
+func TestDeniedBodyNeedsNoLargeMemory(t *testing.T) {
+	n, u := visitSecure(t, func(*env.Config) {})
+	team(t, n, cluster.StreamSpec{Name: "shop", RecordLimit: 4 << 20})
+	team(t, n, cluster.StreamSpec{Name: "other"})
+	defer n.Memory.LargeTransit.Hold(int(n.Memory.LargeTransit.Limit())).Release()
+	body, unsent := io.Pipe()
+	context.AfterFunc(Short(t), func() { unsent.Close() })
+	r, _ := http.NewRequestWithContext(Short(t), http.MethodPost, u.base+"/v1/publish/shop", body)
+	r.Header.Set("Authorization", "Bearer "+AddToken(t, n, "other").String())
+	r.ContentLength = 3 << 20
+	got, err := u.transport.RoundTrip(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.Body.Close(); got.StatusCode != http.StatusForbidden {
+		t.Errorf("got %s", got.Status)
 	}
 }

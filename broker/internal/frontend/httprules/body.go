@@ -90,16 +90,19 @@ type bodyReader struct {
 	tooLarge error
 	limit    int64
 	reserved bool
-	lines    bool // each line is a record; otherwise the body is one
-	record   int  // bytes of the last record so far
-	arrived  int  // bytes since the deadline was set
+	lines    bool      // each line is a record; otherwise the body is one
+	record   int       // bytes of the last record so far
+	arrived  int       // bytes since the deadline was set
+	since    time.Time // when that was
 }
 
 func (b *bodyReader) Read(p []byte) (int, error) {
 	if err := b.reserve(); err != nil {
 		return 0, err
 	}
+	stop := b.Held.Hurry(b.since, bodyTime, b.Conn.SetReadDeadline)
 	n, err := b.from.Read(p[:min(len(p), readPiece)])
+	stop()
 	if i := bytes.LastIndexByte(p[:n], '\n'); b.lines && i >= 0 {
 		b.record = n - i
 	} else {
@@ -120,7 +123,7 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 		return 0, b.tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return 0, &Refusal{http.StatusRequestTimeout, wire.CodeIdle,
-			"neither the rest of the body nor 64 KiB of it have arrived within " + prose.Duration(Patience(b.Held, bodyTime))}
+			"neither the rest of the body nor 64 KiB of it have arrived within " + prose.Duration(min(time.Since(b.since).Truncate(time.Second), bodyTime))}
 	}
 	return 0, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the body has not arrived whole: %v", err)}
 }
@@ -146,13 +149,6 @@ func (b *bodyReader) reserve() error {
 
 // allowTime gives the client time to send the next piece.
 func (b *bodyReader) allowTime() {
-	_ = b.Conn.SetReadDeadline(time.Now().Add(Patience(b.Held, bodyTime)))
-}
-
-// Patience shortens the time that a client has for a piece, if others wait for the memory of its request.
-func Patience(held *memory.Account, usual time.Duration) time.Duration {
-	if _, blocks := held.HasLarge(); blocks {
-		return usual / 8
-	}
-	return usual
+	b.since = time.Now()
+	_ = b.Conn.SetReadDeadline(b.since.Add(bodyTime))
 }

@@ -198,9 +198,11 @@ func (c *conn) write() {
 func (c *conn) send(frame []byte, held *memory.Account) error {
 	allowed := link.Allow(min(len(frame), writePiece), c.door.Config().SlowConsumerTimeout)
 	for len(frame) > 0 {
-		_ = c.socket.SetWriteDeadline(time.Now().Add(patience(held, allowed)))
+		now := time.Now()
+		_ = c.socket.SetWriteDeadline(now.Add(allowed))
+		stop := held.Hurry(now, allowed, c.socket.SetWriteDeadline)
 		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
-		if errors.Is(err, os.ErrDeadlineExceeded) {
+		if stop(); errors.Is(err, os.ErrDeadlineExceeded) {
 			c.door.Closures[env.ClosedConsumer].Add(1)
 		}
 		if err != nil {

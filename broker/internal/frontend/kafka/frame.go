@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -46,14 +47,14 @@ func (f *frame) arrived(n int, err error) {
 // renew gives the client FrameTimeout for the next bytes.
 func (f *frame) renew() {
 	if f.err == nil {
-		f.err = f.conn.readWithin(patience(f.conn.held, f.conn.door.Config().FrameTimeout))
+		f.err = f.conn.readWithin(f.conn.door.Config().FrameTimeout)
 	}
 }
 
 // fill reads len(b) bytes. Each link.Piece of them gets FrameTimeout.
 func (f *frame) fill(b []byte) []byte {
 	for rest := b; f.has(len(rest)); f.renew() {
-		n, err := io.ReadAtLeast(f.conn.in, rest, min(len(rest), link.Piece))
+		n, err := f.readPiece(rest, len(b) > mostPacked)
 		f.arrived(n, err)
 		if rest = rest[n:]; len(rest) == 0 {
 			break
@@ -63,6 +64,14 @@ func (f *frame) fill(b []byte) []byte {
 		clear(b)
 	}
 	return b
+}
+
+// readPiece reads at least a link.Piece of b, or all of it. large says that the request may have memory for large records.
+func (f *frame) readPiece(b []byte, large bool) (int, error) {
+	if c := f.conn; large {
+		defer c.held.Hurry(time.Now(), c.door.Config().FrameTimeout, c.socket.SetReadDeadline)()
+	}
+	return io.ReadAtLeast(f.conn.in, b, min(len(b), link.Piece))
 }
 
 // skip drops n bytes. Each link.Piece of them gets FrameTimeout.

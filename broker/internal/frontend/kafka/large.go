@@ -88,14 +88,6 @@ func (p *producing) awaitLog(st *cluster.Stream, batch *produced) (*memory.Reser
 	return turn, waitedInVain(err)
 }
 
-// patience shortens the time that the client has for a piece, if others wait for the memory of its request.
-func patience(held *memory.Account, usual time.Duration) time.Duration {
-	if _, blocks := held.HasLarge(); blocks {
-		return usual / 8
-	}
-	return usual
-}
-
 // getBytes returns a buffer for putBytes. The pool would round a large one up to a power of two, and keep it.
 func getBytes(size int) []byte {
 	if size > 2*mostFetch {

@@ -4,6 +4,7 @@ package records_test
 
 import (
 	"crypto/rand"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -119,5 +120,16 @@ func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
 			}
 			Eventually(t, "the memory is free again", func() bool { return line.Used() == 0 })
 		})
+	}
+}
+
+func TestCallerWithoutPermissionsGetsNoLargeMemory(t *testing.T) {
+	m := NewMatrix(t)
+	CreateOn(t, m.Node, cluster.StreamSpec{Name: "files", RecordLimit: 4 << 20})
+	line := &m.Node.Memory.LargeTransit
+	defer line.Hold(int(line.Limit())).Release()
+	request := &logv1.ProduceRequest{Message: &logv1.Message{Subject: "files", Value: make([]byte, 3<<20)}}
+	if _, err := logv1.NewLogServiceClient(m.Grpc(NobodyKnown)).Produce(Short(t), request); !strings.Contains(fmt.Sprint(err), "that you may use") {
+		t.Errorf("got %v", err)
 	}
 }

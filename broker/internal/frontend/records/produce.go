@@ -89,12 +89,19 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	return out, err
 }
 
-// RecordLimit returns the limit of the stream that captures a subject; the default if there is none. If size exceeds
-// it, RecordLimit first confirms the catalog, because another node may have just raised the limit.
-func (s *Service) RecordLimit(ctx context.Context, subject string, size int64) wire.RecordLimit {
+// RecordLimit returns how large a body for a subject may be: the limit of its stream, or the default if there is none.
+// A negative size is unknown. If size exceeds the limit, RecordLimit first confirms the catalog, because another node may
+// have just raised it. A caller that may not publish there gets the default, and so no memory for large records.
+func (s *Service) RecordLimit(ctx context.Context, caller func() (*auth.Identity, error), subject string, size int64) wire.RecordLimit {
 	limit := s.knownLimit(subject)
 	if size > int64(limit.Bytes()) && s.node.Confirm(ctx) == nil {
-		return s.knownLimit(subject)
+		limit = s.knownLimit(subject)
+	}
+	if ordinary := limit <= wire.MaxBatch || size >= 0 && size <= wire.MaxBatch; ordinary {
+		return limit
+	}
+	if id, err := caller(); err != nil || s.node.Rights(id)(auth.Publish, "", subject) != nil {
+		return 0
 	}
 	return limit
 }
