@@ -4,11 +4,13 @@ package recordjson
 import (
 	"encoding/base64"
 	"iter"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // TimeLayout is how Tidewire prints times.
@@ -20,7 +22,8 @@ const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 //	 "key":"k","headers":[{"name":"n","value":"v"}],"value":"hello","encoding":"utf8"}
 //
 // key and headers stand there if there are any. encoding is that of value: utf8 for a string as it is,
-// base64 for bytes that are no UTF-8. Keys and header values that are no UTF-8 stand as key_base64 and value_base64.
+// base64 for bytes that are no UTF-8, and for a value above 1 MiB that is shorter that way.
+// Keys and header values that are no UTF-8 stand as key_base64 and value_base64.
 func Append(dst []byte, r *client.Record) []byte {
 	if r.HeaderCount() == 0 {
 		return AppendWith(dst, r, r.Time(), nil)
@@ -50,12 +53,36 @@ func AppendWith(dst []byte, r *client.Record, at time.Time, headers iter.Seq2[st
 		dst = appendHeaders(dst, headers)
 	}
 	dst = append(dst, `,"value":`...)
-	if utf8.Valid(r.Value) {
+	text := utf8.Valid(r.Value)
+	if len(r.Value) > wire.MaxBatch { // escapes could make it six times as long
+		most := base64.StdEncoding.EncodedLen(len(r.Value))
+		text = text && escapedLen(r.Value) <= most
+		dst = slices.Grow(dst, most+lineEndBytes)
+	}
+	if text {
 		dst = append(AppendString(dst, r.Value), `,"encoding":"utf8"}`...)
 	} else {
 		dst = append(AppendBase64(dst, r.Value), `,"encoding":"base64"}`...)
 	}
 	return append(dst, '\n')
+}
+
+// lineEndBytes is more than the quotes of a value and all that follows it.
+const lineEndBytes = 32
+
+// escapedLen returns how many bytes AppendString writes between the quotes.
+func escapedLen(b []byte) (n int) {
+	for _, c := range b {
+		switch {
+		case c == '"', c == '\\', c == '\n', c == '\r', c == '\t':
+			n += len(`\n`)
+		case c < ' ', c == 0x7f:
+			n += len(`\u0000`)
+		default:
+			n++
+		}
+	}
+	return n
 }
 
 func appendHeaders(dst []byte, headers iter.Seq2[string, []byte]) []byte {

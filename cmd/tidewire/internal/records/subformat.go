@@ -119,7 +119,7 @@ type recordShown struct {
 	KeyBase64 string         `json:"key_base64,omitempty" doc:"instead of key, if that is no UTF-8"`
 	Headers   []headersShown `json:"headers,omitempty" doc:"beside the value"`
 	Value     string         `json:"value" doc:"as encoding says"`
-	Encoding  string         `json:"encoding" doc:"utf8: value is as it was published; base64: it is no UTF-8"`
+	Encoding  string         `json:"encoding" doc:"utf8: value is as it was published; base64: it is no UTF-8, or it is above 1 MiB and shorter that way"`
 }
 
 type headersShown struct {
