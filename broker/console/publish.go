@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
@@ -48,7 +49,7 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 	records := logapi.Records(c.log)
 	body := httprules.Body{Conn: conn, Writer: w, Request: r, Size: r.ContentLength - jsonBytes, Held: held}
 	caller := func() (*auth.Identity, error) {
-		return c.admin.Identify(r.Context(), conn, []string{r.Header.Get("Authorization")})
+		return admin.Identify(r.Context(), c.admin, conn, []string{r.Header.Get("Authorization")})
 	}
 	limit := records.RecordLimit(r.Context(), caller, m.Subject, body.Size)
 	if m.Value, err = body.Value(limit); errors.Is(err, httprules.ErrOverLimit) {

@@ -146,7 +146,7 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 		if err != nil {
 			b.conditions, b.compress, b.delayed = nil, false, false
 			p.beginLocked(0) // the next record finds the batch empty
-			if err == wire.ErrFull {
+			if _, large := errors.AsType[*wire.TooLargeError](err); err == wire.ErrFull || large && len(messages) > 1 {
 				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
 			}
 			return publicError(err)

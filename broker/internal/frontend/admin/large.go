@@ -27,7 +27,7 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 		limit = s.largestRequest(id, method)
 	}
 	if calls.AboutRecords(method) {
-		advice = ": none of the streams that you may use has such a max_record_bytes; it can be at most 16 MiB"
+		advice = ": send fewer records in one request. A single one needs a higher max_record_bytes, at most 16 MiB, on a stream that you may use"
 	}
 	if size > limit {
 		return status.Errorf(codes.ResourceExhausted, "the request has %d bytes, and the limit is %d%s", size, limit, advice)

@@ -3,6 +3,7 @@ package records
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -115,7 +116,14 @@ func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to
 	return s.withKey(ctx, auth.Read, r, func(store *client.KV, key string) error {
 		held := account(ctx, &s.memory.Prefetch)
 		defer held.Close()
-		all, err := store.History(link.WithPages(ctx, held.TakeForRequest), key)
+		all, err := store.History(link.WithPages(ctx, func(bytes int64) error {
+			err := held.TakeForRequest(bytes)
+			if e, is := errors.AsType[*wire.Error](err); is && e.Code == wire.CodeTooLarge {
+				e.Message = fmt.Sprintf("the values of this key need more than the %d bytes of memory that one request can get: "+
+					"raise memory.limit, or read them with `tidewire kv history` or the Go client", e.Value)
+			}
+			return err
+		}), key)
 		if err != nil {
 			return err
 		}

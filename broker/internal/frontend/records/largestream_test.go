@@ -3,8 +3,10 @@
 package records_test
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/broker/internal/env"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -33,4 +35,22 @@ func TestLargeRequestsFollowEachOther(t *testing.T) {
 		acks += len(r.Acks)
 	}
 	Eventually(t, "the open call has no memory for large records", func() bool { return n.Memory.LargeTransit.Used() == 0 })
+}
+
+func TestHistoryAboveTheMemoryNamesAWayOut(t *testing.T) {
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit = 96 << 20 })
+	CreateOn(t, n, cluster.StreamSpec{Name: "a", Subjects: []string{"a"}, KeepLatest: 8, RecordLimit: 4 << 20})
+	c, key := LogClient(t, n), []byte("k")
+	for range 5 {
+		if _, err := c.PutValue(Short(t), &logv1.PutValueRequest{Stream: "a", Key: key, Value: make([]byte, 3<<20)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, err := c.GetHistory(Short(t), &logv1.GetHistoryRequest{Stream: "a", Key: key})
+	if err == nil {
+		_, err = s.Recv()
+	}
+	if _, reason, _ := Refusal(err); reason != "TOO_LARGE" || !strings.Contains(err.Error(), "tidewire kv history") {
+		t.Errorf("got %v", err)
+	}
 }
