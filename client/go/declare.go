@@ -13,6 +13,7 @@ import (
 type declaration struct {
 	stored       wire.ConsumerConfig // as a leader has last told it; until then, as declared
 	id, revision uint64              // likewise; 0 unless the catalog has the consumer
+	start        *wire.Start         // that the application has asked for; nil if the member has begun without a stream
 	told         bool                // STORED has come
 	overruled    bool                // somebody has changed a setting that this member declared
 
@@ -82,6 +83,9 @@ func (s *memberSession) storedLocked(stored *wire.Stored) {
 func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.Consume {
 	m, q := p.m, p.m.ask
 	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, credit
+	if creates := !m.joined && m.id == 0; creates && m.start != nil && features&wire.FeatureRejoin != 0 {
+		q.Start = *m.start // it holds for all streams, also if this one is newer than the call
+	}
 	if p.join != wire.JoinDeclare {
 		q.Config, q.Keep = m.stored, m.stored.Unset()
 		if features&wire.FeatureRejoin != 0 {

@@ -196,6 +196,11 @@ func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool
 			}
 			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
 		}
+		m.mu.Lock()
+		if m.start = nil; found {
+			m.start = &start
+		}
+		m.mu.Unlock()
 		if found {
 			return false, nil
 		}

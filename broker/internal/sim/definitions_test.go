@@ -169,6 +169,19 @@ func TestChangesReachAPartitionThatWasDown(t *testing.T) {
 	b.drains("*.x", "b.x2")
 }
 
+// The member waits for its only stream, and then creates the consumer through a new one.
+func TestStreamCreatedDuringAJoinKeepsItsStart(t *testing.T) {
+	b := newBilling(newCluster(t, 3))
+	b.put("b.x1")
+	var c *client.Consumer
+	b.whileDown(func() {
+		time.AfterFunc(3*time.Second, func() { b.create(&adminv1.Stream{Name: "c", Replicas: 1}) })
+		c = b.join("b.x c.x", client.FromNext())
+	})
+	b.put("b.x2 c.x2")
+	b.gets("b.x2 c.x2", c)
+}
+
 func TestRollingDeployAddsAFilter(t *testing.T) {
 	b := newBilling(newCluster(t, 3))
 	b.put("a.x1 b.y1")
