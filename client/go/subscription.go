@@ -76,7 +76,8 @@ type item struct {
 
 // Subscribe begins to receive the records whose subject matches filter. A filter is a subject in which a
 // token may be *, which stands for any one token, and in which the last token may be >, which stands for one
-// or more. Without a From option, the subscription begins with the records that are published from now on.
+// or more. Without a From option, the subscription begins with the records that are published after Subscribe
+// has returned. Subscribe waits for that until each partition has a leader.
 //
 // The nodes send records at once, up to the window. The records wait in the client until the application calls All or
 // Each. Errors: ErrBadName, ErrClosed, ErrLimit if other subscriptions use up the node's limit for windows, and the
