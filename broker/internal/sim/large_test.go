@@ -273,6 +273,20 @@ func TestStalledClientsGiveUpTheirLargeRecords(t *testing.T) {
 	}
 }
 
+// curl sends a large body only after the node has asked for it.
+func TestUploadIsAskedForAfterALongWait(t *testing.T) {
+	w := newCrowdedCluster(t)
+	line := &w.machines[0].node().Memory.LargeTransit
+	time.AfterFunc(45*time.Second, line.Hold(int(line.Limit())).Release)
+	c := w.httpClient()
+	c.Transport.(*http.Transport).ExpectContinueTimeout = time.Minute
+	put := must(http.NewRequest(http.MethodPut, "http://"+w.machines[0].address()+"/v1/kv/big/k", bytes.NewReader(sized(crowdedBytes).Value)))
+	put.Header.Set("Expect", "100-continue")
+	if _, err := bodyOf(c.Do(put)); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // The node takes no more records from a gRPC producer that leaves many acks unread, so its request stays in memory.
 func TestProducerThatReadsNoAcksGivesUpItsLargeRequest(t *testing.T) {
 	w := newCrowdedCluster(t)

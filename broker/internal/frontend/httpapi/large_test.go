@@ -94,3 +94,10 @@ func TestDeniedBodyNeedsNoLargeMemory(t *testing.T) {
 		t.Errorf("got %s", got.Status)
 	}
 }
+
+func TestLargeBodyWithoutAStream(t *testing.T) {
+	u := visit(t, StartNode(t, t.TempDir()))
+	if got := u.do(413, "POST /v1/publish/nope", strings.Repeat("x", 1<<20+1)); !strings.Contains(got.body, "no stream captures") {
+		t.Errorf("got %s", got.body)
+	}
+}

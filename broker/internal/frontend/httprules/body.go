@@ -144,6 +144,7 @@ func (b *bodyReader) reserve() error {
 	defer cancel()
 	err := b.Held.AwaitLarge(ctx, int(bodyCopies*(size+readPiece)))
 	b.allowTime()
+	_ = b.Conn.SetWriteDeadline(b.since.Add(bodyTime)) // the first read may send "100 Continue"
 	return err
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -123,11 +122,14 @@ func (s *Service) CheckSize(ctx context.Context, subject string, limit wire.Reco
 		s.node.Refused(who, auth.Publish, err)
 		return err
 	}
-	name, _, _ := strings.Cut(subject, ".") // what a node in dev mode would create
 	if st := s.node.State().StreamOf(subject); st != nil {
-		name = st.Name
+		return limit.Check(st.Name, wire.Size{Record: size})
 	}
-	return limit.Check(name, wire.Size{Record: size})
+	if size <= limit.Bytes() { // a node in dev mode creates the stream
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(limit.Bytes()), About: wire.About{Subject: subject}, Message: fmt.Sprintf(
+		"the record has %d bytes, and no stream captures subject %q: create one whose max_record_bytes is high enough", size, subject)}
 }
 
 // mostUnanswered is how many bytes and records a ProduceStream may have without an answer. At the limit the node reads no more requests.
