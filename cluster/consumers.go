@@ -42,13 +42,7 @@ func changeConsumers(s *State, cmd *command) (*State, result) {
 				}
 			}
 		},
-		Complete: func(yield func(definitions.Stream) bool) {
-			for _, st := range s.Streams {
-				if !st.FromBackup() && !yield(st.ForConsumers()) {
-					return
-				}
-			}
-		},
+		Complete: s.completeStreams,
 	})
 	if err != nil {
 		return s, result{err: err}
@@ -58,6 +52,27 @@ func changeConsumers(s *State, cmd *command) (*State, result) {
 	return &next, result{}
 }
 
+// completeStreams yields the streams whose consumers the catalog defines, including deleted ones.
+func (s *State) completeStreams(yield func(definitions.Stream) bool) {
+	for _, st := range s.Streams {
+		if !st.HoldsCopies() && !yield(st.ForConsumers()) {
+			return
+		}
+	}
+}
+
+// releaseConsumers changes a state that is not published, after a stream has become a standby. A deleted stream keeps no
+// definition alive: it would outlast the failback of all others.
+func (s *State) releaseConsumers(st *Stream) {
+	s.Consumers = s.Consumers.Release(st.ForConsumers(), func(yield func(definitions.Stream) bool) {
+		for _, other := range s.living {
+			if !other.HoldsCopies() && !yield(other.ForConsumers()) {
+				return
+			}
+		}
+	})
+}
+
 // fitConsumers fits the consumers of a state that is not published to a changed stream, or refuses the change.
 func (s *State) fitConsumers(st *Stream) error {
 	switch {
@@ -65,7 +80,7 @@ func (s *State) fitConsumers(st *Stream) error {
 	case s.Streams[st.ID] == nil:
 		s.Consumers = s.Consumers.Purged(st.ID)
 	case st.Deleted == 0:
-		s.Consumers = s.Consumers.Settle(st.ForConsumers(), st.FromBackup())
+		s.Consumers = s.Consumers.Settle(st.ForConsumers(), st.HoldsCopies())
 		return s.Consumers.Admits(st.ForConsumers())
 	}
 	return nil

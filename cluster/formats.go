@@ -80,6 +80,8 @@ const (
 	FormatUpgrade = 21 // all that is new after version 0.2.0
 
 	FormatLarge = FormatUpgrade // large batches, and Stream.RecordLimit
+
+	FormatStandby = FormatUpgrade // standby and read-only streams, forks, reports of mirrors, and fences in partitions
 )
 
 // FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
@@ -129,7 +131,10 @@ func (c *command) format() int {
 		format = max(format, FormatSeal)
 	}
 	if c.Create != nil && c.Create.Mirror != nil {
-		format = max(format, FormatMirror)
+		format = max(format, c.Create.Mirror.format())
+	}
+	if c.Update != nil && c.Update.changesRole() {
+		format = max(format, FormatStandby)
 	}
 	if c.Revoke != nil || slices.ContainsFunc(c.Rules, func(r auth.Rule) bool { return len(r.Filters()) > 1 }) {
 		format = max(format, FormatTeams)

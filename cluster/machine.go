@@ -60,6 +60,7 @@ const (
 	opConsumers op = "change-consumers"
 	opProbation op = "set-probation"
 	opErased    op = "remember-erasure"
+	opMirrored  op = "report-mirrors"
 )
 
 // opFormat is the format that introduced each operation.
@@ -69,7 +70,7 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
 	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade,
-	opConsumers: FormatUpgrade, opProbation: FormatUpgrade, opErased: FormatUpgrade}
+	opConsumers: FormatUpgrade, opProbation: FormatUpgrade, opErased: FormatUpgrade, opMirrored: FormatStandby}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -135,6 +136,7 @@ type command struct {
 	// Since format 21.
 	Consumers *definitions.Change `json:"consumers,omitempty"`
 	Probation health.Probation    `json:"probation,omitzero"`
+	Mirrors   []MirrorNews        `json:"mirrors,omitempty"`
 
 	term      storage.Term // of the entry
 	checkOnly bool
@@ -283,6 +285,8 @@ func step(s *State, cmd *command) (*State, result) {
 		return storeKafkaGroups(s, cmd)
 	case opConsumers:
 		return changeConsumers(s, cmd)
+	case opMirrored:
+		return reportMirrors(s, cmd), result{}
 	case opSkip:
 		return skip(s, cmd), result{}
 	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey: // clients ask for them, but a repetition changes nothing

@@ -39,6 +39,8 @@ type State struct {
 	// Consumers defines the consumer groups and queues. It is nil before format 21, when each partition has its own copy.
 	Consumers *definitions.Table `json:"consumers,omitempty"`
 
+	Mirrors map[string]MirrorReport `json:"mirrors,omitempty"` // by the name of the stream. Since format 21
+
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams

@@ -72,6 +72,8 @@ type Stream struct {
 	IDWindow time.Duration `json:"id_window,omitempty"`
 
 	RecordLimit wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
+	ReadOnly    *ReadOnly        `json:"read_only,omitempty"`        // since format 21
+	Fork        *Fork            `json:"fork,omitempty"`             // since format 21
 }
 
 // ETag returns a value that differs between streams and changes with every change of the stream.
@@ -216,6 +218,12 @@ type StreamUpdate struct {
 	Compact bool `json:"compact,omitempty"`
 	// Uncompact turns off compaction. The caller has removed all replaced records, which replicas may still have. Since format 21.
 	Uncompact bool `json:"uncompact,omitempty"`
+
+	// Since format 21. An update sets at most one of ReadOnly, Writable, Standby and Restored.
+	ReadOnly *ReadOnly `json:"read_only,omitempty"`
+	Writable bool      `json:"writable,omitempty"` // ends Stream.ReadOnly
+	Standby  *Mirror   `json:"standby,omitempty"`  // for a mirror, or a stream that is Frozen
+	Fork     *Fork     `json:"fork,omitempty"`     // with Restored
 }
 
 // validate refuses values that are invalid in every catalog.
@@ -251,7 +259,7 @@ func (u *StreamUpdate) validate(name string) error {
 	case u.KeepLatest != nil && *u.KeepLatest > wire.MaxKeepLatest:
 		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not %d", wire.MaxKeepLatest, *u.KeepLatest), ErrLimit}
 	}
-	return u.Notes.validate(name)
+	return cmp.Or(u.validateRole(name), u.Notes.validate(name))
 }
 
 func validIDWindow(name string, window time.Duration) error {
@@ -396,8 +404,8 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		return nil, nil, old.SealedError("keeps its subjects, limits and partitions")
 	}
 	st.Sealed = old.Sealed || cmd.Update.Seal
-	if cmd.Update.Restored {
-		st.Restoring, st.Mirror = false, nil
+	if err := st.changeRole(cmd.Update); err != nil {
+		return nil, nil, err
 	}
 	if cmd.Update.Notes != nil {
 		if st.Notes = old.Notes.with(cmd.Update.Notes); len(st.Notes) > MaxNotes {
@@ -423,6 +431,12 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	next := s.with(nil, st)
 	next.NextGroup += uint64(len(st.Partitions) - len(old.Partitions))
+	if st.Standby() && !old.Standby() {
+		next.releaseConsumers(st)
+	}
+	if st.Mirror == nil && old.Mirror != nil {
+		next.forgetReport(st.Name)
+	}
 	return next, st, nil
 }
 
@@ -436,7 +450,7 @@ func (s *Stream) mayKeepLatest(u *StreamUpdate) error {
 		why = "its records were not checked for keys: repeat the change"
 	case s.Tiering != nil:
 		why = "it has tiered storage, or has had it, and compaction needs all records on the nodes: copy the records to a new stream"
-	case s.Restoring:
+	case s.Restoring && !s.Standby():
 		why = "a mirror or a restore still fills it: promote the mirror, or finish the restore"
 	default:
 		return nil

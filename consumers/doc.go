@@ -32,6 +32,7 @@
 //	 12 pause     | Name string | Until, Unix ms      sets the end of its pause; 0: none
 //	 13 since     | Name string | Since, Unix ms      sets where it starts in partitions that still lack it
 //	 14 bind      | Offset | Until | Fresh bool | Name string | Config | Binding     follows the catalog; 1 and 12 then do nothing
+//	 15 fence     | Revision                          no leader may serve with an older revision of the stream
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Binding  Definition | Revision | Dormant bool
@@ -52,4 +53,5 @@
 // If a consumer has Since, Version is 6, and each consumer goes on with: Since.
 // If a consumer has or had a Binding, Version is 7, each consumer ends with its Binding, and the snapshot with the number of
 // IDs that were given to such consumers.
+// If there is a fence, Version is 8, and the snapshot goes on with its Revision.
 package consumers

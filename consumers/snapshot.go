@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Snapshot returns the encoded state, or nothing if there never was a consumer.
+// Snapshot returns the encoded state, or nothing if there never was a consumer or a fence.
 func (s *State) Snapshot() []byte {
-	if s.last == 0 {
+	if s.last == 0 && s.fence == 0 {
 		return nil
 	}
 	v := s.version()
@@ -59,11 +59,17 @@ func (s *State) Snapshot() []byte {
 	if v >= bindingVersion {
 		b = binary.AppendUvarint(b, s.bound)
 	}
+	if v >= fenceVersion {
+		b = binary.AppendUvarint(b, s.fence)
+	}
 	return b
 }
 
 // version returns the lowest version of a snapshot that can hold the state.
 func (s *State) version() byte {
+	if s.fence > 0 {
+		return fenceVersion
+	}
 	if s.bound > 0 {
 		return bindingVersion
 	}
@@ -95,8 +101,8 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v < version || v > bindingVersion {
-		d.fail("a state of version %d, this binary reads up to %d", v, bindingVersion)
+	if v < version || v > fenceVersion {
+		d.fail("a state of version %d, this binary reads up to %d", v, fenceVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
@@ -135,7 +141,10 @@ func (s *State) Restore(data []byte) error {
 	if v >= bindingVersion {
 		next.bound = d.number()
 	}
-	if d.err == nil && (next.last == 0 || len(d.b) > 0) {
+	if v >= fenceVersion {
+		next.fence = d.number()
+	}
+	if d.err == nil && (next.last == 0 && next.fence == 0 || len(d.b) > 0) {
 		d.fail("bytes after the last consumer")
 	}
 	if d.err == nil && v != next.version() {

@@ -24,6 +24,8 @@ const (
 	sinceVersion = 6
 	// bindingVersion is the version of a snapshot in which a consumer has, or had, a Binding.
 	bindingVersion = 7
+	// fenceVersion is the version of a snapshot with a fence.
+	fenceVersion = 8
 
 	opConfigure = 1
 	opDone      = 2
@@ -39,15 +41,20 @@ const (
 	opPause     = 12
 	opSince     = 13
 	opBind      = 14
+	opFence     = 15
 )
 
 // State is what a partition remembers of its consumers. Only Apply, Skip and Restore change it.
 type State struct {
 	last   uint64 // the last ID that was given out
 	bound  uint64 // how many IDs were given to consumers with a Binding
+	fence  uint64
 	byID   map[uint64]*Consumer
 	byName map[string]*Consumer
 }
+
+// Fence returns the revision of its stream that a leader must know before it serves the partition.
+func (s *State) Fence() uint64 { return s.fence }
 
 // Consumer is what the partition remembers of one consumer. The caller must not change it.
 type Consumer struct {
@@ -286,6 +293,9 @@ func (c *Commands) Since(name string, since int64) {
 	c.b = binary.AppendUvarint(appendString(c.b, name), uint64(since))
 }
 
+// Fence sets State.Fence.
+func (c *Commands) Fence(revision uint64) { c.numbers(opFence, revision) }
+
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
@@ -341,6 +351,8 @@ func (s *State) Apply(data []byte) error {
 			}
 		case opBind:
 			s.bind(&d)
+		case opFence:
+			s.fence = d.number()
 		case opMark:
 			c, mark := s.byID[d.number()], d.string()
 			if d.err == nil && c != nil {

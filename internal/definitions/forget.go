@@ -39,6 +39,8 @@ func (t *Table) Purged(stream uint64) *Table {
 	})
 	next.Unsurveyed = maps.Clone(t.Unsurveyed)
 	delete(next.Unsurveyed, stream)
+	next.Released = maps.Clone(t.Released)
+	delete(next.Released, stream)
 	return next
 }
 

@@ -35,6 +35,8 @@ type History struct {
 	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"` // streams that may have copies, and have not told
 	// Imported says which consumer the copies have become, by stream and name, until all partitions have stored that.
 	Imported map[uint64]map[string]uint64 `json:"imported,omitempty"`
+	// Released has, by stream, the number of the last change before it became a standby; see Table.Release.
+	Released map[uint64]uint64 `json:"released,omitempty"`
 }
 
 // Removal says that a client has removed a consumer. That also ends the members of the expired consumers before it.

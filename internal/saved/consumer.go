@@ -5,6 +5,7 @@
 package saved
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -82,12 +83,16 @@ func (c *Consumer) state() *consumers.State {
 		commands.Mark(1, string(mark))
 	}
 	state := new(consumers.State)
+	apply(state, &commands, c.Name)
+	return state
+}
+
+func apply(state *consumers.State, commands *consumers.Commands, name string) {
 	for _, entry := range commands.Entries() {
 		if err := state.Apply(entry); err != nil {
-			panic(fmt.Sprintf("saved: consumer %q: %v", c.Name, err))
+			panic(fmt.Sprintf("saved: consumer %q: %v", name, err))
 		}
 	}
-	return state
 }
 
 // Create adds the commands that create the consumer at its floor.
@@ -111,10 +116,16 @@ func (c *Consumer) Create(out *consumers.Commands) {
 // Advance adds the commands that give the rest of the progress to the consumer that Create has made. It is idempotent.
 func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	for _, r := range p.Done {
-		out.Done(to.ID, r)
+		if to.Next(r.Start) < r.End {
+			out.Done(to.ID, r)
+		}
 	}
-	for i := range p.Failures {
-		out.Failed(to.ID, &p.Failures[i])
+	known := to.Failures()
+	for i, f := range p.Failures {
+		at, found := slices.BinarySearchFunc(known, f.Offset, func(k consumers.Failure, o uint64) int { return cmp.Compare(k.Offset, o) })
+		if !found || known[at] != f {
+			out.Failed(to.ID, &p.Failures[i])
+		}
 	}
 	if p.Mark != "" {
 		out.Mark(to.ID, p.Mark)

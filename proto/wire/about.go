@@ -33,6 +33,7 @@ const (
 	DetailNoCertificates Detail = "NO_CERTIFICATES" // the request needs a node with TLS
 	DetailRecordLimit    Detail = "RECORD_LIMIT"    // the record exceeds max_record_bytes of its stream
 	DetailLargeRecord    Detail = "LARGE_RECORD"    // the reader lacks FeatureLarge
+	DetailReadOnly       Detail = "READ_ONLY"       // the stream is a mirror, or moves to another cluster
 )
 
 // The details that only nodes tell each other.

@@ -66,7 +66,7 @@ func (a *Partition) stepLocked(name string) step {
 	}
 
 	id := c.Definition
-	if imported := table.Imported[st.ID][name]; !a.localLocked(c) && (id == 0 || table.Lost(id)) {
+	if imported := table.Imported[st.ID][name]; !a.localLocked(c) && (id == 0 || table.Unbinds(st.ID, id, c.Revision)) {
 		id = imported
 	}
 	owner := table.Owner(name, id)
@@ -135,7 +135,8 @@ func (a *Partition) InCatalog(name string) bool {
 }
 
 func (a *Partition) inCatalogLocked(c *consumers.Consumer) bool {
-	return c.Definition != 0 || a.consumers.Catalog.State().Consumers != nil && !a.localLocked(c)
+	defined := c.Definition != 0 || a.consumers.Catalog.State().Consumers != nil && !a.localLocked(c)
+	return defined && !a.part.Stream().Standby()
 }
 
 // take stores the steps, and tells their members. elected is when the leadership began that has planned them.

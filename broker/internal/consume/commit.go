@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -129,6 +128,8 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 		switch c := a.state.Consumer(r.Name); {
 		case a.groups[r.Name] != nil: // a member has joined meanwhile
 			refused = ErrTaken(r.Name)
+		case a.part.Stream().Frozen():
+			refused = a.part.Stream().RefusesConsumers()
 		case r.Action == RemoveOffset && c == nil:
 		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
 			refused = a.part.NotLeader()
@@ -155,8 +156,8 @@ func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answ
 	switch {
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
-	case st.FromBackup():
-		return refuse.Restoring(st)
+	case st.RefusesConsumers() != nil:
+		return st.RefusesConsumers()
 	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != FetchOffset && a.groups[r.Name] != nil:
 		return ErrTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out

@@ -77,7 +77,7 @@ func (a *Partition) scanLocked() {
 	var now catalogView
 	if a.leads && a.open && !a.part.Gone.Load() {
 		state := a.consumers.Catalog.State()
-		if st := state.Streams[a.part.Stream().ID]; st != nil && !st.FromBackup() {
+		if st := state.Streams[a.part.Stream().ID]; st != nil && !st.HoldsCopies() {
 			now = catalogView{state.Consumers, st}
 		}
 	}

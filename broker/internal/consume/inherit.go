@@ -35,7 +35,7 @@ func (a *Partition) Opened() {
 
 // inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.
 func (a *Partition) inheritLocked() {
-	a.inheriting = a.leads && a.part.Number > 0 && a.part.Stream().MapVersion > 1 && !a.state.UsedLocally()
+	a.inheriting = a.leads && a.part.Number > 0 && a.part.Stream().MapVersion > 1 && !a.state.UsedLocally() && !a.part.Stream().Standby()
 	if a.inheriting && a.open && !a.asking {
 		a.asking = a.consumers.Requests.Go(a.inherit)
 	}

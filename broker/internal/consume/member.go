@@ -96,6 +96,8 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	switch {
 	case !a.leads || a.part.Gone.Load():
 		err = &raft.NotLeaderError{Group: a.part.Group}
+	case a.part.Stream().RefusesConsumers() != nil:
+		err = a.part.Stream().RefusesConsumers()
 	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
 		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
 	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED

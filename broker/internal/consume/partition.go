@@ -69,6 +69,7 @@ func Of(p *replica.Partition) *Partition { return p.Attached.(*Partition) }
 func (a *Partition) Apply(data []byte) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	defer a.noteFenceLocked(a.state.Fence())
 	err := a.state.Apply(data)
 	for name := range a.follower.due { // no later record may meet the old filters
 		a.currentGroupLocked(name)
@@ -94,7 +95,29 @@ func (a *Partition) Snapshot() []byte {
 func (a *Partition) Restore(data []byte) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	defer a.noteFenceLocked(a.state.Fence())
 	return a.state.Restore(data)
+}
+
+func (a *Partition) noteFenceLocked(before uint64) {
+	if now := a.state.Fence(); now != before {
+		a.part.Fence.Store(now)
+	}
+}
+
+// Fence makes the members obey the role that the stream has now, and stores that for later leaders.
+func (a *Partition) Fence() error {
+	return a.Command(func(out *consumers.Commands) {
+		st := a.part.Stream()
+		for _, g := range a.groups {
+			if err := st.RefusesConsumers(); err != nil {
+				g.endLocked(err)
+			} else {
+				g.followPauseLocked()
+			}
+		}
+		out.Fence(st.Revision)
+	})
 }
 
 // Lead is called when this node begins to lead the partition, and when it stops.
@@ -173,7 +196,7 @@ func (a *Partition) expire(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.forgetCommitsLocked(now)
-	if !a.leads || a.part.Stream().FromBackup() {
+	if !a.leads || a.part.Stream().RefusesConsumers() != nil {
 		a.unused = nil
 		return
 	}

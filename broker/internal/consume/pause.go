@@ -75,6 +75,9 @@ const pauseCheck = time.Second
 // followPauseLocked makes the group obey the stored pause.
 func (g *group) followPauseLocked() {
 	was, until := g.paused, pausedUntil(g.partition.part.Stream(), g.consumer)
+	if g.partition.part.Stream().ReadOnly != nil { // the other cluster would deliver these records again
+		until = wire.PausedUntilResumed
+	}
 	if g.paused = until != 0; g.paused && g.pauseTimer == nil {
 		g.pauseTimer = time.AfterFunc(min(time.Until(time.UnixMilli(until)), pauseCheck), func() {
 			g.partition.mu.Lock()

@@ -44,6 +44,11 @@ func (a *Partition) Saved(name string) (*saved.Consumer, *scope.Consumer) {
 	return s, StoredScope(st, c)
 }
 
+// Pass finishes the records of a consumer below an offset, also if it has members.
+func (a *Partition) Pass(name string, to uint64) error {
+	return a.Edit(name, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, a.part.Start(), to, true) })
+}
+
 // RemoveAll removes all consumers from a partition that is being restored.
 func (a *Partition) RemoveAll() error {
 	return a.Command(func(out *consumers.Commands) {

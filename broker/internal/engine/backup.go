@@ -86,43 +86,52 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if err != nil {
 		return out, err
 	}
-	one, err := saved.Decode(data)
-	if err == nil && one.Note != "" {
-		out.Halted, err = c.adopt(st, one)
-	}
-	if err != nil {
-		return out, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
-	}
-	if err := en.Saver.MayRestore(ctx, st, one, c.Applicant()); err != nil {
-		return out, err
-	}
-	made, err := c.Reserve(ctx, auth.Consumers, one.Name)
+	one, halted, made, err := c.admitSaved(ctx, st, data, true)
 	if err != nil {
 		return out, err
 	}
 	defer made()
+	if err := en.Saver.Restore(ctx, st, partition, one); err != nil {
+		return out, err
+	}
+	return RestoredConsumer{halted, startsOver(en.Catalog.State(), st, one)}, c.restoreGroup(ctx, st, one)
+}
+
+// admitSaved decodes a consumer, and decides whether the client may bring it into a stream. Without an error, the caller
+// calls made, as for Reserve. The other results and keepsCreator are those of adopt.
+func (c *Caller) admitSaved(ctx context.Context, st *cluster.Stream, data []byte, keepsCreator bool) (one *saved.Consumer, halted string, made func(), err error) {
+	en := c.engine
+	if one, err = saved.Decode(data); err == nil && one.Note != "" {
+		halted, err = c.adopt(st, one, keepsCreator)
+	}
+	if err != nil {
+		return one, "", nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
+	}
+	if err := en.Saver.MayRestore(ctx, st, one, c.Applicant()); err != nil {
+		return one, "", nil, err
+	}
+	if made, err = c.Reserve(ctx, auth.Consumers, one.Name); err != nil {
+		return one, "", nil, err
+	}
 	format := cluster.FormatBackups
 	if one.PausedUntil != 0 {
 		format = cluster.FormatPauses
 	}
 	if err := en.UseFormat(format); err != nil {
-		return out, err
+		made()
+		return one, "", nil, err
 	}
 	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
 		one.Since = 0 // as for a consumer that is created now
 	}
-	if err := en.Saver.Restore(ctx, st, partition, one); err != nil {
-		return out, err
-	}
-	out.StartsOver = startsOver(en.Catalog.State(), st, one)
-	return out, c.restoreGroup(ctx, st, one)
+	return one, halted, made, nil
 }
 
 // adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a
-// backup. So only an administrator can restore the creator. Any other client becomes the creator itself.
-func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer) (halted string, err error) {
+// backup. So only an administrator can keep the creator. Any other client becomes the creator itself.
+func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
 	by := &c.id
-	if c.Could(auth.ChangeAccess, "") {
+	if keepsCreator && c.Could(auth.ChangeAccess, "") {
 		by = nil
 	}
 	creator, err := jsapi.AdoptConsumer(st, one, by)

@@ -51,6 +51,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
+	peer.Handle(ps, peer.AskSettle, en.answerSettle)
 	peer.Handle(ps, peer.AskKeyStates, en.answerKeyStates)
 	peer.Handle(ps, peer.AskKeySurvey, en.answerKeySurvey)
 	peer.Handle(ps, peer.AskKeyRoom, en.answerKeyRoom)

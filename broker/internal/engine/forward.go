@@ -54,8 +54,8 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	if err != nil {
 		return err
 	}
-	if st := en.LatestOf(p); st.Restoring {
-		return restoringError(st)
+	if err := closedError(en.LatestOf(p)); err != nil {
+		return err
 	}
 	defer en.holdCopy(r.Batch).Release()
 	for {
@@ -113,8 +113,8 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, 
 		}
 		own.If = &wire.Conditions{IDs: id}
 	}
-	en.disk.Space.CountWrite(int64(len(batch)))
-	if err := p.Raft.Publish(&own.Batch, batch); err != nil {
+	err = producer.Append(&own.Batch, batch)
+	if Flush(p); err != nil {
 		if _, stored := errors.AsType[*raft.DuplicateError](err); stored {
 			return nil
 		}

@@ -128,7 +128,7 @@ func byName(found []consume.State) map[string]storedName {
 		if n.streams[s.Stream.ID] = s.Stream; s.Kafka {
 			n.kafka = append(n.kafka, s.Stream.ID)
 		}
-		n.used = n.used || !s.Kafka || s.Stream.Restoring
+		n.used = n.used || !s.Kafka || s.Stream.Restoring || s.Stream.ReadOnly != nil
 		n.wide = n.wide || s.Definition == 0 && !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
 		names[s.Name] = n
 	}

@@ -59,10 +59,10 @@ func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Off
 }
 
 // offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams that
-// are being restored.
+// refuse consumers.
 func offsetsIn(streams iter.Seq[*cluster.Stream]) (all []*kafkaoffsets.Offset) {
 	for _, st := range slices.SortedFunc(streams, func(a, b *cluster.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
-		for i := 0; i < len(st.Partitions) && !st.FromBackup(); i++ {
+		for i := 0; i < len(st.Partitions) && st.RefusesConsumers() == nil; i++ {
 			all = append(all, &kafkaoffsets.Offset{Stream: st, Partition: uint32(i)})
 		}
 	}

@@ -54,8 +54,8 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, err
 	}
 	st := en.LatestOf(part)
-	if st.Restoring {
-		return nil, restoringError(st)
+	if err := closedError(st); err != nil {
+		return nil, err
 	}
 	if v := st.MapVersion; o.MapVersion != v {
 		return nil, &wire.Error{Code: wire.CodeStaleMap, Bits: wire.ErrorRetriable, Value: v,
@@ -211,6 +211,12 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 
 // appendLocked is Append for a caller that holds Partition.Appending.
 func (p *Producer) appendLocked(batch *Batch, encoded []byte) error {
+	if p.part.Fenced() {
+		return p.part.NotLeader()
+	}
+	if err := p.part.Stream().RefusesRecords(); err != nil { // under the lock, so that drain misses no batch
+		return err
+	}
 	keyed := batch.If != nil && batch.If.Key != 0
 	err := p.enqueueLocked(batch, encoded)
 	switch {

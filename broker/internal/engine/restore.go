@@ -24,13 +24,10 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// restoringError refuses publishers of a stream that is being restored. They try again until it is done. A mirror may never end, so its
-// publishers do not.
-func restoringError(st *cluster.Stream) error {
-	if st.Mirror != nil {
-		return &wire.Error{Code: wire.CodeUnsupported,
-			About: wire.About{Stream: st.Name}, Message: fmt.Sprintf(
-				"stream %q is a mirror, and takes no publishes: publish at its source, or end the mirror with `tidewire mirror promote`", st.Name)}
+// closedError returns an error if a stream takes no publishes. The publishers of one that is being restored try again until it is done.
+func closedError(st *cluster.Stream) error {
+	if !st.FromBackup() {
+		return st.RefusesRecords()
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 		About: wire.About{Stream: st.Name}, Message: fmt.Sprintf(

@@ -160,6 +160,14 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	if u.RecordLimit != nil {
 		all = append(all, fmt.Sprintf("max record bytes %d", u.RecordLimit.Bytes()))
 	}
+	switch {
+	case u.ReadOnly != nil:
+		all = append(all, fmt.Sprintf("read-only %+v", *u.ReadOnly))
+	case u.Writable:
+		all = append(all, "writable")
+	case u.Standby != nil:
+		all = append(all, fmt.Sprintf("standby of %q", u.Standby.Source))
+	}
 	if u.Seal {
 		all = append(all, "sealed")
 	}
@@ -186,7 +194,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 			return nil, err
 		}
 		if update.Restored && old.Restoring {
-			update.Notes = notesAfterCopy(old, update.Notes)
+			update.Notes, update.Fork = notesAfterCopy(old, update.Notes), en.forkOf(ctx, old)
 		}
 		if update.Replicas != nil {
 			if err := en.placer.MayShrink(ctx, old); err != nil {

@@ -79,7 +79,7 @@ func (mg *Manager) StartHTTP() {
 	rs := records.New(logNode{node}, mg.Memory, mg.loopback.NewPool(records.ClientName))
 	mg.LogAPI = logapi.New(logNode{node}, rs)
 	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
-		Backups: &backupService{node: node}, Log: mg.LogAPI, Settings: mg.Config().Settings})
+		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.Config().Settings})
 	mg.web = web.New(mg.webConfig(httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {

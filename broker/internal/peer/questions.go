@@ -62,6 +62,12 @@ const (
 	AskRestoreConsumer Question = 28 // a partition and a consumer; why it was refused, or null
 )
 
+// The questions for mirrors.
+const (
+	AskMirrorConsumers Question = 90 // a partition and consumers of its source; what has become of them
+	AskSettle          Question = 91 // a partition and a revision of its stream; where it ends when it obeys that
+)
+
 // The questions before an erasure in a KV bucket.
 const (
 	AskKeyStates  Question = 70 // a partition and digests of keys; their newest records there

@@ -35,7 +35,8 @@ type Partition struct {
 	Traffic  Traffic
 	overdue  atomic.Uint64 // a follower with a lower high watermark is behind (behind.go)
 
-	Appending sync.RWMutex // producers hold it for reading from their last look at the stream until Raft has their batch; for writing, to keep several together
+	Appending sync.RWMutex  // producers hold it for reading from their last look at the stream until Raft has their batch; for writing, to keep several together
+	Fence     atomic.Uint64 // consumers.State.Fence, until the node has confirmed that its catalog is current
 	Commits   Commits
 	Followers Followers
 	Attached  Attachment // its consumers
@@ -103,8 +104,11 @@ func (p *Partition) alone(me raft.ServerID) bool {
 	return len(members) == 1 && members[0].Server == me
 }
 
-// Leads reports whether this replica leads, as far as it knows.
-func (p *Partition) Leads() bool { return p.Raft.IsLeader() }
+// Leads reports whether this replica leads, as far as it knows, and is not Fenced.
+func (p *Partition) Leads() bool { return p.Raft.IsLeader() && !p.Fenced() }
+
+// Fenced reports whether an earlier leader has obeyed a change of the stream that this node lacks. The stream may be read-only.
+func (p *Partition) Fenced() bool { return p.Fence.Load() > p.Stream().Revision }
 
 // Leader returns the server that leads, as far as this replica knows; "" if it knows none.
 func (p *Partition) Leader() raft.ServerID {
@@ -117,7 +121,9 @@ func (p *Partition) NotLeader() error { return &raft.NotLeaderError{Group: p.Gro
 
 // CheckLeads returns a *raft.NotLeaderError unless this replica leads.
 func (p *Partition) CheckLeads() error {
-	if p.Raft.IsLeader() {
+	if p.Raft.IsLeader() && p.Fenced() {
+		return p.NotLeader()
+	} else if p.Raft.IsLeader() {
 		return nil
 	}
 	leader, _ := p.Raft.Leader()

@@ -17,6 +17,13 @@ func Export(st *cluster.Stream, to *adminv1.Stream) {
 	}
 }
 
+// Replacing returns the change that replaces the notes of Export in a stream by those of Import.
+func Replacing(st *cluster.Stream, imported cluster.Notes) cluster.Notes {
+	change := KafkaPolicy.Set(NATS.Set(KafkaChanges(nil, st.Notes), ""), "")
+	maps.Copy(change, imported)
+	return change
+}
+
 // Import returns the notes of a restored stream or a mirror. nats is what jsapi has made of from.NatsSettings. The error
 // is about from.KafkaSettings.
 func Import(from *adminv1.Stream, nats cluster.Notes) (cluster.Notes, error) {

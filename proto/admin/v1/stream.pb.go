@@ -80,7 +80,8 @@ type Stream struct {
 	// the node. CreateStream takes them only with restoring. UpdateStream adds them, and only to a mirror.
 	FormerSubjects []string `protobuf:"bytes,20,rep,name=former_subjects,json=formerSubjects,proto3" json:"former_subjects,omitempty"`
 	// Present while the stream is a mirror: `tidewire mirror` copies the records of another stream into it with RestoreRecords. A mirror has
-	// restoring, but retention runs. It can be set only for a new stream, and ends with restoring.
+	// restoring, but retention runs, and it ends with restoring. UpdateStream sets it only with standby, and only in a mirror or
+	// a stream that is read-only for consumers too.
 	Mirror *Mirror `protobuf:"bytes,21,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	// "workqueue" or "interest" if the stream removes the records that one or all of its consumers have acked; otherwise empty. Set by the node.
 	RemovesFinished string `protobuf:"bytes,22,opt,name=removes_finished,json=removesFinished,proto3" json:"removes_finished,omitempty"`
@@ -98,8 +99,13 @@ type Stream struct {
 	// The largest record that clients may publish, in bytes of its key, value and headers: at most 16 MiB. Default: 0, which means 1 MiB.
 	// Up to 1 MiB, a record must also fit into that size with its subject and about 50 more bytes. A change does not affect stored records.
 	MaxRecordBytes uint32 `protobuf:"varint,27,opt,name=max_record_bytes,json=maxRecordBytes,proto3" json:"max_record_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Present while the stream takes no records, because another cluster takes over. Only UpdateStream sets it, and only if
+	// update_mask names it.
+	ReadOnly *ReadOnly `protobuf:"bytes,28,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// Present if the stream was promoted from a mirror. Set by the node.
+	Fork          *Fork `protobuf:"bytes,29,opt,name=fork,proto3" json:"fork,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -321,6 +327,148 @@ func (x *Stream) GetMaxRecordBytes() uint32 {
 	return 0
 }
 
+func (x *Stream) GetReadOnly() *ReadOnly {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return nil
+}
+
+func (x *Stream) GetFork() *Fork {
+	if x != nil {
+		return x.Fork
+	}
+	return nil
+}
+
+// ReadOnly says that a stream moves to another cluster. Publishers get an error, and consumers get no more records.
+type ReadOnly struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// That cluster, for people.
+	MovesTo string `protobuf:"bytes,1,opt,name=moves_to,json=movesTo,proto3" json:"moves_to,omitempty"`
+	// Whether consumers can still ack and commit. Otherwise they get the error too.
+	Draining      bool `protobuf:"varint,2,opt,name=draining,proto3" json:"draining,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadOnly) Reset() {
+	*x = ReadOnly{}
+	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadOnly) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadOnly) ProtoMessage() {}
+
+func (x *ReadOnly) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadOnly.ProtoReflect.Descriptor instead.
+func (*ReadOnly) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ReadOnly) GetMovesTo() string {
+	if x != nil {
+		return x.MovesTo
+	}
+	return ""
+}
+
+func (x *ReadOnly) GetDraining() bool {
+	if x != nil {
+		return x.Draining
+	}
+	return false
+}
+
+// Fork says where a promoted stream has left its source.
+type Fork struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Mirror.origin at the promotion.
+	Origin string `protobuf:"bytes,1,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Number of promotions in the history of the stream. Of two related streams, the one with more has taken over.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// For each partition, an offset below which all records came from the source. It can be too low, even 0.
+	EndOffsets []uint64 `protobuf:"varint,3,rep,packed,name=end_offsets,json=endOffsets,proto3" json:"end_offsets,omitempty"`
+	// SavePartitionResponse.removals of each partition at the promotion.
+	Removals      []uint64 `protobuf:"varint,4,rep,packed,name=removals,proto3" json:"removals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fork) Reset() {
+	*x = Fork{}
+	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fork) ProtoMessage() {}
+
+func (x *Fork) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fork.ProtoReflect.Descriptor instead.
+func (*Fork) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Fork) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *Fork) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Fork) GetEndOffsets() []uint64 {
+	if x != nil {
+		return x.EndOffsets
+	}
+	return nil
+}
+
+func (x *Fork) GetRemovals() []uint64 {
+	if x != nil {
+		return x.Removals
+	}
+	return nil
+}
+
 // Mirror says which stream a mirror follows. The node does not read these texts.
 type Mirror struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -331,14 +479,26 @@ type Mirror struct {
 	// A digest of the settings that it had when the mirror began.
 	Settings string `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
 	// Where the mirror has last saved a record that no stream can store, for people. Empty if it has left out none.
-	Oversize      string `protobuf:"bytes,4,opt,name=oversize,proto3" json:"oversize,omitempty"`
+	Oversize string `protobuf:"bytes,4,opt,name=oversize,proto3" json:"oversize,omitempty"`
+	// Whether it is a standby stream: it follows the settings and consumers of its source, and no client can use those
+	// consumers before the promotion.
+	Standby bool `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Fork.generation of the source.
+	Generation uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The mirror has all that its source had at this time, by the clock of this cluster. Absent if that is not known. Set by
+	// the node.
+	CompleteTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=complete_time,json=completeTime,proto3" json:"complete_time,omitempty"`
+	// When a mirror process has last reported, which it does every 10 seconds. Absent if none has. Set by the node.
+	ReportTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=report_time,json=reportTime,proto3" json:"report_time,omitempty"`
+	// Why the mirror falls behind, as that process has said. Set by the node.
+	Problem       string `protobuf:"bytes,9,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	mi := &file_admin_v1_stream_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -350,7 +510,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	mi := &file_admin_v1_stream_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -363,7 +523,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{1}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Mirror) GetSource() string {
@@ -394,6 +554,41 @@ func (x *Mirror) GetOversize() string {
 	return ""
 }
 
+func (x *Mirror) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+func (x *Mirror) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Mirror) GetCompleteTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CompleteTime
+	}
+	return nil
+}
+
+func (x *Mirror) GetReportTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ReportTime
+	}
+	return nil
+}
+
+func (x *Mirror) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // Tiering says which records of a stream move to object storage. Readers get them from there, and retention counts them. Whole segments
 // move, after any of the limits lets all their records move. Without limits no more records move, and those that have moved stay there.
 type Tiering struct {
@@ -408,7 +603,7 @@ type Tiering struct {
 
 func (x *Tiering) Reset() {
 	*x = Tiering{}
-	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	mi := &file_admin_v1_stream_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -420,7 +615,7 @@ func (x *Tiering) String() string {
 func (*Tiering) ProtoMessage() {}
 
 func (x *Tiering) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	mi := &file_admin_v1_stream_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -433,7 +628,7 @@ func (x *Tiering) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tiering.ProtoReflect.Descriptor instead.
 func (*Tiering) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{2}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Tiering) GetAfter() *durationpb.Duration {
@@ -466,7 +661,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_admin_v1_stream_proto_msgTypes[3]
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +673,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[3]
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +686,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{3}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Retention) GetMaxAge() *durationpb.Duration {
@@ -544,7 +739,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +751,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +764,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Partition) GetNumber() uint32 {
@@ -655,7 +850,7 @@ type OffsetRange struct {
 
 func (x *OffsetRange) Reset() {
 	*x = OffsetRange{}
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +862,7 @@ func (x *OffsetRange) String() string {
 func (*OffsetRange) ProtoMessage() {}
 
 func (x *OffsetRange) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +875,7 @@ func (x *OffsetRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetRange.ProtoReflect.Descriptor instead.
 func (*OffsetRange) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OffsetRange) GetStartOffset() uint64 {
@@ -717,7 +912,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +924,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +937,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Replica) GetNode() uint64 {
@@ -797,7 +992,7 @@ type CreateStreamRequest struct {
 
 func (x *CreateStreamRequest) Reset() {
 	*x = CreateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +1004,7 @@ func (x *CreateStreamRequest) String() string {
 func (*CreateStreamRequest) ProtoMessage() {}
 
 func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +1017,7 @@ func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamRequest.ProtoReflect.Descriptor instead.
 func (*CreateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateStreamRequest) GetStream() *Stream {
@@ -863,7 +1058,7 @@ type CreateStreamResponse struct {
 
 func (x *CreateStreamResponse) Reset() {
 	*x = CreateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +1070,7 @@ func (x *CreateStreamResponse) String() string {
 func (*CreateStreamResponse) ProtoMessage() {}
 
 func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +1083,7 @@ func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamResponse.ProtoReflect.Descriptor instead.
 func (*CreateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateStreamResponse) GetStream() *Stream {
@@ -910,7 +1105,7 @@ type GetStreamRequest struct {
 
 func (x *GetStreamRequest) Reset() {
 	*x = GetStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -922,7 +1117,7 @@ func (x *GetStreamRequest) String() string {
 func (*GetStreamRequest) ProtoMessage() {}
 
 func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -935,7 +1130,7 @@ func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamRequest.ProtoReflect.Descriptor instead.
 func (*GetStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetStreamRequest) GetName() string {
@@ -962,7 +1157,7 @@ type GetStreamResponse struct {
 
 func (x *GetStreamResponse) Reset() {
 	*x = GetStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1169,7 @@ func (x *GetStreamResponse) String() string {
 func (*GetStreamResponse) ProtoMessage() {}
 
 func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1182,7 @@ func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamResponse.ProtoReflect.Descriptor instead.
 func (*GetStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetStreamResponse) GetStream() *Stream {
@@ -1019,7 +1214,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1226,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1044,7 +1239,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListStreamsRequest) GetPageSize() int32 {
@@ -1103,7 +1298,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1310,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1323,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*Stream {
@@ -1158,8 +1353,9 @@ type UpdateStreamRequest struct {
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
 	// id_window, max_record_bytes, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
-	// mirror.origin and mirror.oversize (no effect unless the stream is a mirror). Without a mask, all fields that are set in
-	// stream, except the last five. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
+	// mirror.origin and mirror.oversize (no effect unless the stream is a mirror), read_only, mirror, and for a standby stream
+	// protocol_settings (nats_settings, kafka_settings and kafka_compact_delete). Without a mask, all fields that are set in stream,
+	// up to partitions. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -1173,7 +1369,7 @@ type UpdateStreamRequest struct {
 
 func (x *UpdateStreamRequest) Reset() {
 	*x = UpdateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1381,7 @@ func (x *UpdateStreamRequest) String() string {
 func (*UpdateStreamRequest) ProtoMessage() {}
 
 func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1394,7 @@ func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamRequest.ProtoReflect.Descriptor instead.
 func (*UpdateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UpdateStreamRequest) GetStream() *Stream {
@@ -1248,7 +1444,7 @@ type UpdateStreamResponse struct {
 
 func (x *UpdateStreamResponse) Reset() {
 	*x = UpdateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1456,7 @@ func (x *UpdateStreamResponse) String() string {
 func (*UpdateStreamResponse) ProtoMessage() {}
 
 func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1469,7 @@ func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamResponse.ProtoReflect.Descriptor instead.
 func (*UpdateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UpdateStreamResponse) GetStream() *Stream {
@@ -1306,7 +1502,7 @@ type DeleteStreamRequest struct {
 
 func (x *DeleteStreamRequest) Reset() {
 	*x = DeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1514,7 @@ func (x *DeleteStreamRequest) String() string {
 func (*DeleteStreamRequest) ProtoMessage() {}
 
 func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1527,7 @@ func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteStreamRequest) GetName() string {
@@ -1372,7 +1568,7 @@ type DeleteStreamResponse struct {
 
 func (x *DeleteStreamResponse) Reset() {
 	*x = DeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1580,7 @@ func (x *DeleteStreamResponse) String() string {
 func (*DeleteStreamResponse) ProtoMessage() {}
 
 func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1593,7 @@ func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteStreamResponse) GetStream() *Stream {
@@ -1425,7 +1621,7 @@ type UndeleteStreamRequest struct {
 
 func (x *UndeleteStreamRequest) Reset() {
 	*x = UndeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[17]
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1633,7 @@ func (x *UndeleteStreamRequest) String() string {
 func (*UndeleteStreamRequest) ProtoMessage() {}
 
 func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[17]
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1646,7 @@ func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UndeleteStreamRequest) GetName() string {
@@ -1498,7 +1694,7 @@ type UndeleteStreamResponse struct {
 
 func (x *UndeleteStreamResponse) Reset() {
 	*x = UndeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[18]
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1706,7 @@ func (x *UndeleteStreamResponse) String() string {
 func (*UndeleteStreamResponse) ProtoMessage() {}
 
 func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[18]
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1719,7 @@ func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UndeleteStreamResponse) GetStream() *Stream {
@@ -1553,7 +1749,7 @@ type PurgeStreamRequest struct {
 
 func (x *PurgeStreamRequest) Reset() {
 	*x = PurgeStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1761,7 @@ func (x *PurgeStreamRequest) String() string {
 func (*PurgeStreamRequest) ProtoMessage() {}
 
 func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1774,7 @@ func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamRequest.ProtoReflect.Descriptor instead.
 func (*PurgeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PurgeStreamRequest) GetName() string {
@@ -1633,7 +1829,7 @@ type PurgeStreamResponse struct {
 
 func (x *PurgeStreamResponse) Reset() {
 	*x = PurgeStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1645,7 +1841,7 @@ func (x *PurgeStreamResponse) String() string {
 func (*PurgeStreamResponse) ProtoMessage() {}
 
 func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1658,7 +1854,7 @@ func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamResponse.ProtoReflect.Descriptor instead.
 func (*PurgeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PurgeStreamResponse) GetStream() *Stream {
@@ -1698,7 +1894,7 @@ type EraseRecordsRequest struct {
 
 func (x *EraseRecordsRequest) Reset() {
 	*x = EraseRecordsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1906,7 @@ func (x *EraseRecordsRequest) String() string {
 func (*EraseRecordsRequest) ProtoMessage() {}
 
 func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1919,7 @@ func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRecordsRequest.ProtoReflect.Descriptor instead.
 func (*EraseRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *EraseRecordsRequest) GetName() string {
@@ -1839,7 +2035,7 @@ type EraseRecordsResponse struct {
 
 func (x *EraseRecordsResponse) Reset() {
 	*x = EraseRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +2047,7 @@ func (x *EraseRecordsResponse) String() string {
 func (*EraseRecordsResponse) ProtoMessage() {}
 
 func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +2060,7 @@ func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRecordsResponse.ProtoReflect.Descriptor instead.
 func (*EraseRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EraseRecordsResponse) GetErasures() []*Erasure {
@@ -1906,7 +2102,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2114,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2127,7 @@ func (x *Erasure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erasure.ProtoReflect.Descriptor instead.
 func (*Erasure) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Erasure) GetId() string {
@@ -2007,7 +2203,7 @@ type ErasingReplica struct {
 
 func (x *ErasingReplica) Reset() {
 	*x = ErasingReplica{}
-	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2215,7 @@ func (x *ErasingReplica) String() string {
 func (*ErasingReplica) ProtoMessage() {}
 
 func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2228,7 @@ func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasingReplica.ProtoReflect.Descriptor instead.
 func (*ErasingReplica) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ErasingReplica) GetNode() uint64 {
@@ -2075,7 +2271,7 @@ type ListErasuresRequest struct {
 
 func (x *ListErasuresRequest) Reset() {
 	*x = ListErasuresRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	mi := &file_admin_v1_stream_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2087,7 +2283,7 @@ func (x *ListErasuresRequest) String() string {
 func (*ListErasuresRequest) ProtoMessage() {}
 
 func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	mi := &file_admin_v1_stream_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2100,7 +2296,7 @@ func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErasuresRequest.ProtoReflect.Descriptor instead.
 func (*ListErasuresRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListErasuresRequest) GetName() string {
@@ -2132,7 +2328,7 @@ type ListErasuresResponse struct {
 
 func (x *ListErasuresResponse) Reset() {
 	*x = ListErasuresResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	mi := &file_admin_v1_stream_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2340,7 @@ func (x *ListErasuresResponse) String() string {
 func (*ListErasuresResponse) ProtoMessage() {}
 
 func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	mi := &file_admin_v1_stream_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2353,7 @@ func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErasuresResponse.ProtoReflect.Descriptor instead.
 func (*ListErasuresResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListErasuresResponse) GetErasures() []*Erasure {
@@ -2208,7 +2404,7 @@ type RestoreRecordsRequest struct {
 
 func (x *RestoreRecordsRequest) Reset() {
 	*x = RestoreRecordsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[27]
+	mi := &file_admin_v1_stream_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2416,7 @@ func (x *RestoreRecordsRequest) String() string {
 func (*RestoreRecordsRequest) ProtoMessage() {}
 
 func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[27]
+	mi := &file_admin_v1_stream_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2429,7 @@ func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{27}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RestoreRecordsRequest) GetId() uint64 {
@@ -2295,7 +2491,7 @@ type RestoreRecordsResponse struct {
 
 func (x *RestoreRecordsResponse) Reset() {
 	*x = RestoreRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[28]
+	mi := &file_admin_v1_stream_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2307,7 +2503,7 @@ func (x *RestoreRecordsResponse) String() string {
 func (*RestoreRecordsResponse) ProtoMessage() {}
 
 func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[28]
+	mi := &file_admin_v1_stream_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2320,7 +2516,7 @@ func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsResponse.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{28}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RestoreRecordsResponse) GetEndOffset() uint64 {
@@ -2334,7 +2530,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf2\b\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\t\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2369,12 +2565,33 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x14kafka_compact_delete\x18\x18 \x01(\bR\x12kafkaCompactDelete\x12'\n" +
 	"\x0frestore_lineage\x18\x19 \x01(\tR\x0erestoreLineage\x12%\n" +
 	"\x0ekafka_settings\x18\x1a \x03(\tR\rkafkaSettings\x12(\n" +
-	"\x10max_record_bytes\x18\x1b \x01(\rR\x0emaxRecordBytes\"p\n" +
+	"\x10max_record_bytes\x18\x1b \x01(\rR\x0emaxRecordBytes\x128\n" +
+	"\tread_only\x18\x1c \x01(\v2\x1b.tidewire.admin.v1.ReadOnlyR\breadOnly\x12+\n" +
+	"\x04fork\x18\x1d \x01(\v2\x17.tidewire.admin.v1.ForkR\x04fork\"A\n" +
+	"\bReadOnly\x12\x19\n" +
+	"\bmoves_to\x18\x01 \x01(\tR\amovesTo\x12\x1a\n" +
+	"\bdraining\x18\x02 \x01(\bR\bdraining\"{\n" +
+	"\x04Fork\x12\x16\n" +
+	"\x06origin\x18\x01 \x01(\tR\x06origin\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x1f\n" +
+	"\vend_offsets\x18\x03 \x03(\x04R\n" +
+	"endOffsets\x12\x1a\n" +
+	"\bremovals\x18\x04 \x03(\x04R\bremovals\"\xc2\x02\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
 	"\bsettings\x18\x03 \x01(\tR\bsettings\x12\x1a\n" +
-	"\boversize\x18\x04 \x01(\tR\boversize\"[\n" +
+	"\boversize\x18\x04 \x01(\tR\boversize\x12\x18\n" +
+	"\astandby\x18\x05 \x01(\bR\astandby\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x06 \x01(\x04R\n" +
+	"generation\x12?\n" +
+	"\rcomplete_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\fcompleteTime\x12;\n" +
+	"\vreport_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"reportTime\x12\x18\n" +
+	"\aproblem\x18\t \x01(\tR\aproblem\"[\n" +
 	"\aTiering\x12/\n" +
 	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
 	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +
@@ -2547,98 +2764,104 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
-	(*Mirror)(nil),                 // 1: tidewire.admin.v1.Mirror
-	(*Tiering)(nil),                // 2: tidewire.admin.v1.Tiering
-	(*Retention)(nil),              // 3: tidewire.admin.v1.Retention
-	(*Partition)(nil),              // 4: tidewire.admin.v1.Partition
-	(*OffsetRange)(nil),            // 5: tidewire.admin.v1.OffsetRange
-	(*Replica)(nil),                // 6: tidewire.admin.v1.Replica
-	(*CreateStreamRequest)(nil),    // 7: tidewire.admin.v1.CreateStreamRequest
-	(*CreateStreamResponse)(nil),   // 8: tidewire.admin.v1.CreateStreamResponse
-	(*GetStreamRequest)(nil),       // 9: tidewire.admin.v1.GetStreamRequest
-	(*GetStreamResponse)(nil),      // 10: tidewire.admin.v1.GetStreamResponse
-	(*ListStreamsRequest)(nil),     // 11: tidewire.admin.v1.ListStreamsRequest
-	(*ListStreamsResponse)(nil),    // 12: tidewire.admin.v1.ListStreamsResponse
-	(*UpdateStreamRequest)(nil),    // 13: tidewire.admin.v1.UpdateStreamRequest
-	(*UpdateStreamResponse)(nil),   // 14: tidewire.admin.v1.UpdateStreamResponse
-	(*DeleteStreamRequest)(nil),    // 15: tidewire.admin.v1.DeleteStreamRequest
-	(*DeleteStreamResponse)(nil),   // 16: tidewire.admin.v1.DeleteStreamResponse
-	(*UndeleteStreamRequest)(nil),  // 17: tidewire.admin.v1.UndeleteStreamRequest
-	(*UndeleteStreamResponse)(nil), // 18: tidewire.admin.v1.UndeleteStreamResponse
-	(*PurgeStreamRequest)(nil),     // 19: tidewire.admin.v1.PurgeStreamRequest
-	(*PurgeStreamResponse)(nil),    // 20: tidewire.admin.v1.PurgeStreamResponse
-	(*EraseRecordsRequest)(nil),    // 21: tidewire.admin.v1.EraseRecordsRequest
-	(*EraseRecordsResponse)(nil),   // 22: tidewire.admin.v1.EraseRecordsResponse
-	(*Erasure)(nil),                // 23: tidewire.admin.v1.Erasure
-	(*ErasingReplica)(nil),         // 24: tidewire.admin.v1.ErasingReplica
-	(*ListErasuresRequest)(nil),    // 25: tidewire.admin.v1.ListErasuresRequest
-	(*ListErasuresResponse)(nil),   // 26: tidewire.admin.v1.ListErasuresResponse
-	(*RestoreRecordsRequest)(nil),  // 27: tidewire.admin.v1.RestoreRecordsRequest
-	(*RestoreRecordsResponse)(nil), // 28: tidewire.admin.v1.RestoreRecordsResponse
-	(*timestamppb.Timestamp)(nil),  // 29: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 30: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 31: google.protobuf.FieldMask
-	(*Work)(nil),                   // 32: tidewire.admin.v1.Work
-	(*ListCopiesResponse)(nil),     // 33: tidewire.admin.v1.ListCopiesResponse
+	(*ReadOnly)(nil),               // 1: tidewire.admin.v1.ReadOnly
+	(*Fork)(nil),                   // 2: tidewire.admin.v1.Fork
+	(*Mirror)(nil),                 // 3: tidewire.admin.v1.Mirror
+	(*Tiering)(nil),                // 4: tidewire.admin.v1.Tiering
+	(*Retention)(nil),              // 5: tidewire.admin.v1.Retention
+	(*Partition)(nil),              // 6: tidewire.admin.v1.Partition
+	(*OffsetRange)(nil),            // 7: tidewire.admin.v1.OffsetRange
+	(*Replica)(nil),                // 8: tidewire.admin.v1.Replica
+	(*CreateStreamRequest)(nil),    // 9: tidewire.admin.v1.CreateStreamRequest
+	(*CreateStreamResponse)(nil),   // 10: tidewire.admin.v1.CreateStreamResponse
+	(*GetStreamRequest)(nil),       // 11: tidewire.admin.v1.GetStreamRequest
+	(*GetStreamResponse)(nil),      // 12: tidewire.admin.v1.GetStreamResponse
+	(*ListStreamsRequest)(nil),     // 13: tidewire.admin.v1.ListStreamsRequest
+	(*ListStreamsResponse)(nil),    // 14: tidewire.admin.v1.ListStreamsResponse
+	(*UpdateStreamRequest)(nil),    // 15: tidewire.admin.v1.UpdateStreamRequest
+	(*UpdateStreamResponse)(nil),   // 16: tidewire.admin.v1.UpdateStreamResponse
+	(*DeleteStreamRequest)(nil),    // 17: tidewire.admin.v1.DeleteStreamRequest
+	(*DeleteStreamResponse)(nil),   // 18: tidewire.admin.v1.DeleteStreamResponse
+	(*UndeleteStreamRequest)(nil),  // 19: tidewire.admin.v1.UndeleteStreamRequest
+	(*UndeleteStreamResponse)(nil), // 20: tidewire.admin.v1.UndeleteStreamResponse
+	(*PurgeStreamRequest)(nil),     // 21: tidewire.admin.v1.PurgeStreamRequest
+	(*PurgeStreamResponse)(nil),    // 22: tidewire.admin.v1.PurgeStreamResponse
+	(*EraseRecordsRequest)(nil),    // 23: tidewire.admin.v1.EraseRecordsRequest
+	(*EraseRecordsResponse)(nil),   // 24: tidewire.admin.v1.EraseRecordsResponse
+	(*Erasure)(nil),                // 25: tidewire.admin.v1.Erasure
+	(*ErasingReplica)(nil),         // 26: tidewire.admin.v1.ErasingReplica
+	(*ListErasuresRequest)(nil),    // 27: tidewire.admin.v1.ListErasuresRequest
+	(*ListErasuresResponse)(nil),   // 28: tidewire.admin.v1.ListErasuresResponse
+	(*RestoreRecordsRequest)(nil),  // 29: tidewire.admin.v1.RestoreRecordsRequest
+	(*RestoreRecordsResponse)(nil), // 30: tidewire.admin.v1.RestoreRecordsResponse
+	(*timestamppb.Timestamp)(nil),  // 31: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 32: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 33: google.protobuf.FieldMask
+	(*Work)(nil),                   // 34: tidewire.admin.v1.Work
+	(*ListCopiesResponse)(nil),     // 35: tidewire.admin.v1.ListCopiesResponse
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
-	3,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	29, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	29, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	29, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
-	4,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
-	2,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
-	1,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
-	30, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
-	30, // 8: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	30, // 9: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	6,  // 10: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
-	5,  // 11: tidewire.admin.v1.Partition.skipped_ranges:type_name -> tidewire.admin.v1.OffsetRange
-	0,  // 12: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 13: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 14: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 15: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
-	0,  // 16: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	31, // 17: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 18: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	32, // 19: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
-	0,  // 20: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 21: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 22: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	29, // 23: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	23, // 24: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	33, // 25: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
-	24, // 26: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	29, // 27: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
-	23, // 28: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	7,  // 29: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	9,  // 30: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	11, // 31: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	13, // 32: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	15, // 33: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	17, // 34: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	19, // 35: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	21, // 36: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	25, // 37: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	27, // 38: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	8,  // 39: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	10, // 40: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	12, // 41: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	14, // 42: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	16, // 43: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	18, // 44: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	20, // 45: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	22, // 46: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	26, // 47: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	28, // 48: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	39, // [39:49] is the sub-list for method output_type
-	29, // [29:39] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	5,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
+	31, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	31, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	31, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	6,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
+	4,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
+	3,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
+	32, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
+	1,  // 8: tidewire.admin.v1.Stream.read_only:type_name -> tidewire.admin.v1.ReadOnly
+	2,  // 9: tidewire.admin.v1.Stream.fork:type_name -> tidewire.admin.v1.Fork
+	31, // 10: tidewire.admin.v1.Mirror.complete_time:type_name -> google.protobuf.Timestamp
+	31, // 11: tidewire.admin.v1.Mirror.report_time:type_name -> google.protobuf.Timestamp
+	32, // 12: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	32, // 13: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	8,  // 14: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
+	7,  // 15: tidewire.admin.v1.Partition.skipped_ranges:type_name -> tidewire.admin.v1.OffsetRange
+	0,  // 16: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 17: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 18: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 19: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
+	0,  // 20: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	33, // 21: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 22: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	34, // 23: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	0,  // 24: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 25: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 26: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	31, // 27: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	25, // 28: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	35, // 29: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
+	26, // 30: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	31, // 31: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	25, // 32: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	9,  // 33: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	11, // 34: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	13, // 35: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	15, // 36: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	17, // 37: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	19, // 38: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	21, // 39: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	23, // 40: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	27, // 41: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	29, // 42: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	10, // 43: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	12, // 44: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	14, // 45: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	16, // 46: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	18, // 47: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	20, // 48: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	22, // 49: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	24, // 50: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	28, // 51: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	30, // 52: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	43, // [43:53] is the sub-list for method output_type
+	33, // [33:43] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2648,7 +2871,7 @@ func file_admin_v1_stream_proto_init() {
 	}
 	file_admin_v1_backup_proto_init()
 	file_admin_v1_cluster_proto_init()
-	file_admin_v1_stream_proto_msgTypes[21].OneofWrappers = []any{
+	file_admin_v1_stream_proto_msgTypes[23].OneofWrappers = []any{
 		(*EraseRecordsRequest_Offset)(nil),
 		(*EraseRecordsRequest_Time)(nil),
 		(*EraseRecordsRequest_Next)(nil),
@@ -2659,7 +2882,7 @@ func file_admin_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

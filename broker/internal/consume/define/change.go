@@ -8,7 +8,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
@@ -79,8 +78,8 @@ func (d *Definer) seek(ctx context.Context, state *cluster.State, r api.Consumer
 	}
 	r.Streams, r.Authorized = nil, []scope.Consumer{*consume.ScopeOf(&next.Config)}
 	for _, st := range streams {
-		if r.Streams = append(r.Streams, st.ID); st.FromBackup() { // the backup may still bring offsets
-			return nil, refuse.Restoring(st)
+		if r.Streams = append(r.Streams, st.ID); st.RefusesConsumers() != nil { // a backup may still bring offsets
+			return nil, st.RefusesConsumers()
 		}
 	}
 	start := d.pinned(r.Start)

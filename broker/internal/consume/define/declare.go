@@ -296,7 +296,7 @@ func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
 	if x.who.Intent == scope.ToUpdate && x.state.Consumers.Reading(name, st.ForConsumers()) != nil {
 		return definitions.ErrCollision(name, st.Name)
 	}
-	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.FromBackup() && !s.complete(st)
+	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
 	if fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters); mayHideGroup && !fitsGroup {
 		return refuse.Undecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
 			"`tidewire why` shows an administrator which", name, st.Name)

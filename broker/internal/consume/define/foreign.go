@@ -36,7 +36,7 @@ func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consu
 	if c := reading(state, q.Consumer, st); c != nil {
 		return append(all, c.Config), nil
 	}
-	if !st.FromBackup() || state.KafkaGroups[q.Consumer] == nil {
+	if !st.HoldsCopies() || state.KafkaGroups[q.Consumer] == nil {
 		return nil, nil
 	}
 	// The restored consumer will take over the offsets of a Kafka group in all streams that it reads.

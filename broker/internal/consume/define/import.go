@@ -51,7 +51,7 @@ func unsurveyed(state *cluster.State) []*cluster.Stream {
 	if len(state.Consumers.Unsurveyed) == 0 {
 		return nil
 	}
-	return where(state.Living(), func(st *cluster.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.FromBackup() })
+	return where(state.Living(), func(st *cluster.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.HoldsCopies() })
 }
 
 // awaitImport returns a retriable error while a stream that has been down since the upgrade may have the consumer of q.

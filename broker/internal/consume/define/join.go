@@ -52,10 +52,7 @@ func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant
 	if err == nil {
 		err = scope.Authorize(who.May, q.Consumer, nil, wants)
 	}
-	if err == nil && p.Stream().FromBackup() {
-		err = refuse.Restoring(p.Stream())
-	}
-	return err
+	return cmp.Or(err, p.Stream().RefusesConsumers())
 }
 
 // Configure implements consume.Definer.

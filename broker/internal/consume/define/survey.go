@@ -124,7 +124,7 @@ func (d *Definer) survey(ctx context.Context, streams []*cluster.Stream, q quest
 	defer cancel()
 	s := &survey{reports: make(map[replica.Key]*report), members: make(map[string]member), idle: make(map[uint64]time.Duration)}
 	state := d.Catalog.State()
-	q.Stamp, streams = consume.StampOf(state), where(streams, func(st *cluster.Stream) bool { return !st.FromBackup() })
+	q.Stamp, streams = consume.StampOf(state), where(streams, func(st *cluster.Stream) bool { return !st.HoldsCopies() })
 	for wait := 5 * time.Millisecond; (len(streams) > 0 || q.Idle) && ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
 		q.Streams = nil
 		for _, st := range streams {
@@ -203,7 +203,7 @@ func (s *survey) mayAnswer(st *cluster.Stream, down []uint64) bool {
 func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cluster.Stream, start wire.Start) error {
 	m := definitions.Move{Kind: kind, Start: start, Offsets: make(map[uint64][]int64)}
 	for _, st := range streams {
-		for i := 0; i < len(st.Partitions) && !st.FromBackup(); i++ {
+		for i := 0; i < len(st.Partitions) && !st.HoldsCopies(); i++ {
 			offset := int64(definitions.Unresolved)
 			switch r := s.of(st, i); {
 			case r == nil:

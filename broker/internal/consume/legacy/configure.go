@@ -110,8 +110,8 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 	if err := scope.Authorize(who.May, q.Consumer, uses, consume.ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
-	if st.FromBackup() {
-		return p, refuse.Restoring(st)
+	if err := st.RefusesConsumers(); err != nil {
+		return p, err
 	}
 	for i := range elsewhere {
 		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {

@@ -75,12 +75,6 @@ func MayMerge(st *cluster.Stream) error {
 		"one does not answer: `tidewire why` shows an administrator which", st.Name)
 }
 
-// Restoring asks the client to wait until a stream has its consumers from a backup.
-func Restoring(st *cluster.Stream) error {
-	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 2,
-		Message: fmt.Sprintf("stream %q is being restored from a backup, and its consumers wait until that is done", st.Name)}
-}
-
 // FilterChanged has a client join again.
 func FilterChanged(consumer string) error {
 	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q has got another filter: consume again", consumer)}

@@ -104,15 +104,23 @@ func (s *Saver) restoreHere(ctx context.Context, r restoreRequest) (refused *wir
 	return refused, nil
 }
 
-func restore(a *consume.Partition, data []byte) error {
+// decodeBelow returns a consumer without the progress that it has beyond the end of its partition.
+func decodeBelow(data []byte, end uint64) (*saved.Consumer, error) {
 	c, err := saved.Decode(data)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	end := a.Replica().High()
 	c.Truncate(end)
 	if mark, ok := external.DecodeMark(c.Mark); ok {
 		c.Mark = mark.Below(end).Encode()
+	}
+	return c, nil
+}
+
+func restore(a *consume.Partition, data []byte) error {
+	c, err := decodeBelow(data, a.Replica().High())
+	if err != nil {
+		return err
 	}
 	defer a.Claim(c.Name)()
 	has, _ := a.Saved(c.Name)

@@ -1,4 +1,4 @@
-// Package saving copies the consumers of a partition into a backup, and back. The catalog imports them after the restore.
+// Package saving copies the consumers of a partition into a backup or a mirror, and back. The catalog imports them afterwards.
 package saving
 
 import (
@@ -24,6 +24,7 @@ func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Saver {
 	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs}
 	peer.Handle(ps, peer.AskSave, s.saveHere)
 	peer.Handle(ps, peer.AskRestoreConsumer, s.restoreHere)
+	peer.Handle(ps, peer.AskMirrorConsumers, s.mirrorHere)
 	return s
 }
 

@@ -34,6 +34,12 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.BackupService/ListCopies":      auth.Describe,     // and the permission to erase
 	"/tidewire.admin.v1.BackupService/ForgetCopy":      auth.EraseRecords,
 
+	// The calls for several streams ask for the permissions in each.
+	"/tidewire.admin.v1.MirrorService/SaveConsumers":   auth.DescribeNode,
+	"/tidewire.admin.v1.MirrorService/MirrorConsumers": auth.DescribeNode,
+	"/tidewire.admin.v1.MirrorService/ReportMirrors":   auth.DescribeNode,
+	"/tidewire.admin.v1.MirrorService/SettleStream":    auth.UpdateStream,
+
 	// The methods also ask for the right to read what the consumer reads.
 	"/tidewire.admin.v1.ConsumerService/ListConsumers":        auth.Describe,
 	"/tidewire.admin.v1.ConsumerService/GetConsumer":          auth.Describe,

@@ -153,8 +153,9 @@ type Services struct {
 	Access   adminv1.AccessServiceServer
 	Quotas   adminv1.QuotaServiceServer
 	Backups  adminv1.BackupServiceServer
-	Log      logv1.LogServiceServer // nil: there is no LogService
-	Settings api.Settings           // nil: the node was not started from a configuration
+	Mirrors  adminv1.MirrorServiceServer // nil: there is no MirrorService
+	Log      logv1.LogServiceServer      // nil: there is no LogService
+	Settings api.Settings                // nil: the node was not started from a configuration
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
 }
@@ -190,6 +191,9 @@ func New(node Node, gate *calls.Gate, services Services) *Server {
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)
 	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), services.Quotas)
 	s.grpc.RegisterService(s.reads(adminv1.BackupService_ServiceDesc), services.Backups)
+	if services.Mirrors != nil {
+		s.grpc.RegisterService(s.reads(adminv1.MirrorService_ServiceDesc), services.Mirrors)
+	}
 	if services.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), services.Log)
 	}

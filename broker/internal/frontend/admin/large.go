@@ -40,7 +40,8 @@ func (s *Server) largestRequest(id *auth.Identity, method string) int {
 	for _, st := range s.node.State().Living() {
 		var size int
 		switch {
-		case method == adminv1.StreamService_RestoreRecords_FullMethodName: // a copy may have any size
+		case method == adminv1.StreamService_RestoreRecords_FullMethodName, // a copy may have any size
+			method == adminv1.MirrorService_MirrorConsumers_FullMethodName && st.Mirror != nil:
 			size = h2flow.LargestBytes
 		case calls.AboutRecords(method):
 			size = st.RecordLimit.Bytes() + h2flow.OrdinaryBytes - wire.MaxBatch

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -41,10 +40,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	p.Sealed, p.FormerSubjects, p.MaxRecordBytes = st.Sealed, st.Former, uint32(st.RecordLimit)
-	if m := st.Mirror; m != nil {
-		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings,
-			Oversize: streamnotes.Oversize.In(st.Notes)}
-	}
+	describeRole(s.node.State(), st, p)
 	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
 	streamnotes.Export(st, p)
 	if rules := streamrules.RulesOf(st); rules.Consumed() {
@@ -187,16 +183,11 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	}
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
 	spec.IDWindow, spec.RecordLimit = in.IdWindow.AsDuration(), wire.RecordLimit(in.MaxRecordBytes)
-	if m := in.Mirror; m != nil {
-		spec.Mirror = &cluster.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
-	}
+	spec.Mirror = mirrorOf(in.Mirror)
 	if in.Restoring || in.Mirror != nil {
 		spec.ID, spec.Former = in.Id, in.FormerSubjects
-		if spec.Notes, err = jsapi.RestoredNotes(in.NatsSettings); err != nil {
-			return nil, badField("stream.nats_settings", "%v", err)
-		}
-		if spec.Notes, err = streamnotes.Import(in, spec.Notes); err != nil {
-			return nil, badField("stream.kafka_settings", "%v", err)
+		if spec.Notes, err = copiedNotes(in); err != nil {
+			return nil, err
 		}
 	}
 	if r.JetstreamConfig != "" {
@@ -344,6 +335,10 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Notes = streamnotes.Origin.Set(update.Notes, in.Mirror.Origin)
 		case "mirror.oversize":
 			update.Notes = streamnotes.Oversize.Set(update.Notes, in.Mirror.GetOversize())
+		case "read_only", "mirror", "protocol_settings":
+			if err := updateRole(s.node.State(), in, path, &update); err != nil {
+				return nil, err
+			}
 		case "sealed":
 			if !in.Sealed {
 				return nil, badField("stream.sealed", "is false: a seal cannot be undone")
@@ -351,11 +346,14 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Seal = true
 		case "*":
 			return nil, badField("update_mask", "* is not served: name subjects, replicas, partitions, retention, or fields of it")
-		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "mirror":
+		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "fork":
 			return nil, badField("update_mask", "%s cannot be changed", path)
 		default:
 			return nil, badField("update_mask", "%q is no field of a stream", path)
 		}
+	}
+	if err := checkRole(s.node.State().Stream(in.Name), paths, &update); err != nil {
+		return nil, err
 	}
 	if onlyFields && update.Retention != nil {
 		return nil, badField("update_mask", "names retention and fields of it")

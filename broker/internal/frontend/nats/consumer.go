@@ -206,6 +206,8 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until
+	} else if k.id.Load() != 0 && k.stream.log.Stream().ReadOnly != nil { // the other cluster would deliver these records again
+		k.retry = now.Add(time.Second)
 	}
 	k.ledger.Follow()
 	k.ledger.TakeBack(now)

@@ -93,6 +93,9 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	cs := s.kept()
 	state := cs.State(name)
 	known := cs.Settings(name, state)
+	if err := s.log.Stream().RefusesConsumers(); err != nil && state != nil { // those in memory only read
+		return nil, err
+	}
 	if state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
 		if s.log.CatchUp(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
@@ -123,8 +126,8 @@ func (s *Server) resume(st *cluster.Stream) {
 	}
 }
 
-// ConsumerChanged tells the server that an operator has changed what the cluster remembers of a consumer with this name. If it runs, it ends,
-// and the next request finds it at its new place.
+// ConsumerChanged tells the server that an operator has changed what the cluster remembers of a consumer with this name, or of all for "".
+// If it runs, it ends, and the next request finds it at its new place.
 func (s *Server) ConsumerChanged(stream uint64, name string) {
 	s.mu.Lock()
 	opened := s.streams[stream]
@@ -136,7 +139,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	all := opened.allRunning()
 	opened.making.Unlock()
 	for _, k := range all {
-		if k.id.Load() != 0 && importnames.ConsumerName(opened.log.Stream().Name, k.name) == name {
+		if k.id.Load() != 0 && (name == "" || importnames.ConsumerName(opened.log.Stream().Name, k.name) == name) {
 			k.inbox.Do(func() { k.over = true })
 			<-k.stopped
 		}

@@ -71,7 +71,9 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 			}
 			c.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s of stream %s: %v", name, stream, err), about)
 		}
-		if err != nil { // as if nobody listened
+		if e, is := errors.AsType[*wire.Error](err); is && e.Detail == wire.DetailReadOnly {
+			c.send(reply, protocol.Status("409 "+e.Message), nil)
+		} else if err != nil { // as if nobody listened
 			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
 		} else if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
 			k.release(p)

@@ -101,7 +101,7 @@ func neverStored(we *wire.Error) bool {
 	case wire.CodeAuth, wire.CodeDenied, wire.CodeTooLarge, wire.CodeMalformed, wire.CodeBadName, wire.CodeDataLoss:
 		return !we.Retriable()
 	}
-	return wire.IsNeverDue(we)
+	return wire.IsNeverDue(we) || we.Detail == wire.DetailReadOnly
 }
 
 var ErrNoStream = Refuse(404, 10059, "stream not found")

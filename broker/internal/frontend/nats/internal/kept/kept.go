@@ -123,7 +123,11 @@ func (cs Consumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (
 	if limits && c.Durable == "" && c.Memory {
 		return false, nil
 	}
-	err := cs.Engine.TakesNotes()
+	closed := cs.Log.Stream().RefusesConsumers()
+	if closed != nil && c.Durable != "" {
+		return false, closed
+	}
+	err := cmp.Or(closed, cs.Engine.TakesNotes())
 	switch {
 	case err == nil:
 		return true, nil

@@ -1,0 +1,228 @@
+package saving
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A mirror gets the consumers of its source again and again. No client uses those of a standby stream, so each replaces
+// the last one. Clients may use those of another mirror, so they only get more acks.
+
+// Mirrored asks the leader of a partition to take consumers of its source.
+type Mirrored struct {
+	Stream    uint64
+	Partition uint32
+	Revision  *uint64  `json:",omitempty"` // that the stream must have
+	Consumers [][]byte `json:",omitempty"` // the client has passed MayRestore for each
+
+	Compare bool     `json:",omitempty"` // Names are all that the source has
+	Names   []string `json:",omitempty"`
+	// Remove has consumers from Outcome.Others that the client may remove. The leader spares those with another scope by now.
+	Remove []Other `json:",omitempty"`
+}
+
+// Outcome answers Mirrored.
+type Outcome struct {
+	Refused map[string]string `json:",omitempty"` // by name
+	Ahead   []string          `json:",omitempty"`
+	Others  []Other           `json:",omitempty"`
+	Err     *wire.Error       `json:",omitempty"`
+}
+
+// Other is a consumer that the source lacks.
+type Other struct {
+	Name    string
+	Scope   scope.Consumer
+	Expires bool `json:",omitempty"`
+}
+
+// mirrorAtOnce is how many consumers of a partition can share an entry of its log.
+const mirrorAtOnce = 64
+
+// Mirror gives a partition of a mirror consumers of its source.
+func (s *Saver) Mirror(ctx context.Context, st *cluster.Stream, r *Mirrored) (out Outcome, err error) {
+	if err = s.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out); err == nil && out.Err != nil {
+		err = out.Err
+	}
+	return out, err
+}
+
+// mirroring is one request at the leader.
+type mirroring struct {
+	*Saver
+	*Mirrored
+	part *replica.Partition
+
+	mu  sync.Mutex // guards out
+	out Outcome
+}
+
+// mirrorHere answers peer.AskMirrorConsumers.
+func (s *Saver) mirrorHere(ctx context.Context, r Mirrored) (Outcome, error) {
+	p, err := s.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil {
+		return Outcome{}, err
+	}
+	m := &mirroring{Saver: s, Mirrored: &r, part: p, out: Outcome{Refused: make(map[string]string)}}
+	if m.outdated() != nil && s.replicas.CatchUp(ctx, r.Stream) != nil {
+		return Outcome{}, p.NotLeader()
+	}
+	if p.Confirm(ctx) != nil { // the high watermark must cover all copied records
+		return Outcome{}, p.NotLeader()
+	}
+	if err := m.run(); err != nil {
+		m.out.Err = s.WireError(err)
+	}
+	return m.out, nil
+}
+
+// outdated returns an error unless the stream is the mirror that the request is meant for.
+func (m *mirroring) outdated() error {
+	switch st := m.part.Stream(); {
+	case st.Mirror == nil:
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q is no mirror", st.Name)}
+	case m.Revision != nil && *m.Revision != st.Revision:
+		return ErrChanged(st)
+	}
+	return nil
+}
+
+// ErrChanged refuses consumers that were saved before the last change of their mirror.
+func ErrChanged(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable,
+		Message: fmt.Sprintf("stream %q has changed since its consumers were saved: save them again", st.Name)}
+}
+
+func (m *mirroring) run() error {
+	if err := m.outdated(); err != nil {
+		return err
+	}
+	var all errgroup.Group
+	all.SetLimit(mirrorAtOnce)
+	for _, other := range m.Remove {
+		all.Go(func() error { return m.remove(other) })
+	}
+	for _, data := range m.Consumers {
+		all.Go(func() error { return m.Guarded(func() error { return m.take(data) }) })
+	}
+	if err := all.Wait(); err != nil || !m.Compare {
+		return err
+	}
+	a := consume.Of(m.part)
+	names, err := a.NamesAfter("")
+	slices.Sort(m.Names)
+	for _, name := range names {
+		if _, found := slices.BinarySearch(m.Names, name); found || !a.Has(name) {
+			continue
+		}
+		if c, uses := a.Saved(name); c != nil {
+			m.out.Others = append(m.out.Others, Other{name, *uses, c.Config.Expire != 0})
+		}
+	}
+	return err
+}
+
+func (m *mirroring) remove(other Other) error {
+	a := consume.Of(m.part)
+	defer a.Claim(other.Name)()
+	if c, uses := a.Saved(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
+		return nil
+	}
+	return m.edit(other.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
+}
+
+// edit changes a consumer, unless a promotion has come first.
+func (m *mirroring) edit(name string, add func(*consumers.Consumer, *consumers.Commands)) error {
+	var outdated error
+	err := consume.Of(m.part).Edit(name, func(now *consumers.Consumer, out *consumers.Commands) {
+		if outdated = m.outdated(); outdated == nil {
+			add(now, out)
+		}
+	})
+	return cmp.Or(err, outdated)
+}
+
+func (m *mirroring) take(data []byte) error {
+	c, err := decodeBelow(data, m.part.High())
+	if err != nil {
+		return err
+	}
+	if err := fitsRestored(nil, c, m.part.Skipped()); err != nil {
+		m.refuse(c.Name, m.WireError(err).Message)
+		return nil
+	}
+	a, standby := consume.Of(m.part), m.part.Stream().Standby()
+	if c.Note != "" && !standby { // after the claim has ended, because the NATS front end may wait for that
+		defer m.consumers.OnConsumerChange(m.Stream, c.Name)
+	}
+	defer a.Claim(c.Name)()
+	switch has, _ := a.Saved(c.Name); {
+	case !a.Has(c.Name):
+		var outdated error
+		err = cmp.Or(a.Command(func(out *consumers.Commands) {
+			if outdated = m.outdated(); outdated == nil {
+				c.Create(out)
+			}
+		}), outdated)
+	case c.Same(*has):
+		return nil
+	case !standby:
+		return m.merge(c, has)
+	case c.Extends(has):
+		return m.edit(c.Name, c.Follow)
+	default:
+		err = m.edit(c.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+			out.Remove(now.ID)
+			c.Create(out)
+		})
+	}
+	if err != nil {
+		return err
+	}
+	return a.Edit(c.Name, c.Follow) // also after a promotion, because the consumer has only its floor so far
+}
+
+// merge adds the progress of c to a consumer that clients may use.
+func (m *mirroring) merge(c, has *saved.Consumer) error {
+	a := consume.Of(m.part)
+	switch {
+	case has.Config.Kind != c.Config.Kind || (has.Note == "") != (c.Note == ""):
+		m.refuse(c.Name, "another kind of consumer has its name here")
+		return nil
+	case has.Floor > c.Floor:
+		c.Mark = "" // the counters of a NATS consumer must not go back
+		m.mu.Lock()
+		m.out.Ahead = append(m.out.Ahead, c.Name)
+		m.mu.Unlock()
+	case has.Floor < c.Floor:
+		if err := a.Pass(c.Name, c.Floor); err != nil {
+			return err
+		}
+	}
+	return m.edit(c.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+		if c.Note != has.Note {
+			out.ConfigureNoted(c.Name, c.Floor, &c.Config, c.Note)
+		}
+		c.Follow(now, out)
+	})
+}
+
+func (m *mirroring) refuse(name, why string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.out.Refused[name] = why
+}

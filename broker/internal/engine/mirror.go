@@ -1,0 +1,119 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/consume/saving"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/saved"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// MirrorConsumers gives a partition of a mirror consumers of its source. Only removals are audited.
+func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsumers) (*adminv1.MirroredResult, error) {
+	en := c.engine
+	st, err := c.byNumber(ctx, auth.CreateStream, r.Id)
+	if err != nil {
+		return nil, err
+	}
+	ask := &saving.Mirrored{Stream: st.ID, Partition: r.Partition, Compare: r.Compare, Names: r.SourceNames}
+	if r.Etag != "" {
+		if r.Etag != st.ETag() && en.Catalog.Confirm(ctx) == nil {
+			st = cmp.Or(en.Catalog.State().Streams[st.ID], st)
+		}
+		if r.Etag != st.ETag() {
+			return nil, saving.ErrChanged(st)
+		}
+		ask.Revision = &st.Revision
+	}
+	out := &adminv1.MirroredResult{Refused: make(map[string]string), Halted: make(map[string]string)}
+	var taken []*saved.Consumer
+	for _, data := range r.Consumers {
+		// In a mirror that is no standby, a push consumer delivers now, so it needs credentials of this cluster.
+		one, halted, made, err := c.admitSaved(ctx, st, data, st.Standby())
+		if err != nil {
+			told := en.WireError(err)
+			if one == nil || told.Retriable() {
+				return nil, told
+			}
+			out.Refused[one.Name] = told.Message
+			continue
+		}
+		if made(); halted != "" {
+			out.Halted[one.Name] = halted
+		}
+		ask.Consumers, taken = append(ask.Consumers, one.Encode()), append(taken, one)
+	}
+	got, err := en.Saver.Mirror(ctx, st, ask)
+	if err != nil {
+		return nil, err
+	}
+	for _, one := range taken {
+		if why := got.Refused[one.Name]; why != "" {
+			out.Refused[one.Name] = why
+		} else if err := c.mirrorRest(ctx, st, one); err != nil {
+			return nil, err
+		}
+	}
+	out.Ahead = got.Ahead
+	out.Others, err = c.dropOthers(ctx, st, ask, got.Others, r.RemoveOthers)
+	return out, err
+}
+
+// mirrorRest copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer in use.
+func (c *Caller) mirrorRest(ctx context.Context, st *cluster.Stream, one *saved.Consumer) error {
+	en := c.engine
+	defined := en.Catalog.State().Consumers.Reading(one.Name, st.ForConsumers())
+	if defined == nil || st.Standby() || one.Committed || one.Note != "" {
+		return c.restoreGroup(ctx, st, one)
+	}
+	if now := en.Config().Clock().UnixMilli(); max(defined.PausedUntil, now) == max(one.PausedUntil, now) {
+		return nil
+	}
+	_, err := en.consumers.InCatalog.Change(ctx, &api.ConsumerChange{Name: one.Name, ID: defined.ID, PauseUntil: &one.PausedUntil}, c.Applicant())
+	return err
+}
+
+// dropOthers removes consumers that the source lacks from a standby stream: all, or only those that have expired there.
+// It returns the names of the rest, as far as the client may see them.
+func (c *Caller) dropOthers(ctx context.Context, st *cluster.Stream, asked *saving.Mirrored, others []saving.Other, all bool) (left []string, err error) {
+	drop := &saving.Mirrored{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
+	for _, o := range others {
+		switch {
+		case st.Standby() && (all || o.Expires) && scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) == nil:
+			drop.Remove = append(drop.Remove, o)
+		case scope.Authorize(c.MayUnaudited, o.Name, new(o.Scope.ToLook()), nil) == nil:
+			left = append(left, o.Name)
+		}
+	}
+	if len(drop.Remove) == 0 {
+		return left, nil
+	}
+	_, err = c.engine.Saver.Mirror(ctx, st, drop)
+	for _, o := range slices.DeleteFunc(drop.Remove, func(o saving.Other) bool { return o.Expires }) {
+		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partition %d, as at the source", o.Name, asked.Partition), err)
+	}
+	return left, err
+}
+
+// ReportMirrors stores the reports about those streams that the client may mirror. It fails only if there is none.
+func (c *Caller) ReportMirrors(ctx context.Context, news []cluster.MirrorNews) error {
+	var denied error
+	state := c.engine.Catalog.State()
+	news = slices.DeleteFunc(news, func(n cluster.MirrorNews) bool {
+		err := c.MayUnaudited(auth.CreateStream, n.Name, access.SubjectsOf(state, n.Name)...)
+		denied = cmp.Or(denied, err)
+		return err != nil
+	})
+	if len(news) == 0 {
+		return denied
+	}
+	return c.engine.Catalog.ReportMirrors(ctx, news)
+}

@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// This file converts what a stream is to another cluster: its mirror, its source, or its successor.
+
+func describeRole(state *cluster.State, st *cluster.Stream, to *adminv1.Stream) {
+	if r := st.ReadOnly; r != nil {
+		to.ReadOnly = &adminv1.ReadOnly{MovesTo: r.MovesTo, Draining: r.Drains}
+	}
+	if f := st.Fork; f != nil {
+		to.Fork = &adminv1.Fork{Origin: f.Origin, Generation: f.Generation, EndOffsets: f.Ends, Removals: f.Removals}
+	}
+	m := st.Mirror
+	if m == nil {
+		return
+	}
+	to.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings,
+		Oversize: streamnotes.Oversize.In(st.Notes), Standby: m.Standby, Generation: m.Generation}
+	if r, ok := state.MirrorReport(st); ok {
+		if to.Mirror.ReportTime, to.Mirror.Problem = timestamppb.New(time.UnixMilli(r.Heard)), r.Problem; r.Complete != 0 {
+			to.Mirror.CompleteTime = timestamppb.New(time.UnixMilli(r.Complete))
+		}
+	}
+}
+
+func mirrorOf(m *adminv1.Mirror) *cluster.Mirror {
+	if m == nil {
+		return nil
+	}
+	return &cluster.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings, Standby: m.Standby, Generation: m.Generation}
+}
+
+// copiedNotes returns the notes that a restored stream or a mirror gets from the description of its source.
+func copiedNotes(in *adminv1.Stream) (cluster.Notes, error) {
+	notes, err := jsapi.RestoredNotes(in.NatsSettings)
+	if err != nil {
+		return nil, badField("stream.nats_settings", "%v", err)
+	}
+	if notes, err = streamnotes.Import(in, notes); err != nil {
+		return nil, badField("stream.kafka_settings", "%v", err)
+	}
+	return notes, nil
+}
+
+// updateRole adds one path of an update mask to update.
+func updateRole(state *cluster.State, in *adminv1.Stream, path string, update *cluster.StreamUpdate) error {
+	switch st := state.Stream(in.Name); {
+	case path == "read_only" && in.ReadOnly == nil:
+		update.Writable = true
+	case path == "read_only" && in.ReadOnly.MovesTo == "":
+		return badField("stream.read_only.moves_to", "is empty: tell the clients where the stream moves")
+	case path == "read_only":
+		update.ReadOnly = &cluster.ReadOnly{MovesTo: in.ReadOnly.MovesTo, Drains: in.ReadOnly.Draining}
+	case path == "mirror" && !in.Mirror.GetStandby():
+		return badField("update_mask", "mirror cannot be changed, except to that of a standby stream")
+	case path == "mirror":
+		update.Standby, update.Notes = mirrorOf(in.Mirror), streamnotes.Origin.Set(update.Notes, "")
+	case st == nil:
+		return missing(state, in.Name, 0)
+	case !st.Standby() || in.Etag == "":
+		return badField("update_mask", "protocol_settings is only for a standby stream, and needs its etag")
+	default:
+		notes, err := copiedNotes(in)
+		notes = streamnotes.Replacing(st, notes)
+		maps.Copy(notes, update.Notes)
+		update.Notes = notes
+		return err
+	}
+	return nil
+}
+
+// checkRole completes an update of st, which may be nil.
+func checkRole(st *cluster.Stream, paths []string, update *cluster.StreamUpdate) error {
+	roles := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return p != "read_only" && p != "mirror" && p != "restoring" })
+	if len(slices.Compact(roles)) > 1 {
+		return badField("update_mask", "names more than one of read_only, mirror and restoring")
+	}
+	// A NATS client can turn off compaction at the source.
+	if follows := slices.Contains(paths, "protocol_settings"); follows && update.KeepLatest != nil && *update.KeepLatest == 0 {
+		update.KeepLatest, update.Uncompact = nil, st.KeepLatest > 0 && len(st.Partitions) == 1
+	}
+	return nil
+}
