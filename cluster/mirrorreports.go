@@ -55,8 +55,8 @@ func reportMirrors(s *State, cmd *command) *State {
 		}
 		r, last := MirrorReport{Stream: n.Stream, Heard: cmd.Now, Problem: n.Problem}, s.Mirrors[n.Name]
 		switch {
-		case n.Stream == 0 && last.Stream != 0: // the stream is a mirror of something else
-			continue
+		case n.Stream == 0 && last.Stream != 0 && s.Streams[last.Stream] == s.byName[n.Name]:
+			r, r.Problem = last, n.Problem // it mirrors another stream, such as one that the source has recreated
 		case last.Stream == n.Stream: // another process may know less, or this one has restarted
 			r.Complete = min(last.Complete, cmd.Now)
 		}
@@ -73,6 +73,12 @@ func reportMirrors(s *State, cmd *command) *State {
 		return st == nil || st.ID != r.Stream || st.Mirror == nil
 	})
 	return &next
+}
+
+// expectReports changes a state that is not published, after a stream has become a standby. So the cluster also notices a
+// process that dies before its first report.
+func (s *State) expectReports(st *Stream, now int64) {
+	s.Mirrors = reportMirrors(s, &command{Now: now, Mirrors: []MirrorNews{{Name: st.Name, Stream: st.ID}}}).Mirrors
 }
 
 // forgetReport removes the report about a stream from a state that is not published.

@@ -316,7 +316,9 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	next := s.with(nil, st)
 	next.NextStream = max(s.NextStream, st.ID+1)
-	next.NextGroup += uint64(spec.Partitions)
+	if next.NextGroup += uint64(spec.Partitions); st.Standby() {
+		next.expectReports(st, cmd.Now)
+	}
 	return next, st, nil
 }
 
@@ -433,6 +435,7 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	next.NextGroup += uint64(len(st.Partitions) - len(old.Partitions))
 	if st.Standby() && !old.Standby() {
 		next.releaseConsumers(st)
+		next.expectReports(st, cmd.Now)
 	}
 	if st.Mirror == nil && old.Mirror != nil {
 		next.forgetReport(st.Name)

@@ -57,6 +57,7 @@ const (
 	MirrorFailed     ID = 6080
 	MirrorAnew       ID = 6081
 	MirrorTaken      ID = 6082
+	MirrorUnsaved    ID = 6083
 	WrongFile        ID = 6085
 	CannotApply      ID = 6086
 	QuotaRate        ID = 6089
@@ -241,7 +242,10 @@ var commandEntries = []Entry{
 		"Check --from. Keep the mirror with `tidewire mirror promote`, or delete it with `tidewire stream rm` and mirror the source again."},
 	{MirrorTaken, "the stream is no mirror",
 		"The target has a stream of that name that is not a mirror, or has been promoted. `tidewire mirror` never writes into such a stream.",
-		"Check --to. If the stream is not needed, delete it with `tidewire stream rm`."},
+		"Check --to. The stream may have the only copy of some records: save them with `tidewire sub --json` before you delete it."},
+	{MirrorUnsaved, "records are only at the old primary",
+		"The old primary has acknowledged records that the standby never got. A failback replaces their streams only after it has saved them.",
+		"Run the failback again with --save DIR. `tidewire pub --from-json` publishes the saved files."},
 	{QuotaRate, "slowed down by a quota",
 		"The node did not answer within --timeout, and this client or others of its role have reached a rate of their quota.",
 		"Wait, or give a longer --timeout. `tidewire quota ls` shows the quota, and an administrator can raise it."},

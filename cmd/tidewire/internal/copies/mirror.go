@@ -1,17 +1,14 @@
 package copies
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -23,13 +20,15 @@ import (
 
 // mirrorJSON is a line of the progress of a mirror.
 type mirrorJSON struct {
-	Time          time.Time `json:"time" doc:"when the line was printed"`
-	Stream        string    `json:"stream" doc:"name of the stream"`
-	Copied        uint64    `json:"copied" doc:"records that this command has copied"`
-	Behind        *uint64   `json:"behind_records,omitempty" doc:"at most so many records were missing at the target when the source last answered; absent until that is known"`
-	BehindSeconds float64   `json:"behind_s" doc:"the target has everything that the source had so many seconds ago; until that is known, the time since the command began"`
-	Consumers     int       `json:"consumers" doc:"consumers whose committed offsets are copied"`
-	Problem       string    `json:"problem,omitempty" doc:"why the last attempt has failed; the command tries again"`
+	Time          time.Time  `json:"time" doc:"when the line was printed"`
+	Stream        string     `json:"stream" doc:"name of the stream; empty with --all or --streams"`
+	Streams       *int       `json:"streams,omitempty" doc:"with --all or --streams: number of streams; the other fields are their sums, or those of the oldest"`
+	Copied        uint64     `json:"copied" doc:"records that this command has copied"`
+	Behind        *uint64    `json:"behind_records,omitempty" doc:"at most so many records were missing at the target when the source last answered; absent until that is known"`
+	BehindSeconds float64    `json:"behind_s" doc:"the target has everything that the source had so many seconds ago; until that is known, the time since the command began"`
+	Complete      *time.Time `json:"complete_time,omitempty" doc:"the target has the records and consumers that the source had at this time; absent until the first copy is complete"`
+	Consumers     int        `json:"consumers" doc:"consumers whose committed offsets are copied"`
+	Problem       string     `json:"problem,omitempty" doc:"why the last attempt has failed; the command tries again"`
 }
 
 // mirroring is the command mirror.
@@ -40,12 +39,23 @@ type mirroring struct {
 	replicas int
 	interval time.Duration
 	metrics  string
+	save     string
+	yes      cli.Answer
 
-	mirror *mirror.Mirror
-	began  time.Time
+	name    string // of the stream; empty for a standby
+	job     mirrorJob
+	streams func() map[string]mirror.Progress
+	began   time.Time
 
 	mu   sync.Mutex // guards last and the output
 	last mirrorJSON
+}
+
+// mirrorJob is a mirror.Mirror or a mirror.Standby.
+type mirrorJob interface {
+	Run(ctx context.Context, pause time.Duration, after func()) error
+	Once(ctx context.Context) error
+	Progress() mirror.Progress
 }
 
 // MirrorCommand returns `tidewire mirror`.
@@ -53,7 +63,7 @@ func MirrorCommand(a *cli.App) *cobra.Command {
 	v := new(mirroring)
 	c := &cobra.Command{
 		Use:   "mirror STREAM --from SOURCE",
-		Short: "Copy a stream from Kafka, NATS or another cluster, and follow it",
+		Short: "Keep a standby cluster, or copy a stream from Kafka, NATS or a cluster",
 		Long: `Copy a topic of Kafka, or a stream of a NATS server or another Tidewire cluster, and keep the
 copy up to date until you stop the command. The copy has the same name, settings, offsets, times
 and headers, and the consumers with their committed offsets. The offset of a NATS message is its
@@ -65,8 +75,16 @@ changes no record and no committed offset at the source. It waits while a side i
 stopped or killed, run it again: it continues without duplicates.
 
 Records that the source deletes, purges or erases after they were copied stay at the target,
-until its own retention deletes them. For each consumer, only the offset of its first unacked
-record is copied, so later records are redelivered.
+until its own retention deletes them. From Kafka or NATS, only the offset of a consumer's first
+unacked record is copied, so later records are redelivered.
+
+With --all or --streams instead of STREAM, the target becomes a standby of a Tidewire cluster.
+It follows new streams, their settings and their consumers, and no client can use those
+consumers before the promotion. A stream that the source deletes stays at the target.
+
+After a promotion, the same command in the other direction is the failback. It shows how many
+records only the old primary has, asks, makes that cluster read-only, saves those records in
+--save, and then replaces their streams. Other streams continue without a full copy.
 
 The command copies records of up to 16 MiB, and stops at a larger one. With --oversize, it saves
 that record in files, and continues after it.
@@ -79,16 +97,20 @@ KAFKA_PASSWORD, or from the --kafka flags; kafka+tls:// or --kafka-ca turns TLS 
 The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is copied.`,
 		Example: "  tidewire mirror orders --from kafka://old1:9092,old2:9092 --to 127.0.0.1:7420\n" +
 			"  tidewire mirror ORDERS --from nats://old:4222 --to 127.0.0.1:7420 --to-nats 127.0.0.1:4222\n" +
-			"  tidewire mirror orders --from production --to standby --json\n  tidewire mirror promote orders --from production --to standby",
-		Args:        cobra.ExactArgs(1),
+			"  tidewire mirror orders --from production --to standby --json\n" +
+			"  tidewire mirror --all --access --from production --to standby\n" +
+			"  tidewire mirror --all --from standby --to production --save rescued   # the failback",
 		Annotations: map[string]string{cli.CountsArguments: "yes"},
-		RunE:        func(c *cobra.Command, args []string) error { return v.run(c, args[0]) },
+		RunE:        func(c *cobra.Command, args []string) error { return v.run(c, args) },
 	}
 	v.mirrorSides = newMirrorSides(a, c)
+	c.Args = v.standby.args
 	f := c.Flags()
+	f.StringVar(&v.save, "save", "", "in a failback, save the records that only the target has in `DIR`")
+	v.yes.FlagFor(c, "context")
 	f.BoolVar(&v.once, "once", false, "copy what the source has, and exit; the copy stays a mirror")
 	f.IntVar(&v.replicas, "replicas", 0, "keep a new mirror on `N` nodes; default: 3, or all nodes if there are fewer")
-	f.DurationVar(&v.interval, "interval", time.Second, "how long to wait before asking the source for more")
+	f.DurationVar(&v.interval, "interval", time.Second, "how long to wait before asking the source for more; 200ms with --all or --streams")
 	f.StringVar(&v.metrics, "metrics", "", "serve the lag for Prometheus at `ADDRESS`, without TLS")
 	v.target.CompleteStreams(c)
 	v.view = a.View(c, mirrorJSON{}, cli.FormatText, cli.FormatJSON)
@@ -96,8 +118,10 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 	return c
 }
 
-func (v *mirroring) run(c *cobra.Command, stream string) (err error) {
-	a := v.target.App
+func (v *mirroring) run(c *cobra.Command, args []string) error {
+	if err := v.standby.check(c, args, "save", "yes"); err != nil {
+		return err
+	}
 	switch {
 	case v.from == "":
 		return cli.Usage(c, errors.New("--from is missing: give a kafka:// or nats:// URL, a context, or the address of a node"))
@@ -110,19 +134,37 @@ func (v *mirroring) run(c *cobra.Command, stream string) (err error) {
 	defer stop()
 	defer v.close()
 	v.began = time.Now()
-	if v.mirror, err = v.openTarget(c, ctx, stream, func(text string) { fmt.Fprintln(a.Err, "note: "+text) }); err != nil {
-		return err
+	if v.standby.chosen() {
+		return v.runStandby(c, ctx)
 	}
-	source, err := v.openSource(ctx, v.mirror)
+	return v.runStream(c, ctx, args[0])
+}
+
+func (v *mirroring) note(text string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	fmt.Fprintln(v.target.App.Err, "note: "+text)
+}
+
+func (v *mirroring) runStream(c *cobra.Command, ctx context.Context, stream string) error {
+	a := v.target.App
+	m, err := v.openTarget(c, ctx, stream, v.note)
 	if err != nil {
 		return err
 	}
-	if err := v.serveMetrics(); err != nil {
-		return &problem.Error{ID: explain.MirrorFailed, What: "cannot serve metrics at " + v.metrics, Err: err, Todo: "give --metrics a free address, such as 127.0.0.1:9420"}
+	source, err := v.openSource(ctx, m)
+	if err != nil {
+		return err
 	}
-	created, err := v.mirror.Create(ctx, source, v.replicas)
+	v.name, v.job, v.streams = m.Name, m, func() map[string]mirror.Progress { return map[string]mirror.Progress{m.Name: m.Progress()} }
+	if err := v.serveMetrics(); err != nil {
+		return err
+	}
+	created, err := m.Create(ctx, source, v.replicas)
 	if errors.Is(err, mirror.ErrNeedsNATS) {
 		return cli.Usage(c, fmt.Errorf("%w: give --to-nats with the NATS address of the target, or --no-consumers", err))
+	} else if errors.Is(err, mirror.ErrNoMirror) {
+		return v.takenProblem(ctx, m, "stream "+stream+" is not mirrored", err)
 	} else if err != nil {
 		return mirrorProblem("stream "+stream+" is not mirrored", err)
 	}
@@ -130,17 +172,7 @@ func (v *mirroring) run(c *cobra.Command, stream string) (err error) {
 		fmt.Fprintf(a.Err, "created stream %s as a mirror of %s\n", stream, source)
 		fmt.Fprintln(a.Err, "note: "+mirror.RemovalsStay)
 	}
-	reporting, done := context.WithCancel(ctx)
-	var reporter sync.WaitGroup
-	reporter.Go(func() { v.reportUntil(reporting) })
-	if v.once {
-		err = v.mirror.Once(ctx)
-	} else {
-		err = v.mirror.Run(ctx, v.interval, func() { v.report(false) })
-	}
-	done()
-	reporter.Wait()
-	switch {
+	switch err = v.follow(ctx); {
 	case ctx.Err() != nil && v.once:
 		return problem.Silent(problem.ExitInterrupted)
 	case ctx.Err() != nil:
@@ -153,6 +185,19 @@ func (v *mirroring) run(c *cobra.Command, stream string) (err error) {
 		fmt.Fprintf(a.Err, "stream %s was promoted: the mirror has ended\n", stream)
 	}
 	return nil
+}
+
+// follow runs the job, and prints its progress.
+func (v *mirroring) follow(ctx context.Context) error {
+	reporting, done := context.WithCancel(ctx)
+	var reporter sync.WaitGroup
+	defer reporter.Wait()
+	defer done()
+	reporter.Go(func() { v.reportUntil(reporting) })
+	if v.once {
+		return v.job.Once(ctx)
+	}
+	return v.job.Run(ctx, v.interval, func() { v.report(false) })
 }
 
 func mirrorProblem(what string, err error) error {
@@ -171,11 +216,14 @@ func mirrorID(err error) explain.ID {
 
 // state returns how far the mirror is.
 func (v *mirroring) state() mirrorJSON {
-	p := v.mirror.Progress()
-	if p.AsOf.IsZero() {
-		p.AsOf = v.began
+	p := v.job.Progress()
+	j := mirrorJSON{Time: time.Now().UTC(), Stream: v.name, Copied: p.Copied, BehindSeconds: v.secondsBehind(p), Consumers: p.Consumers}
+	if v.name == "" {
+		j.Streams = new(len(v.streams()))
 	}
-	j := mirrorJSON{Time: time.Now().UTC(), Stream: v.mirror.Name, Copied: p.Copied, BehindSeconds: time.Since(p.AsOf).Round(time.Millisecond).Seconds(), Consumers: p.Consumers}
+	if !p.Complete.IsZero() {
+		j.Complete = prose.TimeOf(p.Complete)
+	}
 	if p.Known {
 		j.Behind = &p.Behind
 	}
@@ -183,6 +231,10 @@ func (v *mirroring) state() mirrorJSON {
 		j.Problem = p.Err.Error()
 	}
 	return j
+}
+
+func (v *mirroring) secondsBehind(p mirror.Progress) float64 {
+	return time.Since(cmp.Or(p.AsOf, v.began)).Round(time.Millisecond).Seconds()
 }
 
 // reportUntil reports during rounds that take long.
@@ -210,7 +262,8 @@ func (v *mirroring) report(always bool) {
 	usual := (v.interval + cli.LineInterval).Seconds()
 	late := j.BehindSeconds > usual
 	busy := j.Copied != last.Copied || j.Consumers != last.Consumers || j.Problem != "" || late || last.BehindSeconds > usual || last.Behind == nil || *last.Behind > 0
-	if !always && (j.Problem == "") == (last.Problem == "") && (j.Time.Sub(last.Time) < cli.LineInterval || !busy && v.view.Is(cli.FormatText)) {
+	turned := (j.Problem == "") != (last.Problem == "") || j.Streams != nil && j.Complete != nil && last.Complete == nil
+	if !always && !turned && (j.Time.Sub(last.Time) < cli.LineInterval || !busy && v.view.Is(cli.FormatText)) {
 		return
 	}
 	*last = j
@@ -219,13 +272,21 @@ func (v *mirroring) report(always bool) {
 		_ = json.NewEncoder(out).Encode(j) // the mirror goes on without its reader
 		return
 	}
-	text := fmt.Sprintf("%s: copied %s and %s", j.Stream, prose.Plural(j.Copied, "record"), prose.Plural(j.Consumers, "consumer"))
+	subject := j.Stream
+	if j.Streams != nil {
+		subject = prose.Plural(*j.Streams, "stream")
+	}
+	text := fmt.Sprintf("%s: copied %s and %s", subject, prose.Plural(j.Copied, "record"), prose.Plural(j.Consumers, "consumer"))
 	lag := prose.Span(time.Duration(j.BehindSeconds * float64(time.Second)))
 	switch {
 	case j.Problem != "":
 		text += fmt.Sprintf("; lag %s; trying again: %s", lag, j.Problem)
 	case j.Behind == nil:
 		text += "; waiting for an answer"
+	case j.Streams != nil && j.Complete != nil:
+		text += "; " + completeText(*j.Complete)
+	case j.Streams != nil && *j.Behind == 0:
+		text += "; the first copy is under way"
 	case *j.Behind > 0:
 		text += fmt.Sprintf("; lag up to %s and %s", prose.Plural(*j.Behind, "record"), lag)
 	case late:
@@ -234,27 +295,4 @@ func (v *mirroring) report(always bool) {
 		text += "; up to date"
 	}
 	fmt.Fprintln(out, text)
-}
-
-// serveMetrics serves the lag until the command ends, if --metrics says so.
-func (v *mirroring) serveMetrics() error {
-	if v.metrics == "" {
-		return nil
-	}
-	l, err := net.Listen("tcp", v.metrics)
-	if err != nil {
-		return err
-	}
-	all := prometheus.NewRegistry()
-	gauge := func(name, help string, value func() float64) {
-		all.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"stream": v.mirror.Name}}, value))
-	}
-	gauge("tidewire_mirror_behind_seconds", "The target has everything that the source had so many seconds ago.", func() float64 { return v.state().BehindSeconds })
-	gauge("tidewire_mirror_behind_records", "At most so many records were missing at the target when the source last answered.",
-		func() float64 { return float64(v.mirror.Progress().Behind) })
-	server := &http.Server{Handler: promhttp.HandlerFor(all, promhttp.HandlerOpts{}), ReadHeaderTimeout: v.target.Timeout}
-	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
-	v.closers = append(v.closers, func() { _ = server.Close(); serving.Wait() })
-	return nil
 }

@@ -29,9 +29,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// newMirrorSides is the flags that say where a mirror reads and writes, and the connections that they lead to.
+// mirrorSides is the flags that say where a mirror reads and writes, and the connections that they lead to.
 type mirrorSides struct {
-	target *cli.Connection
+	target  *cli.Connection
+	source  *cli.Connection // nil unless that is a Tidewire cluster
+	standby standbyFlags
 
 	from, to, toNATS, oversize           string
 	fromCerts, fromTokenFile             string
@@ -57,6 +59,7 @@ func newMirrorSides(a *cli.App, c *cobra.Command) *mirrorSides {
 	f.StringVar(&s.natsCert, "nats-cert", "", "`FILE` with your certificate for a NATS source; default: NATS_CERT")
 	f.StringVar(&s.natsKey, "nats-key", "", "`FILE` with the key of that certificate; default: NATS_KEY")
 	s.kafka.add(f)
+	s.standby.add(c)
 	c.MarkFlagsMutuallyExclusive("to", "server", "context")
 	for _, name := range []string{"from", "to"} {
 		_ = c.RegisterFlagCompletionFunc(name, func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
@@ -95,15 +98,7 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	if err := wire.ValidStreamName(name); err != nil {
 		return nil, cli.Usage(c, err)
 	}
-	if strings.Contains(s.to, "://") {
-		return nil, cli.Usage(c, errors.New("--to is a context or the address of a Tidewire node, and no URL: give its NATS address as --to-nats"))
-	}
-	if s.to != "" {
-		if err := point(s.target, s.to); err != nil {
-			return nil, err
-		}
-	}
-	target, err := s.cluster(ctx, s.target)
+	target, err := s.targetCluster(c, ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -128,6 +123,27 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	return m, nil
 }
 
+func (s *mirrorSides) targetCluster(c *cobra.Command, ctx context.Context) (mirror.Cluster, error) {
+	if strings.Contains(s.to, "://") {
+		return mirror.Cluster{}, cli.Usage(c, errors.New("--to is a context or the address of a Tidewire node, and no URL: give its NATS address as --to-nats"))
+	}
+	if s.to != "" {
+		if err := point(s.target, s.to); err != nil {
+			return mirror.Cluster{}, err
+		}
+	}
+	return s.cluster(ctx, s.target)
+}
+
+func (s *mirrorSides) sourceCluster(ctx context.Context) (mirror.Cluster, error) {
+	s.source = &cli.Connection{App: s.target.App, Certs: s.fromCerts, TokenFile: s.fromTokenFile, ServerFlag: new(pflag.Flag), Timeout: s.target.Timeout,
+		Zone: s.target.Zone}
+	if err := point(s.source, s.from); err != nil {
+		return mirror.Cluster{}, err
+	}
+	return s.cluster(ctx, s.source)
+}
+
 // cluster connects to a Tidewire cluster.
 func (s *mirrorSides) cluster(ctx context.Context, cn *cli.Connection) (mirror.Cluster, error) {
 	cl, err := cn.Connect(ctx, client.WithFailFast(false)) // a mirror runs unattended
@@ -143,16 +159,11 @@ func (s *mirrorSides) cluster(ctx context.Context, cn *cli.Connection) (mirror.C
 func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where string, err error) {
 	a := s.target.App
 	if !strings.Contains(s.from, "://") {
-		cn := &cli.Connection{App: a, Certs: s.fromCerts, TokenFile: s.fromTokenFile, ServerFlag: new(pflag.Flag), Timeout: s.target.Timeout,
-			Zone: s.target.Zone}
-		if err := point(cn, s.from); err != nil {
-			return "", err
-		}
-		source, err := s.cluster(ctx, cn)
+		source, err := s.sourceCluster(ctx)
 		if err == nil {
 			m.Source = m.FromTidewire(source)
 		}
-		return cn.Address(), err
+		return s.source.Address(), err
 	}
 	where = withoutSecrets(s.from)
 	if strings.HasPrefix(s.from, "kafka") {

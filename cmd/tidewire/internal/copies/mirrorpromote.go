@@ -18,22 +18,25 @@ import (
 
 // promotedJSON is the result of mirror promote.
 type promotedJSON struct {
-	Stream  string   `json:"stream" doc:"name of the stream"`
+	Stream  string   `json:"stream" doc:"name of the stream; empty with --all or --streams"`
 	Source  string   `json:"source" doc:"where the mirror has copied it from"`
 	Missing *uint64  `json:"missing_records,omitempty" doc:"the source has at most so many records after the last one of the target; absent if that is not known"`
 	Unknown string   `json:"unknown,omitempty" doc:"why it is not known how many records are missing"`
 	Saved   string   `json:"oversize,omitempty" doc:"the target also lacks records that no stream can store, and the mirror has saved them here"`
 	Sealed  bool     `json:"sealed,omitempty" doc:"the stream is sealed, as its source is"`
 	Notes   []string `json:"notes,omitempty" doc:"what else differs from the source, such as consumers that were not copied"`
+
+	Streams []standbyStreamJSON `json:"streams,omitzero" doc:"with --all or --streams: the streams that the command has changed, or would change"`
 }
 
 func mirrorPromoteCommand(a *cli.App) *cobra.Command {
 	var sides *mirrorSides
 	var yes cli.Answer
 	var v *cli.View
+	standby := &standbyPromotion{yes: &yes}
 	c := &cobra.Command{
 		Use:   "promote STREAM",
-		Short: "End a mirror, so that its stream takes publishes",
+		Short: "End a mirror, or fail over to a standby cluster",
 		Long: `End a mirror, so that its stream takes publishes. This cannot be undone. Stop the applications that
 use the source first.
 
@@ -42,13 +45,25 @@ asks the source how many records are missing. If the source does not answer, or 
 it promotes what the target has, and says that it does not know. A mirror that still runs ends by
 itself.
 
+With --all or --streams instead of STREAM, the command promotes a standby cluster. With --from,
+that is a planned move, and applications may keep running. The source becomes read-only, its
+consumers ack what they hold, and the standby is promoted when it has every record and ack. If
+the command is interrupted, run it again, or add --cancel to let the source take writes again.
+With --source-lost, the command promotes what the standby has, and says how old that is.
+
 The exit code is 0 if the stream is promoted. A script can read the fields missing_records and
 oversize.`,
 		Example: "  tidewire mirror promote ORDERS --from nats://old:4222 --to-nats 127.0.0.1:4222\n" +
-			"  tidewire mirror promote orders --to standby --yes   # the source is lost",
-		Args: cobra.ExactArgs(1),
+			"  tidewire mirror promote --all --from production --to standby --dry-run\n" +
+			"  tidewire mirror promote --all --to standby --source-lost",
 		RunE: func(c *cobra.Command, args []string) error {
 			defer sides.close()
+			if err := sides.standby.check(c, args, "source-lost", "target-lost", "dry-run", "cancel", "drain"); err != nil {
+				return err
+			}
+			if sides.standby.chosen() {
+				return standby.run(c)
+			}
 			out, err := sides.promote(c, args[0], yes)
 			if err != nil {
 				return err
@@ -79,6 +94,8 @@ oversize.`,
 	yes.Flag(c)
 	sides.target.CompleteStreams(c)
 	v = a.View(c, promotedJSON{})
+	standby.mirrorSides, standby.view, c.Args = sides, v, sides.standby.args
+	standby.flags(c)
 	return c
 }
 

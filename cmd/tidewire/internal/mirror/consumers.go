@@ -16,6 +16,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file joins and moves consumers as their clients would. It serves Kafka, NATS, and clusters that are too old for savedconsumers.go.
+
 // errNotCopied means that the target cannot get a consumer until somebody changes something. The mirror goes on without it.
 var errNotCopied = errors.New("is not copied")
 
@@ -70,7 +72,7 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 		}
 		to := max(m.positionOf(c, number), has.startOf(m.Name, number))
 		if to < at && position < at {
-			m.note("ahead "+c.Name, "consumer %s is further at the target than at the source, and stays there; `tidewire consumer seek` moves it back", c.Name)
+			m.note("ahead "+c.Name, noteAhead, c.Name)
 		}
 		if to <= at {
 			continue

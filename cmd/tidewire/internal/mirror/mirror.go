@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -41,7 +40,7 @@ type Mirror struct {
 	SkipConsumers bool
 	// Oversize gets the records that no stream can store. If it is nil, the mirror stops at such a record.
 	Oversize objects.Store
-	// Note gets each sentence that the user must know of, once.
+	// Note gets each sentence that the user must know of, once. Several goroutines may call it.
 	Note func(string)
 
 	target     *adminv1.Stream
@@ -57,11 +56,16 @@ type Mirror struct {
 
 	limitRefused bool // see adaptLimit
 
+	restorer    *restorer // nil unless the consumers are copied as in backups
+	restoreMode restoreMode
+	joins       bool // a cluster is too old for that
+	reporter    reporter
+	notes       notes
+
 	mu         sync.Mutex // guards the fields below
 	partitions []partition
 	unstable   uint64 // see Stream.Unstable
 	progress   Progress
-	noted      map[string]bool
 }
 
 // partition says how far the copy of a partition is.
@@ -78,6 +82,7 @@ type Progress struct {
 	Copied    uint64    // records, by this Mirror
 	Behind    uint64    // offsets that the source had and the target lacks; some may have no record
 	AsOf      time.Time // the target has what the source had at this time; zero: not known yet
+	Complete  time.Time // the same, with the consumers
 	Consumers int       // whose positions were copied
 	Err       error     // of the last round
 }
@@ -100,18 +105,17 @@ func (m *Mirror) update(change func()) {
 	change()
 }
 
-// note tells the user something, unless it has told something with this key before.
-func (m *Mirror) note(key, format string, args ...any) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.noted == nil {
-		m.noted = make(map[string]bool)
-	}
-	if !m.noted[key] {
-		m.noted[key] = true
-		m.Note(fmt.Sprintf(format, args...))
+// notes has the keys of what the user was told.
+type notes struct{ told sync.Map }
+
+// once tells the user something, unless it has told something with this key before.
+func (n *notes) once(tell func(string), key, format string, args ...any) {
+	if _, told := n.told.LoadOrStore(key, true); !told {
+		tell(fmt.Sprintf(format, args...))
 	}
 }
+
+func (m *Mirror) note(key, format string, args ...any) { m.notes.once(m.Note, key, format, args...) }
 
 func (m *Mirror) streams() adminv1.StreamServiceClient {
 	return adminv1.NewStreamServiceClient(m.Target.Admin)
@@ -153,7 +157,7 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 		// A user with rights to only some subjects is not told that a stream does not exist. CreateStream then decides.
 		return false, missing
 	}
-	if m.TargetNATS == nil && !m.SkipConsumers {
+	if st.JetStream != nil && m.TargetNATS == nil && !m.SkipConsumers {
 		consumers, err := m.Source.Consumers(ctx)
 		if err != nil {
 			return false, atSource(err)
@@ -207,6 +211,7 @@ const stubborn = 3
 // Run makes a round after each pause, and calls after when one has ended. It returns nil when the mirror was promoted, and an error if ctx
 // ends or trying again is of no use.
 func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) error {
+	defer m.startReports(ctx)()
 	for failures := 0; ; {
 		err := m.Round(ctx)
 		if failures++; !lasting(err) {
@@ -237,15 +242,12 @@ const (
 
 // Once makes rounds until one succeeds.
 func (m *Mirror) Once(ctx context.Context) error {
-	for round := 1; ; round++ {
+	defer m.startReports(ctx)()
+	m.restoreMode = everything
+	return patiently(ctx, func() error {
 		m.keys.due = time.Time{}
-		err := m.Round(ctx)
-		final := lasting(err) || errors.Is(err, ErrNoMirror) || errors.Is(err, ErrDeletedKeys)
-		if err == nil || final || round == onceRounds || ctx.Err() != nil {
-			return err
-		}
-		time.Sleep(oncePause)
-	}
+		return m.Round(ctx)
+	})
 }
 
 // parallel is how many partitions are copied at a time.
@@ -268,13 +270,28 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 		m.introduced = err == nil
 	}
 	// The positions come before the ends, so that the target reaches them in this round. If they fail, the records are still copied.
-	var consumers []Consumer
-	var unlisted error
-	if !m.SkipConsumers {
-		consumers, unlisted = m.Source.Consumers(ctx)
-	}
+	asked := time.Now()
+	copyConsumers := m.planConsumers(ctx)
 	began := time.Now()
-	if err := m.look(ctx); err != nil {
+	st, err := m.Source.Describe(ctx)
+	if err != nil {
+		return atSource(err)
+	}
+	if err := m.copyRecords(ctx, st, began); err != nil {
+		return err
+	}
+	if err := copyConsumers(); err != nil {
+		return err
+	}
+	if m.noteComplete(asked); m.source.Consumed {
+		return m.trim(ctx)
+	}
+	return m.checkKeys(ctx)
+}
+
+// copyRecords copies the settings and records of the source, which was described after a time.
+func (m *Mirror) copyRecords(ctx context.Context, st *Stream, began time.Time) error {
+	if err := m.look(ctx, st); err != nil {
 		return err
 	}
 	m.register(ctx)
@@ -288,28 +305,16 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 		copying.Go(func() error { return m.copyPartition(copyCtx, i, m.checked != session) })
 	}
 	if err := copying.Wait(); err != nil {
+		m.checked = ""
 		return err
 	}
 	m.checked, m.fresh = session, false
 	m.update(func() { m.progress.AsOf = began })
-	if unlisted != nil {
-		return atSource(unlisted)
-	}
-	if err := m.copyConsumers(ctx, consumers); err != nil {
-		return err
-	}
-	if m.source.Consumed {
-		return m.trim(ctx)
-	}
-	return m.checkKeys(ctx)
+	return nil
 }
 
-// look asks the source how it stands.
-func (m *Mirror) look(ctx context.Context) error {
-	st, err := m.Source.Describe(ctx)
-	if err != nil {
-		return atSource(err)
-	}
+// look takes over how the source stands.
+func (m *Mirror) look(ctx context.Context, st *Stream) error {
 	if err := m.checkOrigin(ctx, st); err != nil {
 		return err
 	}
@@ -323,7 +328,7 @@ func (m *Mirror) look(ctx context.Context) error {
 			m.partitions[i].want, m.partitions[i].skipped = r, st.Skipped[i]
 		}
 	})
-	if digest(st) != m.target.Mirror.Settings {
+	if !m.target.Mirror.Standby && digest(st) != m.target.Mirror.Settings {
 		m.note("settings", "the settings of the stream have changed at the source since the mirror began, and the target does not follow them: compare both")
 	}
 	return m.storeOrigin(ctx)
@@ -331,7 +336,11 @@ func (m *Mirror) look(ctx context.Context) error {
 
 // adapt gives the target the largest record size, the subjects and the partitions of the source.
 func (m *Mirror) adapt(ctx context.Context) error {
-	if err := m.adaptLimit(ctx); err != nil {
+	follow := m.adaptLimit
+	if m.target.Mirror.Standby {
+		follow = m.followSettings
+	}
+	if err := follow(ctx); err != nil {
 		return err
 	}
 	has, wants := m.target, m.source.Settings
@@ -353,11 +362,7 @@ func (m *Mirror) adapt(ctx context.Context) error {
 }
 
 // change updates the stream at the target, unless somebody else has changed it since the mirror has looked.
-func (m *Mirror) change(ctx context.Context, to *adminv1.Stream, paths ...string) error {
-	to.Name, to.Etag = m.Name, m.target.Etag
-	got, err := m.streams().UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}, RemoveSubjects: true, RequestId: rand.Text()})
-	if err == nil {
-		m.target = got.Stream
-	}
+func (m *Mirror) change(ctx context.Context, to *adminv1.Stream, paths ...string) (err error) {
+	m.target, err = m.Target.update(ctx, m.target, to, paths...)
 	return atTarget(err)
 }

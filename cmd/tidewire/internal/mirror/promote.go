@@ -67,7 +67,7 @@ func (m *Mirror) compare(ctx context.Context) error {
 	if m.source.Unstable > 0 {
 		m.note("unstable", "a transaction is open at the source, so up to %s cannot be copied yet: wait until it ends", prose.Plural(m.source.Unstable, "record"))
 	}
-	if m.SkipConsumers {
+	if m.SkipConsumers || m.restorer != nil { // the round has compared them
 		return nil
 	}
 	return m.compareConsumers(ctx)
@@ -87,7 +87,7 @@ func (m *Mirror) compareConsumers(ctx context.Context) error {
 	ours, err := m.Target.consumerNames(ctx, m.Name)
 	for _, name := range ours {
 		if !slices.ContainsFunc(theirs, func(c Consumer) bool { return c.Name == name }) {
-			m.note("only "+name, "consumer %s exists only at the target; `tidewire consumer rm` removes it", name)
+			m.note("only "+name, noteOnlyAtTarget, name)
 		}
 	}
 	return atTarget(err)

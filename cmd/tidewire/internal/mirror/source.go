@@ -6,6 +6,9 @@
 //
 // The target's catalog has the origin of the source. If that changes, or the last record of a partition differs from the source's, the
 // mirror stops. checkOrigin has an exception for JetStream.
+//
+// A Standby has a Mirror for each stream of a cluster. relate decides what two streams with one name are to each other, from their
+// origins and forks. move.go and failback.go have the steps that change which cluster takes the writes.
 package mirror
 
 import (
@@ -55,7 +58,9 @@ type Stream struct {
 	// Unstable is how many offsets follow the ends of the ranges, and cannot be read until a transaction of Kafka ends.
 	Unstable uint64
 
-	topic *topic // nil unless the source is Kafka
+	topic      *topic          // nil unless the source is Kafka
+	mirror     *adminv1.Mirror // if the source is a mirror itself
+	generation uint64          // see adminv1.Fork
 }
 
 // Range has the offsets of a partition: [Start, End).

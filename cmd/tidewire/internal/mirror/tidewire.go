@@ -37,15 +37,28 @@ type tidewireSource struct {
 // FromTidewire returns the mirror's stream in a cluster as a source.
 func (m *Mirror) FromTidewire(c Cluster) Source { return &tidewireSource{c, m.Name, m.note} }
 
-func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
+func (s *tidewireSource) get(ctx context.Context) (*adminv1.Stream, error) {
 	got, err := adminv1.NewStreamServiceClient(s.Admin).GetStream(ctx, &adminv1.GetStreamRequest{Name: s.name})
 	if status.Code(err) == codes.NotFound { // it may be undeleted
 		return nil, errNoStream
-	} else if err != nil {
+	}
+	return got.GetStream(), err
+}
+
+func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
+	st, err := s.get(ctx)
+	if err != nil {
 		return nil, err
 	}
-	st := got.Stream
-	ranges, epochs, err := s.ranges(ctx, st)
+	return s.describe(ctx, st, nil)
+}
+
+// describe is Describe for a stream that is known. It asks the leaders, unless led has all their answers.
+func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, led *client.Stream) (*Stream, error) {
+	ranges, epochs, err := s.rangesOf(st, led)
+	if err != nil {
+		ranges, epochs, err = s.ranges(ctx, st)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -56,12 +69,12 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 			setting.Set(settings, setting.Get(st))
 		}
 	}
-	origin := fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli())
 	skipped := make(map[int]offsets.Skipped)
 	for _, p := range st.PartitionStates {
 		skipped[int(p.Number)] = offsets.SkippedOf(p.SkippedRanges)
 	}
-	return &Stream{Origin: origin, Session: fmt.Sprint(epochs), Ranges: ranges, Skipped: skipped, Settings: settings}, nil
+	return &Stream{Origin: originOf(s.clusterOrigin(), st), Session: fmt.Sprint(epochs), Ranges: ranges, Skipped: skipped, Settings: settings,
+		mirror: st.Mirror, generation: generationOf(st)}, nil
 }
 
 // register tells a Tidewire source where its records are copied to. After a failure, the next round tries again.
@@ -88,7 +101,11 @@ func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Rang
 	if err != nil {
 		return nil, nil, err
 	}
-	if led.ID != st.Id || len(led.Partitions) < int(st.Partitions) {
+	return c.rangesOf(st, &led)
+}
+
+func (c *Cluster) rangesOf(st *adminv1.Stream, led *client.Stream) (ranges []Range, epochs []uint64, err error) {
+	if led == nil || led.ID != st.Id || len(led.Partitions) < int(st.Partitions) {
 		return nil, nil, errors.New("the nodes do not agree on the stream yet")
 	}
 	for _, p := range led.Partitions {
@@ -178,7 +195,7 @@ func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []str
 			return nil, errors.New("a partition does not tell its consumers: it has no leader")
 		}
 		if page.Withheld {
-			return nil, errors.New("a consumer of the stream reads more than you may: it needs the permission read on all of its filter")
+			return nil, errWithheld
 		}
 		for _, one := range page.Consumers {
 			names = append(names, one.Name)

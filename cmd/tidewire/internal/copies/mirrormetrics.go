@@ -1,0 +1,43 @@
+package copies
+
+import (
+	"net"
+	"net/http"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+)
+
+var (
+	behindSeconds = prometheus.NewDesc("tidewire_mirror_behind_seconds",
+		"The target has everything that the source had so many seconds ago.", []string{"stream"}, nil)
+	behindRecords = prometheus.NewDesc("tidewire_mirror_behind_records",
+		"At most so many records were missing at the target when the source last answered.", []string{"stream"}, nil)
+)
+
+// serveMetrics serves the lag until the command ends, if --metrics says so.
+func (v *mirroring) serveMetrics() error {
+	if v.metrics == "" {
+		return nil
+	}
+	l, err := net.Listen("tcp", v.metrics)
+	if err != nil {
+		return &problem.Error{ID: explain.MirrorFailed, What: "cannot serve metrics at " + v.metrics, Err: err, Todo: "give --metrics a free address, such as 127.0.0.1:9420"}
+	}
+	all := prometheus.NewRegistry()
+	all.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		for name, p := range v.streams() {
+			out <- prometheus.MustNewConstMetric(behindSeconds, prometheus.GaugeValue, v.secondsBehind(p), name)
+			out <- prometheus.MustNewConstMetric(behindRecords, prometheus.GaugeValue, float64(p.Behind), name)
+		}
+	}))
+	server := &http.Server{Handler: promhttp.HandlerFor(all, promhttp.HandlerOpts{}), ReadHeaderTimeout: v.target.Timeout}
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
+	v.closers = append(v.closers, func() { _ = server.Close(); serving.Wait() })
+	return nil
+}

@@ -1,0 +1,221 @@
+package copies
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/objects"
+)
+
+// standbyInterval is the default of --interval for a standby.
+const standbyInterval = 200 * time.Millisecond
+
+// standbyFlags choose the streams of a standby cluster, instead of the argument STREAM.
+type standbyFlags struct {
+	all, access bool
+	streams     []string
+}
+
+func (f *standbyFlags) add(c *cobra.Command) {
+	c.Flags().BoolVar(&f.all, "all", false, "all streams of a Tidewire cluster, also new ones, instead of STREAM")
+	c.Flags().StringSliceVar(&f.streams, "streams", nil, "like --all, but only the streams that match a `PATTERN`, such as 'orders*,payments'")
+	c.Flags().BoolVar(&f.access, "access", false, "with --all or --streams: also copy ACLs, quotas and revocations")
+	c.MarkFlagsMutuallyExclusive("all", "streams")
+}
+
+func (f *standbyFlags) chosen() bool { return f.all || f.streams != nil }
+
+// asGiven returns the flag that has chosen the streams.
+func (f *standbyFlags) asGiven() string {
+	if f.all {
+		return "--all"
+	}
+	return "--streams " + prose.QuoteArg(strings.Join(f.streams, ","))
+}
+
+// args checks the number of arguments.
+func (f *standbyFlags) args(c *cobra.Command, args []string) error {
+	if f.chosen() && len(args) <= 1 { // check explains one
+		return nil
+	}
+	return cobra.ExactArgs(1)(c, args)
+}
+
+// check refuses the flags of the other form of a command. own are those that only a standby has.
+func (f *standbyFlags) check(c *cobra.Command, args []string, own ...string) error {
+	refused, why := append(own, "access"), "needs --all or --streams"
+	if f.chosen() {
+		refused, why = []string{"to-nats", "no-consumers", "oversize"}, "is only for one STREAM"
+	}
+	err := mirror.CheckPatterns(f.streams)
+	switch i := slices.IndexFunc(refused, c.Flags().Changed); {
+	case f.chosen() && len(args) > 0:
+		err = errors.New("give STREAM, --all or --streams, but only one of them")
+	case f.streams != nil && len(f.streams) == 0:
+		err = errors.New("--streams is empty: give a pattern, or --all")
+	case i >= 0:
+		err = fmt.Errorf("--%s %s", refused[i], why)
+	case err == nil:
+		return nil
+	}
+	return cli.Usage(c, err)
+}
+
+// openStandby connects to the clusters that a command needs.
+func (s *mirrorSides) openStandby(c *cobra.Command, ctx context.Context, note func(string), source, target bool) (_ *mirror.Standby, err error) {
+	if strings.Contains(s.from, "://") {
+		return nil, cli.Usage(c, errors.New("a standby follows a Tidewire cluster, so --from is a context or the address of a node; from Kafka or NATS, mirror one STREAM at a time"))
+	}
+	standby := &mirror.Standby{Patterns: s.standby.streams, Access: s.standby.access, Note: note}
+	if s.standby.all {
+		standby.Patterns = []string{"*"}
+	}
+	if target {
+		if standby.Target, err = s.targetCluster(c, ctx); err != nil {
+			return nil, err
+		}
+		standby.TargetAddress = s.target.Address()
+	}
+	if source {
+		if standby.Source, err = s.sourceCluster(ctx); err != nil {
+			return nil, err
+		}
+		standby.SourceAddress = s.source.Address()
+	}
+	if source && target {
+		if err := standby.Check(ctx); err != nil {
+			return nil, mirrorProblem("there is no standby", err)
+		}
+	}
+	return standby, nil
+}
+
+// confirmCluster asks before a command changes the role of streams. A protected context needs its own name as the answer.
+func confirmCluster(c *cobra.Command, cn *cli.Connection, question string, yes cli.Answer) error {
+	protected, err := cn.Protected(c.Context())
+	if err != nil {
+		return err
+	}
+	return cn.ConfirmChange(c, "cluster", cmp.Or(protected, cn.Context, cn.Address()), question, yes)
+}
+
+// runStandby is `tidewire mirror --all`.
+func (v *mirroring) runStandby(c *cobra.Command, ctx context.Context) error {
+	a := v.target.App
+	if !c.Flags().Changed("interval") {
+		v.interval = standbyInterval
+	}
+	standby, err := v.openStandby(c, ctx, v.note, true, true)
+	if err != nil {
+		return err
+	}
+	standby.Replicas, v.job, v.streams = v.replicas, standby, standby.Streams
+	if err := v.failBack(c, ctx, standby); err != nil {
+		return err
+	}
+	if err := v.serveMetrics(); err != nil {
+		return err
+	}
+	switch err = v.follow(ctx); {
+	case ctx.Err() != nil && v.once:
+		return problem.Silent(problem.ExitInterrupted)
+	case ctx.Err() != nil:
+		fmt.Fprintln(a.Err, "stopped; the streams are still standbys, and the same command continues")
+	case errors.Is(err, mirror.ErrPromoted):
+		fmt.Fprintf(a.Err, "%v: the mirror has ended\n", err)
+	case err != nil:
+		return mirrorProblem("the standby is not up to date", err)
+	case v.once:
+		v.report(true)
+	}
+	return nil
+}
+
+// failBack turns the streams of the target into standbys that are none yet, after a confirmation.
+func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
+	const failed = "the failback is not complete"
+	a := v.target.App
+	plan, left, err := standby.PlanFailback(ctx)
+	if err != nil {
+		return mirrorProblem("there is no standby", err)
+	}
+	if len(plan) == 0 {
+		return nil
+	}
+	var only uint64
+	for _, t := range plan {
+		only += t.Records
+		fmt.Fprintf(a.Err, "%s: %s\n", t.Name, describeTakeover(t))
+	}
+	for _, l := range left {
+		fmt.Fprintf(a.Err, "%s: the source has no such stream, so it stays as it is, with up to %s\n", l.Name, prose.Plural(l.Records, "record"))
+	}
+	unsaved := &problem.Error{ID: explain.MirrorUnsaved, What: "nothing was changed", Code: problem.ExitUsage,
+		Err:  fmt.Errorf("only %s has %s", standby.TargetAddress, prose.Plural(only, "acknowledged record")),
+		Todo: "add --save DIR, and the command saves them there before it replaces their streams"}
+	var store objects.Store
+	if v.save != "" {
+		if store, err = openStore(c, v.save); err != nil {
+			return err
+		}
+	} else if only > 0 {
+		return unsaved
+	}
+	question := fmt.Sprintf("Make %s at %s a read-only standby of %s?", prose.Plural(len(plan), "stream"), standby.TargetAddress, standby.SourceAddress)
+	if err := confirmCluster(c, v.target, question, v.yes); err != nil {
+		return err
+	}
+	err = standby.Failback(ctx, plan, store, func(t mirror.Takeover) {
+		if t.File != "" {
+			file := strings.TrimSuffix(store.String(), "/") + "/" + t.File
+			fmt.Fprintf(a.Err, "%s: saved %s in %s; `tidewire pub --from-json` publishes them\n", t.Name, prose.Plural(t.Records, "record"), file)
+		}
+	})
+	switch {
+	case errors.Is(err, mirror.ErrUnsaved):
+		unsaved.What, unsaved.Err, unsaved.Code = failed, errors.New(err.Error()), problem.ExitError
+		unsaved.Todo = "run the command again, with a --save DIR that takes the file; until then the stream is read-only, and has all its records"
+		return unsaved
+	case err != nil:
+		return mirrorProblem(failed, err)
+	}
+	return nil
+}
+
+func describeTakeover(t mirror.Takeover) string {
+	switch {
+	case t.Mirror:
+		return "it is a mirror, and continues as a standby; the consumers of the source replace its own"
+	case t.Replaced == "":
+		return "no record is only at the target; it continues without a full copy"
+	case t.Records == 0:
+		return "no record is only at the target; it is deleted and copied again, because " + t.Replaced
+	}
+	return fmt.Sprintf("only the target has %s; after saving them, the stream is deleted and copied again", prose.Plural(t.Records, "record"))
+}
+
+// takenProblem explains why a mirror of one stream does not write into an ordinary stream. That may have the only copy
+// of some records, so the advice is never just to delete it.
+func (v *mirroring) takenProblem(ctx context.Context, m *mirror.Mirror, what string, err error) error {
+	records, superseded, known := m.OnlyAtTarget(ctx)
+	p := &problem.Error{ID: explain.MirrorTaken, What: what, Err: err}
+	if known {
+		p.Err = fmt.Errorf("%w; it has %s that the source lacks", err, prose.Plural(records, "record"))
+	}
+	if superseded {
+		p.Todo = fmt.Sprintf("to fail back, give --streams %s --save DIR instead of STREAM: that saves such records first", m.Name)
+	}
+	return p
+}

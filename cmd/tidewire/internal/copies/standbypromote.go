@@ -1,0 +1,230 @@
+package copies
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// standbyStreamJSON is one stream of `mirror promote --all`.
+type standbyStreamJSON struct {
+	Name     string     `json:"name" doc:"name of the stream"`
+	State    string     `json:"state" doc:"promoted; planned, with --dry-run; writable, with --cancel"`
+	Behind   *uint64    `json:"behind_records,omitempty" doc:"at most so many records were still to copy when the command began; absent with --source-lost"`
+	Complete *time.Time `json:"complete_time,omitempty" doc:"when the command began, the standby had all that the source had at this time"`
+}
+
+// standbyPromotion is `tidewire mirror promote --all`.
+type standbyPromotion struct {
+	*mirrorSides
+	view                   *cli.View
+	yes                    *cli.Answer
+	sourceLost, targetLost bool
+	dryRun, cancel         bool
+	drain                  time.Duration
+
+	out promotedJSON
+}
+
+func (p *standbyPromotion) flags(c *cobra.Command) {
+	f := c.Flags()
+	f.BoolVar(&p.sourceLost, "source-lost", false, "with --all or --streams: promote what the standby has, without asking the source")
+	f.BoolVar(&p.dryRun, "dry-run", false, "with --all or --streams: show what would be promoted, and change nothing")
+	f.DurationVar(&p.drain, "drain", 10*time.Second, "with --all or --streams: how long the consumers of the source may take to ack what they hold")
+	f.BoolVar(&p.cancel, "cancel", false, "with --all or --streams: call off a move, so that the source takes writes again")
+	f.BoolVar(&p.targetLost, "target-lost", false, "with --cancel: do not ask the standby; you know that it was not promoted")
+	c.MarkFlagsMutuallyExclusive("source-lost", "from")
+	c.MarkFlagsMutuallyExclusive("source-lost", "cancel")
+	c.MarkFlagsMutuallyExclusive("dry-run", "cancel")
+}
+
+func (p *standbyPromotion) run(c *cobra.Command) error {
+	switch {
+	case p.from == "" && !p.sourceLost:
+		return cli.Usage(c, errors.New("give --from for a planned move, which loses nothing, or --source-lost after a disaster"))
+	case p.targetLost && !p.cancel:
+		return cli.Usage(c, errors.New("--target-lost needs --cancel"))
+	case p.drain < 0:
+		return cli.Usage(c, fmt.Errorf("--drain %v is negative", p.drain))
+	}
+	ctx, stop := cli.Interruptible(c.Context())
+	defer stop()
+	standby, err := p.openStandby(c, ctx, noter(p.target.App, &p.out.Notes), !p.sourceLost, !p.targetLost)
+	if err != nil {
+		return err
+	}
+	p.out.Source, p.out.Streams = standby.SourceAddress, []standbyStreamJSON{}
+	switch {
+	case p.cancel:
+		return p.callOff(c, ctx, standby)
+	case p.sourceLost:
+		return p.failOver(c, ctx, standby)
+	}
+	return p.move(c, ctx, standby)
+}
+
+const notPromoted = "the standby was not promoted"
+
+func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
+	a := p.target.App
+	plan, before, err := standby.PlanMove(ctx)
+	if err != nil {
+		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()),
+			Todo: "correct that; if the source is lost, give --source-lost instead of --from"}
+	}
+	p.preview(plan)
+	if p.dryRun {
+		return p.view.Print(p.out, func() { fmt.Fprintf(a.Out, "%s would move; nothing was changed\n", prose.Plural(len(plan), "stream")) })
+	}
+	if len(plan) > 0 {
+		question := fmt.Sprintf("Make %s read-only at %s, and promote the standby %s?", prose.Plural(len(plan), "stream"), standby.SourceAddress, standby.TargetAddress)
+		if err := confirmCluster(c, p.protectedSide(ctx), question, *p.yes); err != nil {
+			return err
+		}
+	}
+	names, err := standby.Move(ctx, p.drain, func(step string) { fmt.Fprintln(a.Err, step) })
+	if err != nil {
+		todo := "the source may be read-only: run the same command again to continue"
+		if len(names)+before == 0 {
+			todo += ", or add --cancel to call the move off"
+		}
+		return &problem.Error{ID: mirrorID(err), What: "the move is not complete", Err: errors.New(err.Error()), Todo: todo}
+	}
+	p.setState(names, "promoted")
+	p.out.Missing = new(uint64(0))
+	return p.view.Print(p.out, func() {
+		if len(names) == 0 {
+			fmt.Fprintf(a.Out, "nothing to do: the standby has promoted %s already\n", prose.Plural(before, "stream"))
+			return
+		}
+		fmt.Fprintf(a.Out, "promoted %s at %s; no record and no ack is missing\n", prose.Plural(len(names), "stream"), standby.TargetAddress)
+		fmt.Fprintf(a.Out, "move your clients there; `tidewire mirror %s` in the other direction makes %s the standby\n", p.standby.asGiven(), standby.SourceAddress)
+	})
+}
+
+// protectedSide returns the source, unless only the target belongs to a protected context.
+func (p *standbyPromotion) protectedSide(ctx context.Context) *cli.Connection {
+	if name, err := p.source.Protected(ctx); name == "" && err == nil {
+		return p.target
+	}
+	return p.source
+}
+
+func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
+	a := p.target.App
+	plan, err := standby.PlanFailover(ctx)
+	if err != nil {
+		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()), Todo: "check --to; `tidewire stream ls` shows the standby streams"}
+	}
+	oldest := plan[0].Complete
+	for _, m := range plan {
+		if m.Complete.Before(oldest) {
+			oldest = m.Complete
+		}
+	}
+	p.out.Source, p.out.Unknown = plan[0].Source, "the source is lost"
+	p.preview(plan)
+	if p.dryRun {
+		return p.view.Print(p.out, func() {
+			fmt.Fprintf(a.Out, "%s would be promoted, %s; nothing was changed\n", prose.Plural(len(plan), "stream"), completeText(oldest))
+		})
+	}
+	question := fmt.Sprintf("Promote %s, %s? The source must take no more writes.", prose.Plural(len(plan), "stream"), completeText(oldest))
+	if err := confirmCluster(c, p.target, question, *p.yes); err != nil {
+		return err
+	}
+	names, err := standby.Failover(ctx)
+	if err != nil {
+		return &problem.Error{ID: mirrorID(err), What: "the failover is not complete", Err: errors.New(err.Error()), Todo: "run the same command again: it continues"}
+	}
+	p.setState(names, "promoted")
+	return p.view.Print(p.out, func() {
+		fmt.Fprintf(a.Out, "promoted %s at %s, %s\n", prose.Plural(len(names), "stream"), standby.TargetAddress, completeText(oldest))
+		fmt.Fprintf(a.Out, "when the source returns, `tidewire mirror %s --save DIR` in the other direction saves the records that only it has\n", p.standby.asGiven())
+	})
+}
+
+// completeText says how old a standby is.
+func completeText(at time.Time) string {
+	switch {
+	case at.IsZero():
+		return "without a complete first copy"
+	case time.Since(at) > 12*time.Hour:
+		return "complete up to " + at.Local().Format(time.DateTime)
+	}
+	return "complete up to " + at.Local().Format(time.TimeOnly)
+}
+
+func (p *standbyPromotion) callOff(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
+	if p.targetLost {
+		question := "Let " + standby.SourceAddress + " take writes again? If the standby was promoted, both take writes."
+		if err := confirmCluster(c, p.source, question, *p.yes); err != nil {
+			return err
+		}
+	}
+	names, err := standby.Cancel(ctx, p.targetLost)
+	if err != nil {
+		failure := &problem.Error{ID: explain.MirrorFailed, What: "the move was not called off", Err: errors.New(err.Error())}
+		if errors.Is(err, mirror.ErrTooLate) {
+			failure.Todo = "finish the move without --cancel; then mirror in the other direction, and move back"
+		}
+		return failure
+	}
+	p.setState(names, "writable")
+	return p.view.Print(p.out, func() {
+		if len(names) == 0 {
+			fmt.Fprintf(p.target.App.Out, "nothing to do: no such stream is read-only at %s\n", standby.SourceAddress)
+			return
+		}
+		fmt.Fprintf(p.target.App.Out, "the move is called off: %s takes writes again in %s\n", standby.SourceAddress, prose.Plural(len(names), "stream"))
+	})
+}
+
+// preview shows the plan, and puts it into the result.
+func (p *standbyPromotion) preview(plan []mirror.Move) {
+	rows := [][]string{{"STREAM", "TO COPY", "STATE"}}
+	for _, m := range plan {
+		j, behind, state := standbyStreamJSON{Name: m.Name, State: "planned"}, "unknown", completeText(m.Complete)
+		if !p.sourceLost {
+			j.Behind, behind = &m.Behind, prose.Count(m.Behind)
+		}
+		if !m.Complete.IsZero() {
+			j.Complete = prose.TimeOf(m.Complete)
+		}
+		switch {
+		case m.New:
+			state = "new"
+		case m.Deleted:
+			state = "deleted at the source"
+		case m.Problem != "":
+			state += "; " + prose.Printable(m.Problem)
+		}
+		p.out.Streams, rows = append(p.out.Streams, j), append(rows, []string{m.Name, behind, state})
+	}
+	if len(plan) > 0 && p.view.Is(cli.FormatText) {
+		p.target.App.Headed(rows)
+	}
+}
+
+// setState leaves only the named streams in the result.
+func (p *standbyPromotion) setState(names []string, state string) {
+	planned := make(map[string]standbyStreamJSON)
+	for _, j := range p.out.Streams {
+		planned[j.Name] = j
+	}
+	p.out.Streams = p.out.Streams[:0]
+	for _, name := range names {
+		j := planned[name]
+		j.Name, j.State = name, state
+		p.out.Streams = append(p.out.Streams, j)
+	}
+}

@@ -1,0 +1,117 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// accessSettings are those of one cluster.
+type accessSettings struct {
+	rules       []*adminv1.Rule
+	quotas      []*adminv1.Quota
+	revocations []*adminv1.Revocation
+}
+
+// access lists the ACLs first. So each comes with the revocations and quotas from before it.
+func (c *Cluster) access(ctx context.Context) (a accessSettings, err error) {
+	rules, err := adminv1.NewAccessServiceClient(c.Admin).ListRules(ctx, new(adminv1.ListRulesRequest))
+	if err != nil {
+		return a, err
+	}
+	quotas, err := adminv1.NewQuotaServiceClient(c.Admin).ListQuotas(ctx, new(adminv1.ListQuotasRequest))
+	if err != nil {
+		return a, err
+	}
+	revoked, err := adminv1.NewAccessServiceClient(c.Admin).ListRevocations(ctx, new(adminv1.ListRevocationsRequest))
+	return accessSettings{rules.Rules, quotas.Quotas, revoked.GetRevocations()}, err
+}
+
+func (a *accessSettings) has(r *adminv1.Rule) bool {
+	return slices.ContainsFunc(a.rules, func(own *adminv1.Rule) bool { return describeRule(own) == describeRule(r) })
+}
+
+func describeRule(r *adminv1.Rule) string {
+	if r.Role != "" {
+		return fmt.Sprintf("%s is a member of %s", r.Who, r.Role)
+	}
+	return fmt.Sprintf("%s %s to %s on %s", r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
+}
+
+// copyAccess adds the ACLs, quotas and revocations that the target lacks. It stops after a promotion, when the target decides.
+func (s *Standby) copyAccess(ctx context.Context) (err error) {
+	follows := false
+	if s.update(func() { follows = !s.surveyed.IsZero() && !s.promoted }); follows {
+		if err = s.addAccess(ctx); err != nil {
+			err = fmt.Errorf("the ACLs, quotas and revocations are not copied: %w", err)
+		}
+	}
+	s.update(func() { s.denied = err })
+	return err
+}
+
+// addAccess copies the restrictions first, so that no client gets permissions without them.
+func (s *Standby) addAccess(ctx context.Context) error {
+	theirs, err := s.Source.access(ctx)
+	if err != nil {
+		return atSource(err)
+	}
+	ours, err := s.Target.access(ctx)
+	if err != nil {
+		return atTarget(err)
+	}
+	target := adminv1.NewAccessServiceClient(s.Target.Admin)
+	for _, r := range theirs.revocations {
+		if slices.ContainsFunc(ours.revocations, func(own *adminv1.Revocation) bool { return own.KeyId == r.KeyId }) {
+			continue
+		}
+		_, err := target.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.KeyId, Role: r.Role, Who: r.Who})
+		if errorinfo.Decode(err).Detail == wire.DetailNoCertificates {
+			s.note("revocations", "the revocations are not copied: %s", textOf(err))
+			break
+		} else if err != nil {
+			return atTarget(err)
+		}
+	}
+	for _, q := range theirs.quotas {
+		if !slices.ContainsFunc(ours.quotas, func(own *adminv1.Quota) bool { return proto.Equal(own, q) }) {
+			if _, err := adminv1.NewQuotaServiceClient(s.Target.Admin).SetQuota(ctx, &adminv1.SetQuotaRequest{Quota: q}); err != nil {
+				return atTarget(err)
+			}
+		}
+	}
+	order := map[string]int{"deny": -2, "member": -1}
+	slices.SortStableFunc(theirs.rules, func(a, b *adminv1.Rule) int { return cmp.Compare(order[a.Effect], order[b.Effect]) })
+	for _, r := range theirs.rules {
+		if !ours.has(r) {
+			if _, err := target.AddRule(ctx, &adminv1.AddRuleRequest{Rule: r}); err != nil {
+				return fmt.Errorf("ACL %d: %w", r.Id, atTarget(err))
+			}
+		}
+	}
+	s.noteOwnAccess(&theirs, &ours)
+	return nil
+}
+
+// noteOwnAccess names what only the target has. The source may have removed it, or the target may need it for itself.
+func (s *Standby) noteOwnAccess(theirs, ours *accessSettings) {
+	for _, r := range ours.rules {
+		if !theirs.has(r) {
+			s.note(fmt.Sprint("ACL ", r.Id), "only the target has the ACL %q; `tidewire acl rm %d` removes it there", describeRule(r), r.Id)
+		}
+	}
+	for _, q := range ours.quotas {
+		if !slices.ContainsFunc(theirs.quotas, func(other *adminv1.Quota) bool { return other.Who == q.Who }) {
+			s.note("quota "+q.Who, "only the target has a quota for %s; `tidewire quota rm` removes it there", prose.Printable(q.Who))
+		}
+	}
+}

@@ -1,0 +1,202 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/objects"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// A failback makes a stream that takes writes the standby of the one that has taken over from it:
+//
+//  1. The stream becomes read-only, and settles.
+//  2. The records that only it has are saved, and read back.
+//  3. It becomes a standby. If it cannot continue with the records of the source, its origin marks it as Discarded.
+//  4. The next round deletes a Discarded stream, and creates a new standby.
+//
+// After a kill, the state of the stream says which step comes next.
+
+// Takeover says how a stream at the target becomes a standby.
+type Takeover struct {
+	Name     string
+	Mirror   bool   // it is a mirror already, and only its consumers are replaced
+	Records  uint64 // that only the target has
+	Replaced string // why it needs a full copy; empty if it continues
+	File     string // with those records, after Failback
+}
+
+// Leftover is a stream that only the target has. It stays as it is.
+type Leftover struct {
+	Name    string
+	Records uint64 // at most
+}
+
+// ErrUnsaved means that a failback has nowhere to save the records that only the target has.
+var ErrUnsaved = errors.New("they must be saved first")
+
+// Check returns an error unless the clusters can be a source and its standby.
+func (s *Standby) Check(ctx context.Context) error {
+	if s.Source.clusterOrigin() == s.Target.clusterOrigin() {
+		return errors.New("--from and --to lead to the same cluster")
+	}
+	return s.Target.checkUpgraded(ctx, atTarget)
+}
+
+// checkUpgraded asks for something that only a cluster with standby streams does, and that changes nothing.
+func (c *Cluster) checkUpgraded(ctx context.Context, side func(error) error) error {
+	request := &adminv1.MirrorConsumersRequest{Partitions: []*adminv1.MirroredConsumers{{}}}
+	if _, err := adminv1.NewMirrorServiceClient(c.Admin).MirrorConsumers(ctx, request); tooOld(err) {
+		return side(errTooOld)
+	} else if err != nil {
+		return side(err)
+	}
+	return nil
+}
+
+// PlanFailback returns the streams of the target that become standbys only after a confirmation. If there are some, it
+// also returns the streams that only the target has. It changes nothing.
+func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Leftover, err error) {
+	err = patiently(ctx, func() error {
+		v, err := s.survey(ctx)
+		if plan, left = nil, nil; err != nil || len(v.with(Promoted, Reversed)) > 0 && len(v.with(Superseded)) == 0 {
+			return err
+		}
+		for _, p := range v.with(Superseded, Adoptable, Unrelated) {
+			t, _, err := s.planTakeover(ctx, p)
+			if err != nil {
+				return fmt.Errorf("stream %s: %w", p.Name, err)
+			}
+			if t != nil {
+				plan = append(plan, *t)
+			}
+		}
+		if len(v.with(Superseded)) > 0 {
+			left, err = s.leftovers(ctx, v)
+		}
+		return err
+	})
+	return plan, left, err
+}
+
+func (s *Standby) leftovers(ctx context.Context, v *survey) (left []Leftover, err error) {
+	for _, p := range v.with(TargetOnly) {
+		ranges, _, err := s.Target.ranges(ctx, p.Target)
+		if err != nil {
+			return nil, atTarget(err)
+		}
+		one := Leftover{Name: p.Name}
+		for _, r := range ranges {
+			one.Records += r.End - r.Start
+		}
+		left = append(left, one)
+	}
+	return left, nil
+}
+
+// planTakeover returns nil for an Unrelated stream, unless that has never had a record.
+func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Divergence, error) {
+	if p.Relation == Adoptable {
+		return &Takeover{Name: p.Name, Mirror: true}, nil, nil
+	}
+	if p.Relation == Unrelated {
+		ranges, _, err := s.Target.ranges(ctx, p.Target)
+		if used := slices.ContainsFunc(ranges, func(r Range) bool { return r.End > 0 }); err != nil || used || p.Target.Restoring {
+			return nil, nil, atTarget(err)
+		}
+	}
+	d, err := diverge(ctx, s.Source, s.Target, p.Source, p.Target, s.note)
+	if err != nil {
+		return nil, nil, err
+	}
+	t := &Takeover{Name: p.Name, Records: d.Records}
+	from, to := p.Source, p.Target
+	switch otherKeys := to.KeepLatest > 0 && (from.KeepLatest == 0 || from.Partitions != to.Partitions); {
+	case d.parted():
+		t.Replaced = "the histories differ"
+	case to.Partitions > from.Partitions, otherKeys, to.Sealed && !from.Sealed, to.Tiering != nil && from.KeepLatest > 0:
+		t.Replaced = "it cannot get the settings of the source"
+	case p.Relation == Superseded:
+		t.Replaced, err = s.removedSince(ctx, p)
+	}
+	return t, d, err
+}
+
+// removedSince says if the source may have erased records that the target still has. Only a full copy is without them.
+func (s *Standby) removedSince(ctx context.Context, p *Pair) (string, error) {
+	then := p.Source.Fork.Removals
+	now, err := s.Source.saveConsumers(ctx, route{name: p.Name, source: p.Source.Id, partitions: len(then)})
+	if err != nil {
+		return "", atSource(err)
+	}
+	for i, part := range now.partitions {
+		if part.err != nil && !errors.Is(part.err, errWithheld) {
+			return "", part.err
+		}
+		if part.removals != then[i] {
+			return "the source has erased or removed records since its promotion", nil
+		}
+	}
+	return "", nil
+}
+
+// Failback makes the streams of a plan standbys, and calls done for each. store may be nil if there is nothing to save.
+//
+// Errors: ErrUnsaved. After an error, some streams may be read-only, and none has lost a record.
+func (s *Standby) Failback(ctx context.Context, plan []Takeover, store objects.Store, done func(Takeover)) error {
+	planned := func(p *Pair) bool {
+		return slices.ContainsFunc(plan, func(t Takeover) bool { return t.Name == p.Name })
+	}
+	return patiently(ctx, func() error {
+		v, err := s.survey(ctx)
+		if err != nil {
+			return err
+		}
+		pairs := slices.DeleteFunc(v.with(Superseded, Adoptable, Unrelated), func(p *Pair) bool { return !planned(p) })
+		if err := forEach(pairs, func(p *Pair) (err error) {
+			if p.Relation != Adoptable {
+				p.Target, _, err = s.Target.stop(ctx, p.Target, &adminv1.ReadOnly{MovesTo: s.SourceAddress})
+			}
+			return atTarget(err)
+		}); err != nil {
+			return err
+		}
+		for _, p := range pairs {
+			t, err := s.takeOver(ctx, p, store)
+			if err != nil {
+				return fmt.Errorf("stream %s: %w", p.Name, err)
+			}
+			done(*t)
+		}
+		return nil
+	})
+}
+
+// takeOver takes steps 2 and 3. The etag of the stream makes sure that it has been read-only all the time.
+func (s *Standby) takeOver(ctx context.Context, p *Pair, store objects.Store) (*Takeover, error) {
+	t, d, err := s.planTakeover(ctx, p)
+	switch {
+	case err != nil:
+		return nil, err
+	case t == nil: // it was empty in the plan
+		return nil, p.obstacle()
+	case t.Records > 0 && store == nil:
+		return nil, fmt.Errorf("only the target has %s, and %w", prose.Plural(t.Records, "record"), ErrUnsaved)
+	case t.Records > 0:
+		if t.File, t.Records, err = d.save(ctx, store, p.Name, generationOf(p.Source)); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrUnsaved, err)
+		}
+	}
+	origin := originOf(s.Source.clusterOrigin(), p.Source)
+	if t.Replaced != "" {
+		origin = discarded + origin
+	}
+	_, err = s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: s.mirrorOf(origin, generationOf(p.Source))}, "mirror")
+	if err == nil && t.Mirror { // its clients must leave its consumers
+		_, err = s.Target.settle(ctx, p.Target)
+	}
+	return t, atTarget(err)
+}

@@ -1,0 +1,210 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/internal/offsets"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// partitionsAtOnce is how many partitions are compared at a time.
+const partitionsAtOnce = 8
+
+// history is a stream in one cluster, as far as it had records at one time.
+type history struct {
+	source *tidewireSource
+	*Stream
+}
+
+func (c Cluster) history(ctx context.Context, st *adminv1.Stream, note func(key, format string, args ...any)) (h history, err error) {
+	h.source = &tidewireSource{c, st.Name, note}
+	h.Stream, err = h.source.describe(ctx, st, nil)
+	return h, err
+}
+
+func (h history) reader(ctx context.Context, partition int, side func(error) error) reader {
+	return func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := h.source.Read(ctx, h.Stream, partition, from, end)
+		return runs, next, side(err)
+	}
+}
+
+// Divergence says how a stream at the target differs from one at the source that may have been promoted from it.
+type Divergence struct {
+	Records uint64 // that only the target has
+	old     history
+	common  []uint64 // for each partition of the target, the offset at which the histories part
+}
+
+// parted reports whether the target has used offsets that have other records at the source, or may get them.
+func (d *Divergence) parted() bool {
+	for i, r := range d.old.Ranges {
+		if d.common[i] < r.End {
+			return true
+		}
+	}
+	return false
+}
+
+// eachOwn calls f for the records of a partition that only the target has.
+func (d *Divergence) eachOwn(ctx context.Context, partition int, f func(offset uint64, r *wire.Record) error) error {
+	r := d.old.Ranges[partition]
+	if start := max(d.common[partition], r.Start); start < r.End {
+		return eachRecord(offsets.Set{{Start: start, End: r.End}}, d.old.reader(ctx, partition, atTarget), f)
+	}
+	return nil
+}
+
+// diverge compares two streams.
+func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stream, note func(key, format string, args ...any)) (*Divergence, error) {
+	theirs, err := from.history(ctx, source, note)
+	if err != nil {
+		return nil, atSource(err)
+	}
+	old, err := to.history(ctx, target, note)
+	if err != nil {
+		return nil, atTarget(err)
+	}
+	d := &Divergence{old: old, common: make([]uint64, len(old.Ranges))}
+	forked, counts := make([]uint64, len(old.Ranges)), make([]uint64, len(old.Ranges))
+	if source.Fork.GetOrigin() == old.Origin {
+		copy(forked, source.Fork.EndOffsets)
+	}
+	comparing, ctx := errgroup.WithContext(ctx)
+	comparing.SetLimit(partitionsAtOnce)
+	for i, r := range old.Ranges {
+		comparing.Go(func() (err error) {
+			if i < len(theirs.Ranges) {
+				both := Range{max(r.Start, theirs.Ranges[i].Start), min(r.End, theirs.Ranges[i].End)}
+				d.common[i], err = commonEnd(old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource), both, min(forked[i], r.End, theirs.Ranges[i].End))
+			}
+			if err != nil {
+				return err
+			}
+			return d.eachOwn(ctx, i, func(uint64, *wire.Record) error { counts[i]++; return nil })
+		})
+	}
+	err = comparing.Wait()
+	for _, n := range counts {
+		d.Records += n
+	}
+	return d, err
+}
+
+// forkWindow is the most offsets that commonEnd compares at a time.
+const forkWindow = 1 << 18
+
+// commonEnd returns the offset up to which two partitions have one history. both is where both may have records, and
+// forked is what the promotion has stored.
+//
+// It looks for the newest batch that both have, from the end backwards, so it reads about as much as only one has. The
+// stored offset can be too low, and counts where retention or compaction has left nothing to compare. It is too high only
+// if a cluster has lost records since, and a batch below it then differs. In doubt the result is lower, which saves
+// more records than needed.
+func commonEnd(a, b reader, both Range, forked uint64) (uint64, error) {
+	for end, width := both.End, uint64(1); end > both.Start; width = min(2*width, forkWindow) {
+		start := end - min(width, end-both.Start)
+		ours, err := stampsIn(a, start, end)
+		if err != nil {
+			return 0, err
+		}
+		if len(ours) == 0 { // a recovery skips billions of offsets
+			if start, err = lastUsed(a, both.Start, start); err != nil {
+				return 0, err
+			}
+		}
+		theirs, err := stampsIn(b, start, end)
+		if err != nil {
+			return 0, err
+		}
+		for _, base := range slices.Backward(slices.Sorted(maps.Keys(ours))) {
+			switch other, has := theirs[base]; {
+			case other == ours[base]:
+				return max(base+uint64(other.span), forked), nil
+			case has && base < forked:
+				forked = 0
+			}
+		}
+		end = start
+	}
+	return forked, nil
+}
+
+// stamp identifies a batch. Two clusters do not store the same batch at the same offset and in the same millisecond, unless one has copied it.
+type stamp struct {
+	mark
+	stored uint64
+}
+
+// stampsIn returns the stamps of the batches that reach into [start, end), by their first offset.
+func stampsIn(read reader, start, end uint64) (map[uint64]stamp, error) {
+	all := make(map[uint64]stamp)
+	for at := start; at < end; {
+		runs, next, err := read(at, end)
+		if err == nil && next <= at {
+			err = fmt.Errorf("reading does not get beyond offset %d", at)
+		}
+		if err == nil {
+			err = eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
+				if one.Base < end && one.Base+uint64(b.Span) > start && b.Count > 0 {
+					all[one.Base] = stamp{mark{one.Base, b.Sequence, b.Span, b.BaseTime}, one.Time}
+				}
+				return nil
+			})
+		}
+		if err != nil {
+			return nil, err
+		}
+		at = next
+	}
+	return all, nil
+}
+
+// lastUsed returns an offset in [start, end] from which on there is no record, at most forkWindow above the last one.
+func lastUsed(read reader, start, end uint64) (uint64, error) {
+	for end-start > forkWindow {
+		middle := start + (end-start)/2
+		used := false
+		for at := middle; at < end && !used; {
+			runs, next, err := read(at, end)
+			if err != nil {
+				return 0, err
+			}
+			used, at = len(runs) > 0 && runs[0].Base < end, max(next, at+1)
+		}
+		if used {
+			start = middle
+		} else {
+			end = middle
+		}
+	}
+	return end, nil
+}
+
+// OnlyAtTarget counts the records that the target's stream has and the source's lacks, after Create has returned
+// ErrNoMirror. superseded says that a failback can save them. ok is false unless the source is a Tidewire cluster that answers.
+func (m *Mirror) OnlyAtTarget(ctx context.Context) (records uint64, superseded, ok bool) {
+	from, ok := m.Source.(*tidewireSource)
+	if !ok {
+		return 0, false, false
+	}
+	source, err := from.get(ctx)
+	if err != nil {
+		return 0, false, false
+	}
+	target, err := (&tidewireSource{Cluster: m.Target, name: m.Name}).get(ctx)
+	if err != nil {
+		return 0, false, false
+	}
+	d, err := diverge(ctx, from.Cluster, m.Target, source, target, m.note)
+	if err != nil {
+		return 0, false, false
+	}
+	return d.Records, relate(from.clusterOrigin(), m.Target.clusterOrigin(), source, target) == Superseded, true
+}

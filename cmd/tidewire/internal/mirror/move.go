@@ -1,0 +1,441 @@
+package mirror
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// A planned move takes these steps, each for all streams. Each can be repeated, so the same command continues.
+//
+//  1. The source drains: it takes no records and delivers none, and its consumers ack what they hold.
+//  2. The source refuses acks too, and settles.
+//  3. The standby gets a new etag. That shuts out the consumers which a running mirror has saved before step 2.
+//  4. The source gets a new etag, if it is still read-only, and tells its ends.
+//  5. The standby gets the last records and the consumers, and is promoted if it still has the etag of step 3.
+//
+// Cancel reads the etag of the source, gives the standby a new one, and makes the source writable if it still has its etag.
+// However the two commands overlap, one of them fails before both clusters take writes.
+
+// streamsAtOnce is for how many streams a step is taken at a time.
+const streamsAtOnce = 8
+
+// forEach calls do for all pairs, and returns the first error.
+func forEach(pairs []*Pair, do func(*Pair) error) error {
+	var all errgroup.Group
+	all.SetLimit(streamsAtOnce)
+	for _, p := range pairs {
+		all.Go(func() error {
+			if err := do(p); err != nil {
+				return fmt.Errorf("stream %s: %w", p.Name, err)
+			}
+			return nil
+		})
+	}
+	return all.Wait()
+}
+
+// update changes a stream, unless somebody else has changed it since st was read.
+func (c *Cluster) update(ctx context.Context, st, to *adminv1.Stream, paths ...string) (*adminv1.Stream, error) {
+	to.Name, to.Etag = st.Name, st.Etag
+	got, err := adminv1.NewStreamServiceClient(c.Admin).UpdateStream(ctx,
+		&adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}, RemoveSubjects: true, RequestId: rand.Text()})
+	if err != nil {
+		return st, err
+	}
+	return got.Stream, nil
+}
+
+func (c *Cluster) settle(ctx context.Context, st *adminv1.Stream) (ends []uint64, err error) {
+	got, err := adminv1.NewMirrorServiceClient(c.Admin).SettleStream(ctx, &adminv1.SettleStreamRequest{Id: st.Id})
+	return got.GetEndOffsets(), err
+}
+
+// stop makes a stream read-only, and returns its ends when all leaders obey that.
+func (c *Cluster) stop(ctx context.Context, st *adminv1.Stream, how *adminv1.ReadOnly) (_ *adminv1.Stream, ends []uint64, err error) {
+	if st, err = c.update(ctx, st, &adminv1.Stream{ReadOnly: how}, "read_only"); err == nil {
+		ends, err = c.settle(ctx, st)
+	}
+	return st, ends, err
+}
+
+// Move describes one stream of a promotion.
+type Move struct {
+	Name     string
+	Source   string    // of its mirror
+	New      bool      // the target does not have it yet
+	Deleted  bool      // the source has deleted it
+	Behind   uint64    // offsets that the source has and the target lacks; not known if the source is lost
+	Complete time.Time // as the target knows it; zero: it never was
+	Problem  string    // as its mirror has reported it
+}
+
+func moveOf(p *Pair) Move {
+	m := Move{Name: p.Name, Source: p.Target.GetMirror().GetSource(), New: p.Target == nil, Deleted: p.Relation == Orphaned}
+	if at := p.Target.GetMirror().GetCompleteTime(); at != nil {
+		m.Complete = at.AsTime()
+	}
+	if !m.Deleted {
+		m.Problem = p.Target.GetMirror().GetProblem()
+	}
+	return m
+}
+
+// moving are the relations of the streams that a planned move promotes.
+var moving = []Relation{Following, Missing, Discarded, Orphaned}
+
+// PlanMove returns the streams that Move would promote, and counts those that are promoted already. It changes nothing.
+func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err error) {
+	if err := s.Source.checkUpgraded(ctx, atSource); err != nil {
+		return nil, 0, err
+	}
+	err = patiently(ctx, func() error {
+		v, err := s.surveyForMove(ctx)
+		if err != nil {
+			return err
+		}
+		plan, promoted = nil, len(v.with(Promoted))
+		for _, p := range v.with(moving...) {
+			m := moveOf(p)
+			if m.Behind, err = s.behind(ctx, p); err != nil {
+				return fmt.Errorf("stream %s: %w", p.Name, err)
+			}
+			plan = append(plan, m)
+		}
+		return nil
+	})
+	return plan, promoted, err
+}
+
+// ErrNoStandby means that the target has nothing to promote.
+var ErrNoStandby = errors.New("the target has no standby stream that matches")
+
+// surveyForMove returns an error if a stream of the source could not move.
+func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
+	v, err := s.survey(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(v.with(Reversed)) > 0:
+		return nil, errReversed
+	case len(v.with(Following, Orphaned, Promoted)) == 0:
+		return nil, ErrNoStandby
+	}
+	for _, p := range v.pairs {
+		if p.Source.GetMirror() != nil && p.Relation != Promoted {
+			return nil, fmt.Errorf("stream %s: %w: the source is a mirror itself, so promote that first", p.Name, ErrRefused)
+		} else if err := p.obstacle(); err != nil {
+			return nil, fmt.Errorf("stream %s: %w", p.Name, err)
+		}
+	}
+	return v, nil
+}
+
+func (s *Standby) behind(ctx context.Context, p *Pair) (uint64, error) {
+	var ends []Range
+	var err error
+	if p.Relation == Following {
+		ends, _, err = s.Target.ranges(ctx, p.Target)
+	}
+	if err != nil || p.Source == nil {
+		return 0, atTarget(err)
+	}
+	source, err := (&tidewireSource{Cluster: s.Source, name: p.Name}).Describe(ctx)
+	if err != nil {
+		return 0, atSource(err)
+	}
+	return missing(source, ends), nil
+}
+
+// Move makes the source read-only, and promotes the standby when it has everything. It waits at most drain for consumers
+// to ack what they hold. It calls step with a sentence for each step, and returns the names of the promoted streams.
+func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(string)) (promoted []string, err error) {
+	for { // clients can create streams until they have moved
+		v, err := s.surveyPatiently(ctx)
+		if err != nil || len(v.with(moving...)) == 0 {
+			return promoted, err
+		}
+		s.finishing = true
+		if len(v.with(Following, Missing, Discarded)) > 0 {
+			if err := s.freeze(ctx, drain, step); err != nil {
+				return promoted, err
+			}
+		}
+		names, err := s.handOver(ctx)
+		if promoted = append(promoted, names...); err != nil {
+			return promoted, err
+		}
+	}
+}
+
+func (s *Standby) surveyPatiently(ctx context.Context) (v *survey, err error) {
+	err = patiently(ctx, func() (err error) {
+		v, err = s.surveyForMove(ctx)
+		return err
+	})
+	return v, err
+}
+
+// freeze takes steps 1 and 2. It copies first, so that a standby that cannot take over stops no client.
+func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(string)) error {
+	step("copying what the standby lacks")
+	if err := s.catchUp(ctx, everything); err != nil {
+		return err
+	}
+	var stopped []*Pair
+	stop := func(draining bool) error {
+		return patiently(ctx, func() error {
+			v, err := s.surveyForMove(ctx)
+			if err != nil {
+				return err
+			}
+			stopped = v.with(Following)
+			return forEach(stopped, func(p *Pair) error {
+				frozen := p.Source.ReadOnly != nil && !p.Source.ReadOnly.Draining
+				_, _, err := s.Source.stop(ctx, p.Source, &adminv1.ReadOnly{MovesTo: s.TargetAddress, Draining: draining && !frozen})
+				return atSource(err)
+			})
+		})
+	}
+	if err := stop(true); err != nil {
+		return err
+	}
+	step("the source takes no more records; waiting for its consumers to ack what they hold")
+	if busy := s.drain(ctx, namesOf(stopped), drain); len(busy) > 0 {
+		s.Note(fmt.Sprintf("after %s, these consumers still hold records, and will get them again at the target: %s", prose.Span(drain), prose.SomeNames(busy)))
+	}
+	if err := stop(false); err != nil {
+		return err
+	}
+	step("the source is read-only; copying the last records and acks")
+	return s.catchUp(ctx, changes)
+}
+
+// drainPoll is how often a move asks whether the consumers have acked.
+const drainPoll = 200 * time.Millisecond
+
+// drain waits until no consumer of the streams holds a record, and otherwise returns those that do.
+func (s *Standby) drain(ctx context.Context, streams []string, patience time.Duration) (busy []string) {
+	for end := time.Now().Add(patience); ; sleep(ctx, drainPoll) {
+		var err error
+		if busy, err = s.Source.busyConsumers(ctx, streams); err == nil && len(busy) == 0 {
+			return nil
+		}
+		if time.Now().After(end) || ctx.Err() != nil {
+			if err != nil {
+				s.Note("it is not known whether consumers still hold records: " + textOf(err))
+			}
+			return busy
+		}
+	}
+}
+
+// busyConsumers returns the consumers that have got records of the streams, and have not acked or committed them. Kafka
+// clients read what they like, so their groups are busy while they have members and lag.
+func (c *Cluster) busyConsumers(ctx context.Context, streams []string) (busy []string, err error) {
+	service := adminv1.NewConsumerServiceClient(c.Admin)
+	for request := (&adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}); ; {
+		page, err := service.ListConsumers(ctx, request)
+		if err != nil {
+			return nil, err
+		}
+		for _, one := range page.Consumers {
+			i := slices.IndexFunc(one.Streams, func(name string) bool { return slices.Contains(streams, name) })
+			if i < 0 || len(one.Members) == 0 || one.Lag.GetRecords() == 0 {
+				continue
+			}
+			got, err := service.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
+			if err != nil {
+				return nil, err
+			}
+			if slices.ContainsFunc(got.Consumer.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+				reads := p.Lag.GetRecords() > 0 && (one.Kafka || p.Owner != "")
+				return slices.Contains(streams, p.Stream) && (reads || p.InFlight > 0)
+			}) {
+				busy = append(busy, one.Name)
+			}
+		}
+		if request.PageToken = page.NextPageToken; request.PageToken == "" {
+			return busy, nil
+		}
+	}
+}
+
+var errCalledOff = fmt.Errorf("%w: the source takes writes again, so the move was called off", ErrRefused)
+
+// handOver takes steps 3 to 5 for the streams that are read-only at the source, or deleted there.
+func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
+	err = patiently(ctx, func() error {
+		v, err := s.surveyForMove(ctx)
+		if err != nil {
+			return err
+		}
+		pairs := slices.DeleteFunc(v.with(Following), func(p *Pair) bool { return p.Source.ReadOnly == nil || p.Source.ReadOnly.Draining })
+		if len(pairs) == 0 && len(v.with(Following)) > 0 {
+			return errCalledOff
+		}
+		if err := s.finish(ctx, pairs); err != nil {
+			return err
+		}
+		names, err := s.promoteAll(ctx, append(pairs, v.with(Orphaned)...))
+		promoted = append(promoted, names...)
+		return err
+	})
+	return promoted, err
+}
+
+// finish returns nil when the standbys have all records and acks of their sources.
+func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
+	if len(pairs) == 0 {
+		return nil
+	}
+	ends := make([][]uint64, len(pairs))
+	if err := forEach(pairs, func(p *Pair) (err error) {
+		if p.Target, err = s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: p.Target.Mirror}, "mirror"); err == nil {
+			_, err = s.Target.settle(ctx, p.Target)
+		}
+		if err != nil {
+			return atTarget(err)
+		}
+		p.Source, ends[slices.Index(pairs, p)], err = s.Source.stop(ctx, p.Source, p.Source.ReadOnly)
+		return atSource(err)
+	}); err != nil {
+		return err
+	}
+	if err := s.catchUp(ctx, exactly); err != nil {
+		return err
+	}
+	return forEach(pairs, func(p *Pair) error {
+		has, _, err := s.Target.ranges(ctx, p.Target)
+		if err == nil && !slices.EqualFunc(has, ends[slices.Index(pairs, p)], func(r Range, end uint64) bool { return r.End == end }) {
+			err = errors.New("it does not end where the source does")
+		}
+		return atTarget(err)
+	})
+}
+
+// promoteAll promotes the standbys that still have their etags. One whose source is sealed gets the seal.
+func (s *Standby) promoteAll(ctx context.Context, pairs []*Pair) (promoted []string, err error) {
+	err = forEach(pairs, func(p *Pair) error {
+		to, paths := new(adminv1.Stream), []string{"restoring"}
+		if p.Source.GetSealed() && !p.Target.Sealed {
+			to.Sealed, to.Retention, paths = true, p.Source.Retention, append(paths, "sealed", "retention")
+		}
+		_, err := s.Target.update(ctx, p.Target, to, paths...)
+		if err == nil {
+			s.update(func() { promoted = append(promoted, p.Name) })
+		}
+		return atTarget(err)
+	})
+	slices.Sort(promoted)
+	return promoted, err
+}
+
+// standbys returns the chosen standby streams of the target, without asking their source.
+func (s *Standby) standbys(ctx context.Context) (pairs []*Pair, err error) {
+	all, _, err := s.Target.list(ctx, s.chooses)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		switch m := all[name].Mirror; {
+		case m.GetStandby() && strings.HasPrefix(m.Origin, discarded):
+			s.note("discarded "+name, "stream %s is not promoted: a failback was about to replace it, and it has only its old records", name)
+		case m.GetStandby():
+			pairs = append(pairs, &Pair{Name: name, Target: all[name]})
+		case m != nil:
+			s.note("mirror "+name, "stream %s is a mirror, but no standby: `tidewire mirror promote %[1]s` promotes it", name)
+		}
+	}
+	return pairs, atTarget(err)
+}
+
+// PlanFailover returns the streams that Failover would promote. It needs no Source. Errors: ErrNoStandby.
+func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, err error) {
+	pairs, err := s.standbys(ctx)
+	if err == nil && len(pairs) == 0 {
+		return nil, ErrNoStandby
+	}
+	for _, p := range pairs {
+		plan = append(plan, moveOf(p))
+	}
+	return plan, err
+}
+
+// Failover promotes what the target has. It needs no Source.
+func (s *Standby) Failover(ctx context.Context) (promoted []string, err error) {
+	err = patiently(ctx, func() error {
+		pairs, err := s.standbys(ctx)
+		if err != nil {
+			return err
+		}
+		names, err := s.promoteAll(ctx, pairs)
+		promoted = append(promoted, names...)
+		return err
+	})
+	slices.Sort(promoted)
+	return promoted, err
+}
+
+// ErrTooLate means that a move cannot be called off.
+var ErrTooLate = errors.New("the standby takes writes already")
+
+// Cancel makes the read-only streams of the source writable again, unless one of them is promoted at the target. With
+// targetLost, it needs no Target and takes the caller's word for that. It returns their names.
+func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, err error) {
+	err = patiently(ctx, func() error {
+		sources, _, err := s.Source.list(ctx, s.chooses) // before the target
+		if err != nil {
+			return atSource(err)
+		}
+		var pairs []*Pair
+		for _, name := range slices.Sorted(maps.Keys(sources)) {
+			if sources[name].ReadOnly != nil {
+				pairs = append(pairs, &Pair{Name: name, Source: sources[name]})
+			}
+		}
+		if !targetLost {
+			if err := s.keepStandbys(ctx, pairs); err != nil {
+				return err
+			}
+		}
+		return forEach(pairs, func(p *Pair) error {
+			_, err := s.Source.update(ctx, p.Source, new(adminv1.Stream), "read_only")
+			if err == nil {
+				s.update(func() { names = append(names, p.Name) })
+			}
+			return atSource(err)
+		})
+	})
+	slices.Sort(names)
+	return names, err
+}
+
+// keepStandbys returns nil if a move that is under way can promote none of the streams.
+func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
+	targets, _, err := s.Target.list(ctx, s.chooses)
+	if err != nil {
+		return atTarget(err)
+	}
+	for _, p := range pairs {
+		switch p.Target = targets[p.Name]; relate(s.Source.clusterOrigin(), s.Target.clusterOrigin(), p.Source, p.Target) {
+		case Following:
+		case Promoted:
+			return fmt.Errorf("stream %s: %w", p.Name, ErrTooLate)
+		default:
+			return fmt.Errorf("stream %s: %w: it moves to %s, and this target is not its standby", p.Name, ErrRefused, p.Source.ReadOnly.MovesTo)
+		}
+	}
+	return forEach(pairs, func(p *Pair) error {
+		_, err := s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: p.Target.Mirror}, "mirror")
+		return atTarget(err)
+	})
+}

@@ -1,0 +1,206 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Relation says what two streams with one name are to each other.
+type Relation int
+
+// The relations of a stream at the source, and its namesake at the target.
+const (
+	Unrelated  Relation = iota // the target's is another stream, or the mirror of another one
+	Missing                    // the target has none
+	Following                  // the target's is the standby of the source's
+	Promoted                   // the target's was that, and has taken over
+	Superseded                 // the source's has taken over from the target's
+	Adoptable                  // the target's is a mirror of the source's, but no standby
+	Discarded                  // a failback has saved the records of the target's, and has not deleted it yet
+	Reversed                   // the source's is a mirror of the target cluster
+	Orphaned                   // the source has deleted the stream of which the target's is the standby
+	TargetOnly                 // the source has none
+)
+
+// discarded begins the origin of a stream that is Discarded.
+const discarded = "to be replaced by "
+
+// Pair is a name in both clusters. One of the streams may be nil.
+type Pair struct {
+	Name           string
+	Source, Target *adminv1.Stream
+	Relation       Relation
+}
+
+// clusterOrigin begins the origins of the streams of a cluster.
+func (c *Cluster) clusterOrigin() string {
+	return fmt.Sprintf("cluster %x, ", c.Client.Server().Cluster)
+}
+
+func originOf(cluster string, st *adminv1.Stream) string {
+	return fmt.Sprintf("%sstream %d of %d", cluster, st.Id, st.CreateTime.AsTime().UnixMilli())
+}
+
+// generationOf counts the promotions in the history of a stream.
+func generationOf(st *adminv1.Stream) uint64 {
+	return max(st.Fork.GetGeneration(), st.Mirror.GetGeneration())
+}
+
+// relate decides the Relation. from and to are results of clusterOrigin. After a round trip, each stream has a fork that
+// names the other, so only the generations tell which one has taken over.
+func relate(from, to string, source, target *adminv1.Stream) Relation {
+	switch {
+	case source == nil && target.Mirror.GetStandby() && strings.HasPrefix(target.Mirror.Origin, from):
+		return Orphaned
+	case source == nil:
+		return TargetOnly
+	case target != nil && target.Fork.GetOrigin() == originOf(from, source) && generationOf(target) > generationOf(source):
+		return Promoted
+	case strings.HasPrefix(strings.TrimPrefix(source.Mirror.GetOrigin(), discarded), to):
+		return Reversed
+	case target == nil:
+		return Missing
+	case target.Mirror.GetOrigin() == discarded+originOf(from, source):
+		return Discarded
+	case target.Mirror.GetOrigin() == originOf(from, source) && target.Mirror.Standby:
+		return Following
+	case target.Mirror.GetOrigin() == originOf(from, source):
+		return Adoptable
+	case !target.Restoring && source.Fork.GetOrigin() == originOf(to, target) && generationOf(source) > generationOf(target):
+		return Superseded
+	}
+	return Unrelated
+}
+
+// obstacle returns why the target's stream does not follow the source's, or nil.
+func (p *Pair) obstacle() error {
+	switch p.Relation {
+	case Unrelated:
+		if p.Target.Mirror != nil {
+			return fmt.Errorf("%w, or the target mirrors another source (%s): promote or delete the stream at the target", ErrAnew, p.Target.Mirror.Source)
+		}
+		return fmt.Errorf("%w, and the source's was not promoted from it: delete it at the target, or leave it out with --streams", ErrNoMirror)
+	case Superseded, Adoptable:
+		return fmt.Errorf("%w: it becomes a standby only after a confirmation, so run `tidewire mirror` for it again", ErrNoMirror)
+	case Reversed:
+		return errReversed
+	}
+	return nil
+}
+
+var errReversed = errors.New("the source is a mirror of the target, and there is no mirror in both directions: swap --from and --to")
+
+// CheckPatterns returns an error if a pattern for the names of streams is malformed.
+func CheckPatterns(patterns []string) error {
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil || pattern == "" {
+			return fmt.Errorf("%q is no pattern: write names of streams, in which * stands for any text", pattern)
+		}
+	}
+	return nil
+}
+
+// survey is both clusters at one time.
+type survey struct {
+	began time.Time
+	pairs []*Pair // by name
+	// led has what the leaders of the source say, by name. It is nil if the user may not read all subjects.
+	led     map[string]*client.Stream
+	partial bool // the user may not see all streams of the source
+}
+
+// with returns the pairs that have one of these relations.
+func (v *survey) with(relations ...Relation) []*Pair {
+	return slices.DeleteFunc(slices.Clone(v.pairs), func(p *Pair) bool { return !slices.Contains(relations, p.Relation) })
+}
+
+func namesOf(pairs []*Pair) (names []string) {
+	for _, p := range pairs {
+		names = append(names, p.Name)
+	}
+	return names
+}
+
+// survey lists the chosen streams of both clusters. It has every stream and every record that the source had when it began.
+func (s *Standby) survey(ctx context.Context) (*survey, error) {
+	v := &survey{began: time.Now()}
+	var sources, targets map[string]*adminv1.Stream
+	var asking errgroup.Group
+	asking.Go(func() (err error) {
+		// The target comes first. Otherwise a new stream that another process has mirrored meanwhile would seem deleted.
+		if targets, _, err = s.Target.list(ctx, s.chooses); err != nil {
+			return atTarget(err)
+		}
+		sources, v.partial, err = s.Source.list(ctx, s.chooses)
+		return atSource(err)
+	})
+	asking.Go(func() error {
+		v.led = s.askLeaders(ctx)
+		return nil
+	})
+	if err := asking.Wait(); err != nil {
+		return nil, err
+	}
+	// A stream that is being restored from a backup has no certain records yet.
+	maps.DeleteFunc(sources, func(_ string, st *adminv1.Stream) bool { return st.Restoring && st.Mirror == nil })
+	from, to := s.Source.clusterOrigin(), s.Target.clusterOrigin()
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(sources)), maps.Keys(targets))))) {
+		v.pairs = append(v.pairs, &Pair{name, sources[name], targets[name], relate(from, to, sources[name], targets[name])})
+	}
+	return v, nil
+}
+
+// askLeaders returns the ends of all streams of the source with one request to each node. Without them, each stream asks by itself.
+func (s *Standby) askLeaders(ctx context.Context) map[string]*client.Stream {
+	if s.limited.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, registerTime)
+	defer cancel()
+	all, err := s.Source.Client.StreamsMatching(ctx, ">")
+	s.limited.Store(errors.Is(err, client.ErrDenied))
+	led := make(map[string]*client.Stream)
+	for i := range all {
+		led[all[i].Name] = &all[i]
+	}
+	return led
+}
+
+func (s *Standby) chooses(name string) bool {
+	return slices.ContainsFunc(s.Patterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, name) // see CheckPatterns
+		return matches
+	})
+}
+
+// list returns some streams by name, as a majority has confirmed them.
+func (c *Cluster) list(ctx context.Context, chooses func(string) bool) (all map[string]*adminv1.Stream, partial bool, err error) {
+	all = make(map[string]*adminv1.Stream)
+	for request := (&adminv1.ListStreamsRequest{PageSize: 1000, Confirmed: true}); ; {
+		page, err := adminv1.NewStreamServiceClient(c.Admin).ListStreams(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		if err != nil {
+			return nil, false, err
+		}
+		for _, st := range page.Streams {
+			if chooses(st.Name) {
+				all[st.Name] = st
+			}
+		}
+		if partial, request.PageToken = partial || page.Partial, page.NextPageToken; request.PageToken == "" {
+			return all, partial, nil
+		}
+	}
+}

@@ -1,0 +1,302 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/saved"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Between two clusters, consumers travel in the encoding of backups. The caller saves them, copies the records, and then
+// restores them. So the target has every record that a consumer has acked, and all that was published before that ack.
+
+const (
+	partitionsInCall = 256
+	// compareEvery is how often a partition gets all consumers again. In between it gets those that have changed. A second
+	// mirror may have sent older ones meanwhile.
+	compareEvery = 30 * time.Second
+)
+
+// errTooOld means that one of the clusters cannot carry saved consumers.
+var errTooOld = errors.New("the cluster has an older version, or has not finished `tidewire cluster upgrade`")
+
+func tooOld(err error) bool {
+	return status.Code(err) == codes.Unimplemented || status.Code(err) == codes.FailedPrecondition
+}
+
+// route names a stream in both clusters.
+type route struct {
+	name       string
+	source     uint64
+	partitions int
+	target     *adminv1.Stream // as it was before the consumers were saved
+}
+
+// savedPartition has the consumers of a partition at the source.
+type savedPartition struct {
+	route
+	number    uint32
+	consumers map[string][]byte
+	removals  uint64
+	err       error // they are not saved, or not restored
+}
+
+// snapshot has the consumers of some streams.
+type snapshot struct {
+	began, ended time.Time
+	partitions   []*savedPartition
+}
+
+// saveConsumers asks a cluster for the consumers of streams. Errors: errTooOld; those of the connection.
+func (c *Cluster) saveConsumers(ctx context.Context, routes ...route) (*snapshot, error) {
+	s := &snapshot{began: time.Now()}
+	for _, r := range routes {
+		for n := range uint32(r.partitions) {
+			s.partitions = append(s.partitions, &savedPartition{route: r, number: n, consumers: make(map[string][]byte)})
+		}
+	}
+	for left := s.partitions; len(left) > 0; {
+		request := new(adminv1.SaveConsumersRequest)
+		for _, p := range left[:min(len(left), partitionsInCall)] {
+			request.Partitions = append(request.Partitions, &adminv1.SavePartitionRequest{Id: p.source, Partition: p.number})
+		}
+		got, err := adminv1.NewMirrorServiceClient(c.Admin).SaveConsumers(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		if status.Code(err) == codes.Unimplemented { // version 0.2.0 saves one partition in a call
+			got, err = &adminv1.SaveConsumersResponse{Partitions: []*adminv1.SavedConsumers{{}}}, nil
+		}
+		for i := 0; i < len(got.GetPartitions()) && err == nil; i++ {
+			err = c.savePages(ctx, left[i], got.Partitions[i])
+		}
+		if tooOld(err) {
+			return nil, errTooOld
+		} else if err != nil {
+			return nil, err
+		}
+		left = left[len(got.Partitions):]
+	}
+	s.ended = time.Now()
+	return s, nil
+}
+
+// savePages takes the first page of a partition, if there is one, and asks for the others.
+func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *adminv1.SavedConsumers) (err error) {
+	if first.Problem != "" {
+		p.err = atSource(errors.New(first.Problem))
+		return nil
+	}
+	for page := first.Page; ; {
+		for _, data := range page.GetConsumers() {
+			one, err := saved.Decode(data)
+			if err != nil {
+				return err
+			}
+			p.consumers[one.Name] = data
+		}
+		if p.removals = page.GetRemovals(); page.GetWithheld() {
+			p.err = atSource(errWithheld)
+		}
+		if page != nil && page.NextPageToken == "" {
+			return nil
+		}
+		request := &adminv1.SavePartitionRequest{Id: p.source, Partition: p.number, PageToken: page.GetNextPageToken()}
+		if page, err = adminv1.NewBackupServiceClient(c.Admin).SavePartition(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32)); err != nil {
+			return err
+		}
+	}
+}
+
+var errWithheld = errors.New("a consumer of the stream reads more than you may: it needs the permission read on all of its filter")
+
+// restorer gives a target the consumers of snapshots. It is not safe for concurrent use.
+type restorer struct {
+	target Cluster
+	note   func(key, format string, args ...any)
+	sent   map[wire.PartitionRef]*sentPartition // by the id at the target
+}
+
+// sentPartition is what a partition has got.
+type sentPartition struct {
+	sums     map[string][sha256.Size]byte
+	refused  map[string]string
+	compared time.Time
+}
+
+// restoreMode says how thorough restorer.restore is.
+type restoreMode int
+
+const (
+	changes    restoreMode = iota
+	everything             // also what was sent before
+	exactly                // and a standby drops the consumers that its source lacks
+)
+
+// restore sends the consumers. It sets the err of each partition that lacks some. Errors: errTooOld; those of the connection.
+func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) error {
+	before := r.sent
+	r.sent = make(map[wire.PartitionRef]*sentPartition) // after an error, all are sent again
+	sent := make(map[wire.PartitionRef]*sentPartition)
+	var parts []*adminv1.MirroredConsumers
+	var of []*savedPartition
+	for _, p := range s.partitions {
+		if p.err != nil {
+			continue
+		}
+		last := before[p.ref()]
+		if last == nil || mode != changes || time.Since(last.compared) > compareEvery {
+			last = &sentPartition{refused: make(map[string]string)}
+		}
+		for _, part := range p.requests(last, mode) {
+			parts, of = append(parts, part), append(of, p)
+		}
+		sent[p.ref()] = last
+	}
+	for len(parts) > 0 {
+		n, size := 1, proto.Size(parts[0])
+		for ; n < min(len(parts), partitionsInCall) && size+proto.Size(parts[n]) <= messageBytes; n++ {
+			size += proto.Size(parts[n])
+		}
+		got, err := adminv1.NewMirrorServiceClient(r.target.Admin).MirrorConsumers(ctx, &adminv1.MirrorConsumersRequest{Partitions: parts[:n]})
+		if tooOld(err) {
+			return errTooOld
+		} else if err != nil {
+			return err
+		}
+		for i, result := range got.Partitions {
+			r.take(of[i], result, sent[of[i].ref()])
+		}
+		parts, of = parts[n:], of[n:]
+	}
+	for _, p := range s.partitions {
+		if p.err != nil {
+			delete(sent, p.ref())
+		} else if refused := sent[p.ref()].refused; len(refused) > 0 && p.target.Mirror.Standby {
+			name := slices.Min(slices.Collect(maps.Keys(refused)))
+			p.err = fmt.Errorf("%w: consumer %s: %s", ErrRefused, prose.Printable(name), refused[name])
+		}
+	}
+	r.sent = sent
+	return nil
+}
+
+func (p *savedPartition) ref() wire.PartitionRef {
+	return wire.PartitionRef{Stream: p.target.Id, Partition: p.number}
+}
+
+// requests returns what the partition has not got yet, in parts that fit into a call. It notes that in last.
+func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts []*adminv1.MirroredConsumers) {
+	add := func() *adminv1.MirroredConsumers {
+		part := &adminv1.MirroredConsumers{Id: p.target.Id, Partition: p.number}
+		if parts = append(parts, part); p.target.Mirror.Standby {
+			part.Etag = p.target.Etag
+		}
+		return part
+	}
+	names, sums, size := slices.Sorted(maps.Keys(p.consumers)), make(map[string][sha256.Size]byte), 0
+	for _, name := range names {
+		data := p.consumers[name]
+		if sums[name] = sha256.Sum256(data); sums[name] == last.sums[name] {
+			continue
+		}
+		if size += len(data); len(parts) == 0 || size > messageBytes {
+			add()
+			size = len(data)
+		}
+		delete(last.refused, name)
+		parts[len(parts)-1].Consumers = append(parts[len(parts)-1].Consumers, data)
+	}
+	if last.sums = sums; last.compared.IsZero() {
+		part := add()
+		part.Compare, part.SourceNames, part.RemoveOthers, last.compared = true, names, mode == exactly, time.Now()
+	}
+	return parts
+}
+
+// take tells the user what the target has said.
+func (r *restorer) take(p *savedPartition, result *adminv1.MirroredResult, sent *sentPartition) {
+	if result.Problem != "" {
+		p.err = cmp.Or(p.err, atTarget(errors.New(result.Problem)))
+	}
+	for name, why := range result.Refused {
+		sent.refused[name] = why
+		r.note("consumer "+name+why, "consumer %s %v: %s", prose.Printable(name), errNotCopied, why)
+	}
+	for name, why := range result.Halted {
+		r.note("halted "+name, "at the target, consumer %s pushes nothing until its application creates or updates it with valid credentials: %s",
+			prose.Printable(name), why)
+	}
+	for _, name := range result.Ahead {
+		r.note("ahead "+name, noteAhead, prose.Printable(name))
+	}
+	for _, name := range result.Others {
+		r.note("only "+name, noteOnlyAtTarget, prose.Printable(name))
+	}
+}
+
+const (
+	noteAhead        = "consumer %s is further at the target than at the source, and stays there; `tidewire consumer seek` moves it back"
+	noteOnlyAtTarget = "consumer %s exists only at the target; `tidewire consumer rm` removes it"
+)
+
+// outcome returns the first error in each stream of a snapshot, or nil. It also counts the consumers.
+func (s *snapshot) outcome() (errs map[string]error, consumers int) {
+	errs = make(map[string]error)
+	names := make(map[string]bool)
+	for _, p := range s.partitions {
+		if errs[p.name] = cmp.Or(errs[p.name], p.err); p.err != nil {
+			continue
+		}
+		for name := range p.consumers {
+			names[name] = true
+		}
+	}
+	return errs, len(names)
+}
+
+// planConsumers asks the source for its consumers. It returns the function that copies them after the records.
+func (m *Mirror) planConsumers(ctx context.Context) (copyThem func() error) {
+	if m.SkipConsumers {
+		return func() error { return nil }
+	}
+	source, ofCluster := m.Source.(*tidewireSource)
+	if m.restorer == nil && ofCluster && !m.joins {
+		m.restorer = &restorer{target: m.Target, note: m.note}
+	}
+	if m.restorer == nil {
+		all, err := m.Source.Consumers(ctx)
+		return func() error { return cmp.Or(atSource(err), m.copyConsumers(ctx, all)) }
+	}
+	st, err := source.get(ctx)
+	var s *snapshot
+	if err == nil {
+		s, err = source.saveConsumers(ctx, route{m.Name, st.Id, int(st.Partitions), m.target})
+	}
+	return func() error {
+		if err = atSource(err); err == nil {
+			err = atTarget(m.restorer.restore(ctx, s, m.restoreMode))
+		}
+		if m.joins = errors.Is(err, errTooOld); m.joins {
+			m.restorer = nil
+			return m.planConsumers(ctx)()
+		} else if err != nil {
+			return err
+		}
+		errs, count := s.outcome()
+		m.update(func() { m.progress.Consumers = count })
+		return errs[m.Name]
+	}
+}

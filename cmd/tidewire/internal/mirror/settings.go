@@ -1,0 +1,47 @@
+package mirror
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/internal/streamsettings"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// standbySettings returns the settings that a standby stream needs to have the records of its source. It is sealed only
+// at its promotion. Until then it has no retention, because that of a sealed source deletes nothing.
+func standbySettings(source *adminv1.Stream) *adminv1.Stream {
+	want := proto.CloneOf(source)
+	if want.Sealed {
+		want.Sealed, want.Retention = false, nil
+	}
+	return want
+}
+
+// followSettings gives a standby stream all settings of its source, but for those that each cluster has for itself.
+func (m *Mirror) followSettings(ctx context.Context) error {
+	has, want := m.target, standbySettings(m.source.Settings)
+	if has.Sealed {
+		want.Sealed, want.Retention = true, has.Retention
+	}
+	var paths []string
+	for _, s := range streamsettings.All {
+		if !s.Local && s.Get(want) != s.Get(has) {
+			paths = append(paths, s.Mask())
+		}
+	}
+	sameKafka := slices.Equal(has.KafkaSettings, want.KafkaSettings) && has.KafkaCompactDelete == want.KafkaCompactDelete
+	if !sameKafka || want.NatsSettings != has.NatsSettings || want.KeepLatest != has.KeepLatest {
+		paths = append(paths, "protocol_settings")
+	}
+	if has.Mirror.Generation != m.source.generation {
+		want.Mirror, paths = proto.CloneOf(has.Mirror), append(paths, "mirror")
+		want.Mirror.Generation = m.source.generation
+	}
+	if len(paths) == 0 {
+		return nil
+	}
+	return m.change(ctx, want, paths...)
+}

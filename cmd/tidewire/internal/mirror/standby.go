@@ -1,0 +1,416 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/internal/streamsettings"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Standby keeps a standby stream at the target for each chosen stream of a source cluster. Set the exported fields first.
+// Only Progress and Streams may be called beside another method.
+//
+// Three loops run side by side: one surveys both clusters and starts a round for each stream that has none running, one
+// copies the consumers, and one reports. Like a Mirror, it keeps no state that it cannot find again.
+type Standby struct {
+	Source, Target Cluster
+	// SourceAddress and TargetAddress are how people and the errors of clients name the clusters.
+	SourceAddress, TargetAddress string
+	Patterns                     []string // of the names of streams; see CheckPatterns
+	Replicas                     int      // of new streams; 0: the target decides
+	Access                       bool     // also copy ACLs, quotas and revocations
+	Note                         func(string)
+
+	limited  atomic.Bool // the user may not read all subjects of the source
+	restorer restorer
+	reporter reporter
+	rounds   sync.WaitGroup
+	notes    notes
+	// finishing says that a move copies the streams which an interrupted one has not promoted, also those that the target lacks.
+	finishing bool
+
+	mu        sync.Mutex // guards the fields below, and those of each follower
+	followers map[string]*follower
+	orphans   []*Pair
+	surveyed  time.Time // when the last survey began
+	promoted  bool      // some streams have been
+	failure   error     // of the last survey
+	denied    error     // of the last copy of the access settings
+	consumers int
+	copied    uint64 // records, by followers that have ended
+}
+
+// follower is the state of one stream of the source.
+type follower struct {
+	mirror *Mirror
+	route  route // its target is nil until there is a standby stream
+	busy   bool
+	ended  time.Time // of its last round
+
+	records      time.Time // the target has the records that the source had then
+	complete     time.Time // and the consumers
+	source       *Stream   // of the last round that has succeeded
+	err          error     // of its last round
+	consumersErr error
+}
+
+const (
+	// consumerPause is the least time between two copies of the consumers. It grows with the time that they take.
+	consumerPause = time.Second
+	accessPause   = 10 * time.Second
+	// failedPause is the wait after a round of a stream has failed.
+	failedPause = time.Second
+	// createsAtOnce is how many streams are created at a time.
+	createsAtOnce = 8
+)
+
+// ErrPromoted ends a Standby whose streams have taken over.
+var ErrPromoted = errors.New("the streams were promoted at the target")
+
+// creating limits how many streams the process creates at a time.
+var creating = make(chan struct{}, createsAtOnce)
+
+func (s *Standby) note(key, format string, args ...any) { s.notes.once(s.Note, key, format, args...) }
+
+func (s *Standby) update(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+}
+
+// Run copies until ctx ends. It calls after when it has surveyed the clusters. Errors: ErrPromoted; one for which trying again is of no use.
+func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer s.startReports(ctx)()
+	var loops sync.WaitGroup
+	defer s.rounds.Wait()
+	defer loops.Wait()
+	defer cancel()
+	loops.Go(func() {
+		repeat(ctx, consumerPause, func() {
+			s.copyConsumers(ctx, changes, func(t time.Time) error { return s.awaitRecords(ctx, t, pause) })
+		})
+	})
+	if s.Access {
+		loops.Go(func() { repeat(ctx, accessPause, func() { _ = s.copyAccess(ctx) }) }) // Progress has the error
+	}
+	for failures := 0; ctx.Err() == nil; {
+		began := time.Now()
+		err := s.advance(ctx, false)
+		if failures++; !lasting(err) {
+			failures = 0
+		}
+		if errors.Is(err, ErrPromoted) || errors.Is(err, errReversed) || failures == stubborn {
+			return err
+		}
+		if after(); err != nil {
+			sleep(ctx, failedPause)
+		}
+		sleep(ctx, pause-time.Since(began))
+	}
+	return ctx.Err()
+}
+
+// repeat calls do until ctx ends. If do takes long, so does the pause.
+func repeat(ctx context.Context, pause time.Duration, do func()) {
+	for ctx.Err() == nil {
+		began := time.Now()
+		do()
+		sleep(ctx, min(max(pause, time.Since(began)), reportEvery))
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// Once copies all that the source has now.
+func (s *Standby) Once(ctx context.Context) error {
+	defer s.startReports(ctx)()
+	return s.catchUp(ctx, everything)
+}
+
+// catchUp makes passes until one has copied everything.
+func (s *Standby) catchUp(ctx context.Context, mode restoreMode) error {
+	return patiently(ctx, func() error {
+		if err := s.pass(ctx); err != nil { // the consumers need their streams
+			return err
+		}
+		s.copyConsumers(ctx, mode, func(time.Time) error { return s.pass(ctx) })
+		if s.Access {
+			_ = s.copyAccess(ctx)
+		}
+		return s.Progress().Err
+	})
+}
+
+// patiently repeats an idempotent step, because a leader may change, or another mirror may work at the same time.
+func patiently(ctx context.Context, do func() error) error {
+	for round := 1; ; round++ {
+		err := do()
+		if err == nil || final(err) || round == onceRounds || ctx.Err() != nil {
+			return err
+		}
+		sleep(ctx, oncePause)
+	}
+}
+
+// final reports whether an error waits for an operator.
+func final(err error) bool {
+	is := func(e error) bool { return errors.Is(err, e) }
+	return lasting(err) || slices.ContainsFunc([]error{ErrNoMirror, ErrDeletedKeys, ErrPromoted, ErrNoStandby, ErrUnsaved, ErrTooLate, errReversed}, is)
+}
+
+// pass makes a round for each stream, and waits for all. Their errors are in Progress.
+func (s *Standby) pass(ctx context.Context) error {
+	defer s.rounds.Wait()
+	return s.advance(ctx, true)
+}
+
+// advance surveys the clusters, and starts the rounds that are due, or all.
+func (s *Standby) advance(ctx context.Context, all bool) error {
+	v, err := s.survey(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure = err; err != nil {
+		return err
+	}
+	s.promoted = len(v.with(Promoted)) > 0
+	switch following := v.with(Following); {
+	case s.promoted && len(following) == 0 && !s.finishing:
+		return ErrPromoted
+	case len(v.with(Reversed)) > 0 && len(following) == 0:
+		return errReversed
+	}
+	if s.surveyed, s.orphans = v.began, v.with(Orphaned); v.partial {
+		s.note("partial", "the source has streams that you may not see, and they are not mirrored")
+	}
+	for _, p := range s.orphans {
+		s.note("orphan "+p.Name, "stream %s: %v", p.Name, errOrphaned)
+	}
+	before := s.followers
+	s.followers = make(map[string]*follower)
+	for _, p := range v.pairs {
+		if p.Source == nil || p.Relation == Promoted {
+			continue
+		}
+		f := s.followerOf(p, before[p.Name], v.began)
+		s.followers[p.Name] = f
+		// A survey from before the end of the last round may lack what that round has changed.
+		if due := f.err == nil || all || time.Since(f.ended) > failedPause; !f.busy && due && !f.ended.After(v.began) {
+			f.busy = true
+			s.rounds.Go(func() { s.round(ctx, f, p, v) })
+		}
+	}
+	for name, f := range before {
+		if s.followers[name] != f {
+			s.copied += f.mirror.Progress().Copied
+		}
+	}
+	return nil
+}
+
+var errOrphaned = errors.New("it is deleted at the source, and stays here until you delete it")
+
+// followerOf returns f, unless one of its streams has been replaced.
+func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower {
+	if f != nil {
+		same := f.route.source == p.Source.Id && (f.route.target == nil || p.Relation == Following && f.route.target.Id == p.Target.Id)
+		if same || f.busy || f.ended.After(surveyed) {
+			return f
+		}
+	}
+	m := &Mirror{Name: p.Name, Target: s.Target, TargetAddress: s.TargetAddress, Note: func(text string) { s.Note("stream " + p.Name + ": " + text) }}
+	m.Source = m.FromTidewire(s.Source)
+	return &follower{mirror: m, route: route{name: p.Name, source: p.Source.Id}}
+}
+
+// round creates the standby of a stream if needed, and copies its records.
+func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
+	m, copied := f.mirror, false
+	st, err := m.Source.(*tidewireSource).describe(ctx, p.Source, v.led[p.Name])
+	if err = cmp.Or(p.obstacle(), atSource(err)); err == nil {
+		if m.target = p.Target; p.Relation != Following {
+			err = s.create(ctx, m, st, p.Target)
+		}
+	}
+	if err == nil {
+		s.update(func() { f.route.target, f.route.partitions = m.target, min(len(st.Ranges), int(m.target.Partitions)) })
+		err = m.copyRecords(ctx, st, v.began)
+		if copied = err == nil; copied {
+			err = m.checkKeys(ctx)
+		}
+	}
+	s.update(func() {
+		if f.busy, f.ended, f.err = false, time.Now(), err; copied {
+			f.records, f.source, f.route.target, f.route.partitions = v.began, st, m.target, len(st.Ranges)
+		}
+	})
+}
+
+// create creates the standby of a stream. It first deletes the Discarded stream old, if that is not nil, and keeps the
+// settings that it has had for itself.
+func (s *Standby) create(ctx context.Context, m *Mirror, st *Stream, old *adminv1.Stream) error {
+	creating <- struct{}{}
+	defer func() { <-creating }()
+	want := standbySettings(st.Settings)
+	if old != nil {
+		if _, err := m.streams().DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: old.Name, Etag: old.Etag, RequestId: rand.Text()}); err != nil {
+			return atTarget(err)
+		}
+		for _, setting := range streamsettings.All {
+			if setting.Local {
+				setting.Set(want, setting.Get(old))
+			}
+		}
+	}
+	want.Name, want.Partitions, want.Replicas = m.Name, uint32(len(st.Ranges)), cmp.Or(uint32(s.Replicas), want.Replicas)
+	want.Restoring, want.Mirror = true, s.mirrorOf(st.Origin, st.generation)
+	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, RequestId: rand.Text()})
+	if status.Code(err) == codes.AlreadyExists {
+		return errors.New("another process has just created the stream") // the next survey decides
+	} else if err != nil {
+		return atTarget(err)
+	}
+	m.target, m.fresh = made.Stream, true
+	return nil
+}
+
+func (s *Standby) mirrorOf(origin string, generation uint64) *adminv1.Mirror {
+	return &adminv1.Mirror{Source: s.SourceAddress, Origin: origin, Standby: true, Generation: generation}
+}
+
+// copyConsumers saves the consumers of all streams, and restores them after await has returned nil. Progress has its errors.
+func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await func(saved time.Time) error) {
+	var routes []route
+	var followers []*follower
+	s.update(func() {
+		for _, f := range s.followers {
+			if f.route.target != nil && !lasting(f.err) {
+				routes, followers = append(routes, f.route), append(followers, f)
+			}
+		}
+	})
+	snapshot, err := s.Source.saveConsumers(ctx, routes...)
+	if err = atSource(err); err == nil {
+		if err = await(snapshot.ended); err == nil {
+			err = s.lacksRecords(snapshot.ended)
+		}
+	}
+	if err == nil {
+		s.restorer.target, s.restorer.note = s.Target, s.note
+		err = atTarget(s.restorer.restore(ctx, snapshot, mode))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var errs map[string]error
+	if err == nil {
+		errs, s.consumers = snapshot.outcome()
+	}
+	for i, f := range followers {
+		if f.consumersErr = cmp.Or(err, errs[f.route.name]); f.consumersErr != nil {
+			continue
+		}
+		if whole := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions; whole {
+			if f.complete.IsZero() {
+				s.reporter.hurry()
+			}
+			f.complete = f.source.asOf(snapshot.began)
+		}
+	}
+}
+
+// lacksRecords returns an error while the target may lack a record that the source had at a time. An acked job may have
+// left its result in any stream, so all count, except those that wait for an operator.
+func (s *Standby) lacksRecords(at time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.surveyed.Before(at) {
+		return cmp.Or(s.failure, errors.New("the consumers wait for the list of streams"))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.followers)) {
+		if f := s.followers[name]; f.records.Before(at) && !final(f.err) {
+			return fmt.Errorf("the consumers wait for the records of stream %s", name)
+		}
+	}
+	return nil
+}
+
+// awaitRecords waits until lacksRecords returns nil. If that takes long, the reports say why.
+func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Duration) error {
+	for err := s.lacksRecords(at); err != nil && ctx.Err() == nil; err = s.lacksRecords(at) {
+		if sleep(ctx, poll/2); time.Since(at) > reportEvery {
+			s.update(func() {
+				for _, f := range s.followers {
+					f.consumersErr = err
+				}
+			})
+		}
+	}
+	return ctx.Err()
+}
+
+// Streams returns the progress of each stream of the source.
+func (s *Standby) Streams() map[string]Progress {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := make(map[string]Progress, len(s.followers))
+	for name, f := range s.followers {
+		p := f.mirror.Progress()
+		p.Complete, p.Err = f.complete, cmp.Or(s.failure, f.err, f.consumersErr, s.denied)
+		all[name] = p
+	}
+	return all
+}
+
+// Progress sums up all streams. Its times are those of the oldest one, and its error is that of the first one.
+func (s *Standby) Progress() (sum Progress) {
+	all := s.Streams()
+	s.update(func() {
+		sum = Progress{Known: !s.surveyed.IsZero(), Copied: s.copied, AsOf: s.surveyed, Complete: s.surveyed, Consumers: s.consumers, Err: cmp.Or(s.failure, s.denied)}
+	})
+	earlier := func(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		p := all[name]
+		sum.Copied, sum.Behind = sum.Copied+p.Copied, sum.Behind+p.Behind
+		sum.AsOf, sum.Complete = earlier(sum.AsOf, p.AsOf), earlier(sum.Complete, p.Complete)
+		if p.Err != nil && (sum.Err == nil || final(p.Err) && !final(sum.Err)) {
+			sum.Err = fmt.Errorf("stream %s: %w", name, p.Err)
+		}
+	}
+	return sum
+}
+
+func (s *Standby) startReports(ctx context.Context) (stop func()) {
+	s.reporter, stop = startReports(ctx, func(ctx context.Context) {
+		var reports []*adminv1.MirrorReport
+		all := s.Streams()
+		s.update(func() {
+			for name, f := range s.followers {
+				if p := all[name]; f.route.target != nil || p.Err != nil {
+					reports = append(reports, reportOf(name, f.route.target.GetId(), p.Complete, p.Err))
+				}
+			}
+			for _, p := range s.orphans {
+				reports = append(reports, reportOf(p.Name, p.Target.Id, s.surveyed, errOrphaned))
+			}
+		})
+		s.Target.report(ctx, reports...)
+	})
+	return stop
+}
