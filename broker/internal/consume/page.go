@@ -32,7 +32,7 @@ func (a *answers) fit(catalog *cluster.State, silent []api.SilentPartition) []ap
 		if st == nil || st.Deleted != 0 {
 			return true
 		}
-		if s.Definition == 0 {
+		if s.Definition == 0 || st.Standby() {
 			return false
 		}
 		if catalog.Consumers == nil {

@@ -74,11 +74,14 @@ func toProblemJSON(p *problem.Error) ProblemJSON {
 	}
 	if told := refusalIn(p.Err); told != nil {
 		out.Fields = errorinfo.JSON(told.About, told.Transient)
+		if told.Detail == wire.DetailReadOnly { // its number is that of UNSUPPORTED, whose advice is about versions
+			out.Do = cmp.Or(p.Todo, "Connect to the cluster that takes the writes. `tidewire stream show` names it.")
+		}
 	} else if id == explain.DiskAlmostFull {
 		out.Fields = errorinfo.JSON(wire.About{Detail: wire.DetailDiskFull}, false)
 	}
 	if e, ok := explain.Lookup(id); ok {
-		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.Todo, e.Remedy)
+		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(out.Do, e.Remedy)
 	}
 	return out
 }

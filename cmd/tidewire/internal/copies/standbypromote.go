@@ -81,15 +81,16 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()),
 			Todo: "correct that; if the source is lost, give --source-lost instead of --from"}
 	}
+	if len(plan) == 0 {
+		return p.nothingToDo(before)
+	}
 	p.preview(plan)
 	if p.dryRun {
 		return p.view.Print(p.out, func() { fmt.Fprintf(a.Out, "%s would move; nothing was changed\n", prose.Plural(len(plan), "stream")) })
 	}
-	if len(plan) > 0 {
-		question := fmt.Sprintf("Make %s read-only at %s, and promote the standby %s?", prose.Plural(len(plan), "stream"), standby.SourceAddress, standby.TargetAddress)
-		if err := confirmCluster(c, p.protectedSide(ctx), question, *p.yes); err != nil {
-			return err
-		}
+	question := fmt.Sprintf("Make %s read-only at %s, and promote the standby %s?", prose.Plural(len(plan), "stream"), standby.SourceAddress, standby.TargetAddress)
+	if err := confirmCluster(c, p.protectedSide(ctx), question, *p.yes); err != nil {
+		return err
 	}
 	names, err := standby.Move(ctx, p.drain, func(step string) { fmt.Fprintln(a.Err, step) })
 	if err != nil {
@@ -102,12 +103,14 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 	p.setState(names, "promoted")
 	p.out.Missing = new(uint64(0))
 	return p.view.Print(p.out, func() {
-		if len(names) == 0 {
-			fmt.Fprintf(a.Out, "nothing to do: the standby has promoted %s already\n", prose.Plural(before, "stream"))
-			return
-		}
 		fmt.Fprintf(a.Out, "promoted %s at %s; no record and no ack is missing\n", prose.Plural(len(names), "stream"), standby.TargetAddress)
 		fmt.Fprintf(a.Out, "move your clients there; `tidewire mirror %s` in the other direction makes %s the standby\n", p.standby.asGiven(), standby.SourceAddress)
+	})
+}
+
+func (p *standbyPromotion) nothingToDo(promoted int) error {
+	return p.view.Print(p.out, func() {
+		fmt.Fprintf(p.target.App.Out, "nothing to do: %s has promoted %s already\n", p.target.Address(), prose.Plural(promoted, "stream"))
 	})
 }
 
@@ -121,9 +124,12 @@ func (p *standbyPromotion) protectedSide(ctx context.Context) *cli.Connection {
 
 func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	a := p.target.App
-	plan, err := standby.PlanFailover(ctx)
+	plan, before, err := standby.PlanFailover(ctx)
 	if err != nil {
 		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()), Todo: "check --to; `tidewire stream ls` shows the standby streams"}
+	}
+	if len(plan) == 0 {
+		return p.nothingToDo(before)
 	}
 	oldest := plan[0].Complete
 	for _, m := range plan {
@@ -210,7 +216,7 @@ func (p *standbyPromotion) preview(plan []mirror.Move) {
 		}
 		p.out.Streams, rows = append(p.out.Streams, j), append(rows, []string{m.Name, behind, state})
 	}
-	if len(plan) > 0 && p.view.Is(cli.FormatText) {
+	if p.view.Is(cli.FormatText) {
 		p.target.App.Headed(rows)
 	}
 }

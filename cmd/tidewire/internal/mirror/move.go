@@ -342,8 +342,8 @@ func (s *Standby) promoteAll(ctx context.Context, pairs []*Pair) (promoted []str
 	return promoted, err
 }
 
-// standbys returns the chosen standby streams of the target, without asking their source.
-func (s *Standby) standbys(ctx context.Context) (pairs []*Pair, err error) {
+// standbys returns the chosen standby streams of the target, without asking their source. It counts the promoted ones.
+func (s *Standby) standbys(ctx context.Context) (pairs []*Pair, promoted int, err error) {
 	all, _, err := s.Target.list(ctx, s.chooses)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		switch m := all[name].Mirror; {
@@ -353,27 +353,29 @@ func (s *Standby) standbys(ctx context.Context) (pairs []*Pair, err error) {
 			pairs = append(pairs, &Pair{Name: name, Target: all[name]})
 		case m != nil:
 			s.note("mirror "+name, "stream %s is a mirror, but no standby: `tidewire mirror promote %[1]s` promotes it", name)
+		case all[name].Fork != nil && all[name].ReadOnly == nil:
+			promoted++
 		}
 	}
-	return pairs, atTarget(err)
+	return pairs, promoted, atTarget(err)
 }
 
-// PlanFailover returns the streams that Failover would promote. It needs no Source. Errors: ErrNoStandby.
-func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, err error) {
-	pairs, err := s.standbys(ctx)
-	if err == nil && len(pairs) == 0 {
-		return nil, ErrNoStandby
+// PlanFailover is PlanMove for Failover. It needs no Source. Errors: ErrNoStandby.
+func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, promoted int, err error) {
+	pairs, promoted, err := s.standbys(ctx)
+	if err == nil && len(pairs)+promoted == 0 {
+		return nil, 0, ErrNoStandby
 	}
 	for _, p := range pairs {
 		plan = append(plan, moveOf(p))
 	}
-	return plan, err
+	return plan, promoted, err
 }
 
 // Failover promotes what the target has. It needs no Source.
 func (s *Standby) Failover(ctx context.Context) (promoted []string, err error) {
 	err = patiently(ctx, func() error {
-		pairs, err := s.standbys(ctx)
+		pairs, _, err := s.standbys(ctx)
 		if err != nil {
 			return err
 		}
