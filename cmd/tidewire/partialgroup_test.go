@@ -31,9 +31,10 @@ func TestGroupWithOffsetsInSomePartitions(t *testing.T) {
 	c.typing("consumers: {}").ok(applying("--prune", "--yes")...)
 	c.says("consumer ls", "app")
 
-	r := newCLI(t, clitest.StartNode(t, t.TempDir(), false)).run("mirror", "one", "--from", n.Addr().String(), "--once")
-	if !strings.Contains(r.out+r.err, "has an offset in only 1 of 2 partitions") {
-		t.Errorf("the mirror says %+v", r)
+	to := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	to.ok("mirror", "one", "--from", n.Addr().String(), "--once")
+	if shown := to.ok("consumer", "show", "app", "--json"); strings.Count(shown, `"partition":`) != 1 {
+		t.Errorf("the mirror has another group than its source: %s", shown)
 	}
 
 	c.typing("consumers: {app: {filter: one, from: next, expire: 1d}}").ok(applying("--yes")...)

@@ -67,7 +67,7 @@ func (b *broken) WireError(err error) *wire.Error {
 }
 
 func newServer(node Node, log *zap.Logger, metrics calls.Metrics) *Server {
-	return New(node, calls.NewGate(node, log, metrics), Services{Access: adminv1.UnimplementedAccessServiceServer{},
+	return New(node, calls.NewGate(node, log, metrics), Services{Access: adminv1.UnimplementedAccessServiceServer{}, Mirrors: adminv1.UnimplementedMirrorServiceServer{},
 		Quotas: adminv1.UnimplementedQuotaServiceServer{}, Backups: adminv1.UnimplementedBackupServiceServer{},
 		Log: logv1.UnimplementedLogServiceServer{}})
 }

@@ -110,7 +110,7 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 	v.yes.FlagFor(c, "context")
 	f.BoolVar(&v.once, "once", false, "copy what the source has, and exit; the copy stays a mirror")
 	f.IntVar(&v.replicas, "replicas", 0, "keep a new mirror on `N` nodes; default: 3, or all nodes if there are fewer")
-	f.DurationVar(&v.interval, "interval", time.Second, "how long to wait before asking the source for more; 200ms with --all or --streams")
+	f.DurationVar(&v.interval, "interval", time.Second, "pause before asking the source for more; 200ms with --all or --streams")
 	f.StringVar(&v.metrics, "metrics", "", "serve the lag for Prometheus at `ADDRESS`, without TLS")
 	v.target.CompleteStreams(c)
 	v.view = a.View(c, mirrorJSON{}, cli.FormatText, cli.FormatJSON)

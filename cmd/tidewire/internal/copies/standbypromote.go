@@ -39,7 +39,7 @@ func (p *standbyPromotion) flags(c *cobra.Command) {
 	f := c.Flags()
 	f.BoolVar(&p.sourceLost, "source-lost", false, "with --all or --streams: promote what the standby has, without asking the source")
 	f.BoolVar(&p.dryRun, "dry-run", false, "with --all or --streams: show what would be promoted, and change nothing")
-	f.DurationVar(&p.drain, "drain", 10*time.Second, "with --all or --streams: how long the consumers of the source may take to ack what they hold")
+	f.DurationVar(&p.drain, "drain", 10*time.Second, "in a planned move, how long consumers may take to ack what they hold")
 	f.BoolVar(&p.cancel, "cancel", false, "with --all or --streams: call off a move, so that the source takes writes again")
 	f.BoolVar(&p.targetLost, "target-lost", false, "with --cancel: do not ask the standby; you know that it was not promoted")
 	c.MarkFlagsMutuallyExclusive("source-lost", "from")
