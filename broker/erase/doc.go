@@ -23,11 +23,16 @@
 //	{"remove": "…", "soon": true}
 //	{"collect": {"id": "…", "below": 0}}
 //
+// Since format 21, a NATS work queue or interest stream marks what its own rules remove, so that a standby can tell that
+// from a purge:
+//
+//	{"remove": "…", "consumed": true}
+//
 // The log keeps these entries for a while. So they have digests of the key and of the words in the subject, not the words themselves.
 //
 // # Snapshot
 //
-//	{"erasures": [{"id": …}, …], "expire": true, "removed": "…", "soon": true, "removals": 4711}
+//	{"erasures": [{"id": …}, …], "expire": true, "removed": "…", "soon": true, "removals": 4711, "consumed": "…"}
 //
 // There is no snapshot if all fields are empty.
 package erase

@@ -30,6 +30,8 @@ type command struct {
 	Remove  offsets.Set `json:"remove,omitempty"`
 	Soon    bool        `json:"soon,omitempty"` // only with Remove
 	Collect *Erasure    `json:"collect,omitempty"`
+
+	Consumed bool `json:"consumed,omitempty"` // only with Remove
 }
 
 // Begin returns the command that begins an erasure. If there is one with this ID, it changes nothing.
@@ -48,9 +50,14 @@ func Expire() []byte { return encode(command{Expire: true}) }
 const mostRanges = 1 << 15
 
 // Remove returns the commands that remove records. With soon, the records also leave the disks without delay.
-func Remove(records offsets.Set, soon bool) (all [][]byte) {
-	for part := range slices.Chunk(records, mostRanges) {
-		all = append(all, encode(command{Remove: part, Soon: soon}))
+func Remove(records offsets.Set, soon bool) [][]byte { return removing(records, command{Soon: soon}) }
+
+// Consume is Remove for records that State.Consumed will have. Older versions cannot read these commands.
+func Consume(records offsets.Set) [][]byte { return removing(records, command{Consumed: true}) }
+
+func removing(records offsets.Set, c command) (all [][]byte) {
+	for c.Remove = range slices.Chunk(records, mostRanges) {
+		all = append(all, encode(c))
 	}
 	return all
 }
@@ -88,7 +95,15 @@ type State struct {
 	removed  offsets.Set
 	soon     bool
 	removals uint64
+	consumed offsets.Set
 }
+
+// mostConsumed is how many ranges State.Consumed has. Each removal copies them.
+const mostConsumed = 1 << 14
+
+// Consumed returns the records that Consume has removed, also after their erasure. It forgets the oldest ranges if other
+// records lie between too many.
+func (s *State) Consumed() offsets.Set { return s.consumed }
 
 // Removals returns a digest of all commands that have removed records by their offsets, and of the counted
 // erasures; 0 if there were none. A count would not do: after a recovery, other commands can reach the same one.
@@ -170,7 +185,10 @@ func (s *State) Change(data []byte) (Change, error) {
 		s.erasures = slices.Concat(s.erasures[:s.at(c.End)], s.erasures[s.at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
-		s.countRemoval(data)
+		if s.countRemoval(data); c.Consumed {
+			all := offsets.Union(s.consumed, c.Remove)
+			s.consumed = all[max(len(all)-mostConsumed, 0):]
+		}
 	case c.Collect != nil && s.at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]
@@ -185,6 +203,7 @@ type snapshot struct {
 	Removed  offsets.Set `json:"removed,omitempty"`
 	Soon     bool        `json:"soon,omitempty"`
 	Removals uint64      `json:"removals,omitempty"`
+	Consumed offsets.Set `json:"consumed,omitempty"`
 }
 
 // Snapshot returns the encoded state in one line, or nothing if there is nothing to say.
@@ -192,7 +211,7 @@ func (s *State) Snapshot() []byte {
 	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 && s.removals == 0 {
 		return nil
 	}
-	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.removals})
+	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.removals, s.consumed})
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat.
@@ -203,6 +222,6 @@ func (s *State) Restore(data []byte) error {
 			return err
 		}
 	}
-	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Removals}
+	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Removals, next.Consumed}
 	return nil
 }

@@ -19,6 +19,7 @@ type SavedPartition struct {
 	Next      string // the name of the last consumer; empty if no more follow
 	Withheld  bool
 	Removals  uint64
+	Consumed  []byte
 }
 
 // mostPageBytes ends a page that long ids of Kafka groups have enlarged.
@@ -37,6 +38,9 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 		page, err := c.engine.Saver.Save(ctx, st, partition, after)
 		if err != nil {
 			return out, err
+		}
+		if after == "" && len(page.Consumed) > 0 {
+			out.Consumed, _ = page.Consumed.MarshalText() // it cannot fail
 		}
 		for _, one := range page.Consumers {
 			if after = one.Name; scope.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {

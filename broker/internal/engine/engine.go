@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
 )
 
@@ -46,7 +47,8 @@ type Engine struct {
 // New returns the Engine of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, jb *upkeep.Jobs, pl *placement.Placer) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl}
-	en.Offsets, en.Saver, en.Redriver = kafkaoffsets.New(cs, ps, rs), saving.New(cs, ps, rs), redrive.New(cs, ps, rs)
+	en.Saver = saving.New(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
+	en.Offsets, en.Redriver = kafkaoffsets.New(cs, ps, rs), redrive.New(cs, ps, rs)
 	en.groups.all = en.newCoordinator()
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/saved"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // MirrorConsumers gives a partition of a mirror consumers of its source. Only removals are audited.
@@ -24,6 +25,9 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 		return nil, err
 	}
 	ask := &saving.Mirrored{Stream: st.ID, Partition: r.Partition, Compare: r.Compare, Names: r.SourceNames}
+	if err := ask.Consumed.UnmarshalText(r.Consumed); err != nil {
+		return nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumed is not valid: %v", err)}
+	}
 	if r.Etag != "" {
 		if r.Etag != st.ETag() && en.Catalog.Confirm(ctx) == nil {
 			st = cmp.Or(en.Catalog.State().Streams[st.ID], st)

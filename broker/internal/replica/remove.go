@@ -14,16 +14,28 @@ import (
 // Remove takes records from all readers, for good. It works only on the leader, and returns when a majority has stored that. The records leave the
 // disks with the next erasure that CollectRemoved begins; with soon, without delay.
 func (p *Partition) Remove(records offsets.Set, soon bool) error {
-	if len(records) == 0 {
+	return p.remove(erase.Remove(records, soon), cluster.FormatRemovals)
+}
+
+// Consume is Remove for records that a standby has to remove too; see erase.State.Consumed.
+func (p *Partition) Consume(records offsets.Set) error {
+	if p.replicas.Catalog.State().AllRead(cluster.FormatStandby) != nil {
+		return p.Remove(records, false)
+	}
+	return p.remove(erase.Consume(records), cluster.FormatStandby)
+}
+
+func (p *Partition) remove(commands [][]byte, format int) error {
+	if len(commands) == 0 {
 		return nil
 	}
 	if st := p.Stream(); st.Tiering != nil || p.Tiered() {
 		return ErrNoErasure(st)
 	}
-	if err := p.replicas.UseFormat(cluster.FormatRemovals); err != nil {
+	if err := p.replicas.UseFormat(format); err != nil {
 		return err
 	}
-	for _, command := range erase.Remove(records, soon) {
+	for _, command := range commands {
 		if err := p.Raft.Control(command); err != nil {
 			return err
 		}
@@ -60,6 +72,13 @@ func (e *Erasures) Removals() uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.state.Removals()
+}
+
+// Consumed is erase.State.Consumed.
+func (e *Erasures) Consumed() offsets.Set {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.Consumed()
 }
 
 // Unfinished reports whether an erasure has not ended, or removed records wait for one.

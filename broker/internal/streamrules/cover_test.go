@@ -71,6 +71,8 @@ func (l *memoryLog) FollowRemovals(tell func(offsets.Set)) func() {
 	return func() {}
 }
 
+func (l *memoryLog) Consume(records offsets.Set) error { return l.Remove(records) }
+
 func (l *memoryLog) Remove(records offsets.Set) error {
 	for _, r := range records {
 		clear(l.subjects[r.Start:r.End])

@@ -10,5 +10,8 @@
 // Whether a stream holds a record depends only on that record and on later ones. So the index can begin at any offset, and
 // is exact from there on. It begins where its first user needs it, and Cover extends it.
 //
+// A work queue or an interest stream marks what its rules remove. Its standby removes only that, and has no limits by size
+// or number until its promotion.
+//
 // Nothing is stored for a stream that no NATS client has set, except what a client removes: its other readers count in their own way.
 package streamrules

@@ -134,5 +134,33 @@ func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
 	if err != nil || len(gone) == 0 {
 		return err
 	}
-	return s.Remove(offsets.Of(gone...), s.log.Remove)
+	return s.remove(offsets.Of(gone...), s.store)
+}
+
+// Follow removes records from a standby stream that its source has consumed. sources are the sorted names of the consumers
+// there. The deletion of a consumer deletes nothing here, so its copy keeps its interest.
+func (s *Stream) Follow(records offsets.Set, sources []string) error {
+	r := s.Rules()
+	if !r.Follows() || len(records) == 0 {
+		return nil
+	}
+	others := slices.DeleteFunc(s.log.Consumers(), func(c Consumer) bool {
+		_, found := slices.BinarySearch(sources, c.Name)
+		return found
+	})
+	var kept offsets.Set
+	if r.Policy == Interest && len(others) > 0 {
+		if err := s.LookFrom(records[0].Start, func(x *subjectindex.Index) {
+			for _, some := range records {
+				for at := range x.In(some.Start, some.End) {
+					if needed(x, others, at) {
+						kept.Append(offsets.Range{Start: at, End: at + 1})
+					}
+				}
+			}
+		}); err != nil {
+			return err
+		}
+	}
+	return s.log.Consume(records.Without(kept))
 }

@@ -59,6 +59,8 @@ type Store interface {
 	Removes() bool
 	// Remove takes records from all readers.
 	Remove(records offsets.Set) error
+	// Consume is Remove, and has a standby of the stream remove the records too.
+	Consume(records offsets.Set) error
 	// MoveStart deletes the records below an offset. Consumers that have not finished them are told.
 	MoveStart(to uint64) error
 	// Free deletes the whole segments below oldest. No record was lost from lost on: those were removed.

@@ -41,6 +41,9 @@ func RulesOf(st *cluster.Stream) *Rules {
 	if st.Sealed {
 		r.limits, r.Markers = wire.Retention{}, 0
 	}
+	if r.Follows() { // the records arrive before their acks, so the limits would drop some that the source holds
+		r.limits.MaxRecords, r.limits.MaxBytes = 0, 0
+	}
 	return r
 }
 
@@ -52,9 +55,15 @@ func (r *Rules) Stores() bool {
 // Consumed reports whether records go when consumers have finished them.
 func (r *Rules) Consumed() bool { return r.Policy == WorkQueue || r.Policy == Interest }
 
+// Follows reports whether the source of a standby stream says which records it has consumed or its limits have dropped.
+func (r *Rules) Follows() bool { return r.Consumed() && r.stream.Standby() }
+
 // perSubject returns how many records of each subject the stream holds; 0: all. In a compacted stream, that is the number of its catalog
 // entry, which other clients can change too.
 func (r *Rules) perSubject() int {
+	if r.Follows() {
+		return 0
+	}
 	if r.stream.KeepLatest > 0 {
 		return int(r.stream.KeepLatest)
 	}

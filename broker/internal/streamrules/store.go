@@ -53,10 +53,12 @@ func (s *Stream) dropped(from uint64, aged bool) (d dropped, err error) {
 	return d, err
 }
 
-// save stores d. remove is Store.Remove, or does the same for a client.
+// save stores d. remove is Stream.store, or does the same for a client.
 func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
 	if start, _, _ := s.log.Bounds(); d.below > start {
-		err = s.log.MoveStart(d.below)
+		if err = s.log.MoveStart(d.below); err == nil && s.Rules().Consumed() { // a standby has no limits of its own
+			err = s.log.Consume(offsets.Set{{End: d.below}})
+		}
 	}
 	if err == nil {
 		err = remove(d.records)
@@ -67,6 +69,14 @@ func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
 		s.due = true
 	}
 	return err
+}
+
+// store removes records by the rules.
+func (s *Stream) store(records offsets.Set) error {
+	if s.Rules().Consumed() {
+		return s.log.Consume(records)
+	}
+	return s.log.Remove(records)
 }
 
 // StoreDropped stores all that the rules have dropped. The leader calls it before the rules change, and before records are erased.
@@ -85,11 +95,20 @@ func (s *Stream) storeDropped(from uint64) error {
 	if err != nil {
 		return err
 	}
-	return s.save(d, s.log.Remove)
+	return s.save(d, s.store)
 }
 
 // Remove has remove take records from the log, together with those that the rules have dropped.
 func (s *Stream) Remove(records offsets.Set, remove func(offsets.Set) error) error {
+	if s.Rules().Consumed() { // a standby does not follow what a client removes
+		if err := s.remove(nil, s.store); err != nil {
+			return err
+		}
+	}
+	return s.remove(records, remove)
+}
+
+func (s *Stream) remove(records offsets.Set, remove func(offsets.Set) error) error {
 	d, err := s.dropped(End, s.Rules().Markers > 0)
 	if err != nil {
 		return err
@@ -198,7 +217,7 @@ func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 		return err
 	}
 	if due {
-		if err := s.Remove(nil, s.log.Remove); err != nil {
+		if err := s.remove(nil, s.store); err != nil {
 			return err
 		}
 	}

@@ -393,7 +393,7 @@ func (s *Stream) drop(offset uint64) {
 // limit drops the oldest records of a stream that is beyond its limits by size and number.
 func (s *Stream) limit(r *Rules) {
 	for x := s.Index; !r.KeepsWhenFull() && r.exceeds(x.Seen, x.Bytes); {
-		s.counted = x.Oldest() + 1
+		s.counted, s.due = x.Oldest()+1, s.due || r.Consumed()
 		x.NoteDeleted(0, s.counted)
 		x.Hide(s.counted - 1)
 	}

@@ -118,6 +118,8 @@ func (l Log) Removes() bool {
 
 func (l Log) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
 
+func (l Log) Consume(records offsets.Set) error { return l.p.Consume(records) }
+
 func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }
 
 func (l Log) Free(lost, oldest uint64) error {

@@ -228,7 +228,10 @@ type MirroredConsumers struct {
 	// With compare: the names of all consumers that the partition has at the source.
 	SourceNames []string `protobuf:"bytes,6,rep,name=source_names,json=sourceNames,proto3" json:"source_names,omitempty"`
 	// With compare: a standby stream also drops its other consumers that have no expiry.
-	RemoveOthers  bool `protobuf:"varint,7,opt,name=remove_others,json=removeOthers,proto3" json:"remove_others,omitempty"`
+	RemoveOthers bool `protobuf:"varint,7,opt,name=remove_others,json=removeOthers,proto3" json:"remove_others,omitempty"`
+	// With compare: SavePartitionResponse.consumed. A standby stream removes these records. With interest retention, it keeps
+	// those that its other consumers wait for.
+	Consumed      []byte `protobuf:"bytes,8,opt,name=consumed,proto3" json:"consumed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -310,6 +313,13 @@ func (x *MirroredConsumers) GetRemoveOthers() bool {
 		return x.RemoveOthers
 	}
 	return false
+}
+
+func (x *MirroredConsumers) GetConsumed() []byte {
+	if x != nil {
+		return x.Consumed
+	}
+	return nil
 }
 
 type MirrorConsumersResponse struct {
@@ -702,7 +712,7 @@ const file_admin_v1_mirror_proto_rawDesc = "" +
 	"\x16MirrorConsumersRequest\x12D\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2$.tidewire.admin.v1.MirroredConsumersR\n" +
-	"partitions\"\xd5\x01\n" +
+	"partitions\"\xf1\x01\n" +
 	"\x11MirroredConsumers\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
@@ -710,7 +720,8 @@ const file_admin_v1_mirror_proto_rawDesc = "" +
 	"\tconsumers\x18\x04 \x03(\fR\tconsumers\x12\x18\n" +
 	"\acompare\x18\x05 \x01(\bR\acompare\x12!\n" +
 	"\fsource_names\x18\x06 \x03(\tR\vsourceNames\x12#\n" +
-	"\rremove_others\x18\a \x01(\bR\fremoveOthers\"\\\n" +
+	"\rremove_others\x18\a \x01(\bR\fremoveOthers\x12\x1a\n" +
+	"\bconsumed\x18\b \x01(\fR\bconsumed\"\\\n" +
 	"\x17MirrorConsumersResponse\x12A\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2!.tidewire.admin.v1.MirroredResultR\n" +

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 
@@ -13,8 +14,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/saved"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -29,8 +32,9 @@ type Mirrored struct {
 	Revision  *uint64  `json:",omitempty"` // that the stream must have
 	Consumers [][]byte `json:",omitempty"` // the client has passed MayRestore for each
 
-	Compare bool     `json:",omitempty"` // Names are all that the source has
-	Names   []string `json:",omitempty"`
+	Compare  bool        `json:",omitempty"` // Names are all that the source has
+	Names    []string    `json:",omitempty"`
+	Consumed offsets.Set `json:",omitempty"` // only with Compare; see Page
 	// Remove has consumers from Outcome.Others that the client may remove. The leader spares those with another scope by now.
 	Remove []Other `json:",omitempty"`
 }
@@ -133,7 +137,11 @@ func (m *mirroring) run() error {
 			m.out.Others = append(m.out.Others, Other{name, *uses, c.Config.Expire != 0})
 		}
 	}
-	return err
+	if err != nil || len(m.Consumed) == 0 || !streamrules.RulesOf(m.part.Stream()).Follows() {
+		return err
+	}
+	beyond := offsets.Set{{Start: m.part.High(), End: math.MaxUint64}} // after a promotion, other records get these offsets
+	return m.rulesOf(m.part).Follow(m.Consumed.Without(beyond).Without(m.part.Erasures.Consumed()), m.Names)
 }
 
 func (m *mirroring) remove(other Other) error {
@@ -166,6 +174,9 @@ func (m *mirroring) take(data []byte) error {
 		return nil
 	}
 	a, standby := consume.Of(m.part), m.part.Stream().Standby()
+	if standby && streamrules.RulesOf(m.part.Stream()).Follows() { // its segments end elsewhere than the source's, which is no loss
+		c.Floor = max(c.Floor, m.part.Start())
+	}
 	if c.Note != "" && !standby { // after the claim has ended, because the NATS front end may wait for that
 		defer m.consumers.OnConsumerChange(m.Stream, c.Name)
 	}

@@ -9,7 +9,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
 )
 
 // Saver saves and restores consumers at the leaders.
@@ -17,11 +19,12 @@ type Saver struct {
 	*env.Env
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
+	rulesOf   func(*replica.Partition) *streamrules.Stream
 }
 
 // New returns the Saver of a node.
-func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Saver {
-	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs}
+func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas, rulesOf func(*replica.Partition) *streamrules.Stream) *Saver {
+	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs, rulesOf: rulesOf}
 	peer.Handle(ps, peer.AskSave, s.saveHere)
 	peer.Handle(ps, peer.AskRestoreConsumer, s.restoreHere)
 	peer.Handle(ps, peer.AskMirrorConsumers, s.mirrorHere)
@@ -43,7 +46,8 @@ type saveRequest struct {
 type Page struct {
 	Consumers []Consumer
 	More      bool
-	Removals  uint64 // see erase.State.Revision
+	Removals  uint64      // see erase.State.Revision
+	Consumed  offsets.Set `json:",omitempty"` // see erase.State.Consumed; read before the consumers
 }
 
 // Consumer is a consumer in the encoding of package saved.
@@ -68,7 +72,7 @@ func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page Page, err err
 	if p.Confirm(ctx) != nil || s.consumers.CatchUp(ctx, r.Stamp) != nil || consume.Of(p).AwaitCatalog(ctx, "") != nil {
 		return page, p.NotLeader()
 	}
-	page.Removals = p.Erasures.Revision()
+	page.Removals, page.Consumed = p.Erasures.Revision(), p.Erasures.Consumed()
 	if p.Erasures.Unfinished() {
 		s.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
 	}

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -53,6 +54,7 @@ type savedPartition struct {
 	number    uint32
 	consumers map[string][]byte
 	removals  uint64
+	consumed  []byte // the records that a work queue or an interest stream has removed
 	err       error // they are not saved, or not restored
 }
 
@@ -107,6 +109,9 @@ func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *admin
 			}
 			p.consumers[one.Name] = data
 		}
+		if page.GetConsumed() != nil {
+			p.consumed = page.Consumed
+		}
 		if p.removals = page.GetRemovals(); page.GetWithheld() {
 			p.err = atSource(errWithheld)
 		}
@@ -134,6 +139,7 @@ type sentPartition struct {
 	sums     map[string][sha256.Size]byte
 	refused  map[string]string
 	compared time.Time
+	consumed []byte
 }
 
 // restoreMode says how thorough restorer.restore is.
@@ -219,9 +225,10 @@ func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts 
 		delete(last.refused, name)
 		parts[len(parts)-1].Consumers = append(parts[len(parts)-1].Consumers, data)
 	}
-	if last.sums = sums; last.compared.IsZero() {
+	if last.sums = sums; last.compared.IsZero() || p.target.Mirror.Standby && !bytes.Equal(p.consumed, last.consumed) {
 		part := add()
-		part.Compare, part.SourceNames, part.RemoveOthers, last.compared = true, names, mode == exactly, time.Now()
+		part.Compare, part.SourceNames, part.RemoveOthers, part.Consumed = true, names, mode == exactly, p.consumed
+		last.compared, last.consumed = cmp.Or(last.compared, time.Now()), p.consumed
 	}
 	return parts
 }

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// natsStandby is a NATS stream with the subjects jobs.>, and its standby.
+type natsStandby struct {
+	t        *testing.T
+	to       *site
+	from     string
+	js       jetstream.JetStream // of the source
+	stream   jetstream.Stream
+	consumer jetstream.Consumer
+}
+
+// newNATSStandby also creates a consumer of jobs.a, which gives up a message after one delivery.
+func newNATSStandby(t *testing.T, config jetstream.StreamConfig) *natsStandby {
+	t.Parallel()
+	source := newSite(t, "")
+	s := &natsStandby{t: t, to: newSite(t, ""), from: source.node.Addr().String(), js: source.jetStream("")}
+	config.Name, config.Subjects = "JOBS", []string{"jobs.>"}
+	s.stream = sure(s.js.CreateStream(t.Context(), config))
+	s.consumer = sure(s.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "a", FilterSubject: "jobs.a", MaxDeliver: 1}))
+	return s
+}
+
+// publish publishes a message for each letter, which ends its subject.
+func (s *natsStandby) publish(letters string) {
+	for _, letter := range letters {
+		sure(s.js.Publish(s.t.Context(), "jobs."+string(letter), nil))
+	}
+}
+
+func (s *natsStandby) next() jetstream.Msg { return sure(s.consumer.Next()) }
+
+func (s *natsStandby) ack() { s.check(s.next().DoubleAck(s.t.Context())) }
+
+func (s *natsStandby) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *natsStandby) mirror() { s.to.ok("mirror", "--all", "--from", s.from, "--once") }
+
+// holds checks the sequences at the target.
+func (s *natsStandby) holds(want ...uint64) {
+	s.t.Helper()
+	stream := sure(s.to.jetStream("").Stream(s.t.Context(), "JOBS"))
+	var got []uint64
+	for seq := range stream.CachedInfo().State.LastSeq {
+		if _, err := stream.GetMsg(s.t.Context(), seq+1); err == nil {
+			got = append(got, seq+1)
+		}
+	}
+	if count := stream.CachedInfo().State.Msgs; !slices.Equal(got, want) || count != uint64(len(want)) {
+		s.t.Fatalf("the target holds %v and counts %d, want %v", got, count, want)
+	}
+}
+
+func TestStandbyRemovesOnlyAckedJobs(t *testing.T) {
+	s := newNATSStandby(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy})
+	s.publish("aaabaacaa")
+	s.mirror()
+	s.next() // unacked
+	s.ack()
+	s.check(s.next().Nak()) // given up
+	s.check(s.stream.DeleteMsg(t.Context(), 5))
+	s.check(s.stream.Purge(t.Context(), jetstream.WithPurgeSubject("jobs.c")))
+	s.ack()
+	s.mirror()
+	s.holds(1, 3, 4, 5, 7, 8, 9)
+	s.ack()
+	s.check(s.stream.Purge(t.Context()))
+	s.to.ok("mirror", "promote", "--all", "--from", s.from, "--yes", "--drain", "1ms")
+	s.holds(1, 3, 4, 5, 7, 9)
+}
+
+// The standby gets more messages than its limits allow, before it learns that the source has removed some.
+func TestStandbyCountsNoAckedJobs(t *testing.T) {
+	for name, config := range map[string]jetstream.StreamConfig{
+		"max_msgs":             {MaxMsgs: 3},
+		"max_bytes":            {MaxBytes: 120},
+		"max_msgs_per_subject": {MaxMsgsPerSubject: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config.Retention = jetstream.WorkQueuePolicy
+			s := newNATSStandby(t, config)
+			s.publish("aaa")
+			s.mirror()
+			s.next()
+			s.ack()
+			s.ack()
+			s.publish("aa")
+			s.mirror()
+			s.holds(1, 4, 5)
+			s.publish("a") // the limit of the source drops 1
+			s.ack()
+			s.mirror()
+			s.holds(5, 6)
+		})
+	}
+}
+
+func TestStandbyFollowsInterest(t *testing.T) {
+	s := newNATSStandby(t, jetstream.StreamConfig{Retention: jetstream.InterestPolicy})
+	for _, name := range []string{"a", "b"} {
+		sure(s.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "also-" + name, FilterSubject: "jobs." + name}))
+	}
+	s.publish("aaabc")
+	s.mirror()
+	s.ack()
+	s.ack()
+	s.check(sure(sure(s.stream.Consumer(t.Context(), "also-a")).Next()).DoubleAck(t.Context()))
+	s.check(s.stream.DeleteConsumer(t.Context(), "also-b"))
+	s.mirror()
+	s.holds(2, 3, 4) // the standby still has also-b
+	s.to.ok("consumer", "rm", "JOBS.also-b", "--yes")
+	s.mirror()
+	s.holds(2, 3)
+}
