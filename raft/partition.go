@@ -151,6 +151,8 @@ type Pending struct {
 	Times *EntryTimes
 	// Buffer, if not nil, has the batch at the start of its Bytes. Enqueue then keeps it instead of a copy, and sets it to nil.
 	Buffer *LargeBuffer
+	// Refusal, if not nil, is the error of Enqueue, unless the batch was sent before.
+	Refusal error
 
 	Offset    storage.Offset // offset of the first record
 	Term      storage.Term   // leader epoch in which the batch was written

@@ -94,6 +94,9 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	if pend.Producer != 0 {
 		_, pend.sum, _ = firstBatch(b)
 		found, err := p.lookupLocked(pend, conditions)
+		if pend.Refusal != nil && errors.Is(err, ErrSequenceGap) {
+			return pend.Refusal
+		}
 		if conditions != nil && errors.Is(err, ErrSequenceGap) {
 			// The client learns of the duplicates in all its batches at once, not only of those in the first one.
 			if dup := p.duplicatesLocked(conditions.IDs, pend.Window); dup != nil {
@@ -110,6 +113,11 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		if err := p.duplicatesLocked(ids, pend.Window); err != nil {
 			return err
 		}
+	}
+	if pend.Refusal != nil {
+		return pend.Refusal
+	}
+	if conditions != nil {
 		if conditions.Key != 0 {
 			if waits, err := p.keyConditionLocked(pend, conditions, keys); waits || err != nil {
 				return err

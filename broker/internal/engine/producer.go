@@ -54,7 +54,7 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, err
 	}
 	st := en.LatestOf(part)
-	if err := closedError(st); err != nil {
+	if err := closedError(st); err != nil && (st.ReadOnly == nil || o.Producer == 0) { // it may repeat a batch that is stored
 		return nil, err
 	}
 	if v := st.MapVersion; o.MapVersion != v {
@@ -206,17 +206,15 @@ func expectExpiry(part *replica.Partition, raw []byte) error {
 func (p *Producer) Append(batch *Batch, encoded []byte) error {
 	p.part.Appending.RLock()
 	defer p.part.Appending.RUnlock()
-	return p.appendLocked(batch, encoded)
+	return p.appendLocked(batch, encoded, p.part.Stream())
 }
 
-// appendLocked is Append for a caller that holds Partition.Appending.
-func (p *Producer) appendLocked(batch *Batch, encoded []byte) error {
-	if p.part.Fenced() {
+// appendLocked is Append for a caller that holds Partition.Appending. It has got st under that lock, so drain misses no batch.
+func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *cluster.Stream) error {
+	if p.part.Fence.Load() > st.Revision {
 		return p.part.NotLeader()
 	}
-	if err := p.part.Stream().RefusesRecords(); err != nil { // under the lock, so that drain misses no batch
-		return err
-	}
+	batch.Refusal = st.RefusesRecords()
 	keyed := batch.If != nil && batch.If.Key != 0
 	err := p.enqueueLocked(batch, encoded)
 	switch {

@@ -52,11 +52,12 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 	}
 	lock.Lock()
 	defer lock.Unlock()
+	st := p.part.Stream() // a read-only stream refuses all or none
 	for i, pub := range all {
 		if size := len(batches[i]); size > wire.MaxBatch {
 			pub.memory = p.engine.Memory.LargeIn.Hold(size)
 		}
-		if err := p.appendLocked(&pub.Batch, batches[i]); err != nil {
+		if err := p.appendLocked(&pub.Batch, batches[i], st); err != nil {
 			pub.memory.Release()
 			return all[:i], err
 		}

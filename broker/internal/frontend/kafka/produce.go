@@ -197,6 +197,9 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 			}
 			continue
 		}
+		if part := s.producer.Partition(); part.Stream().ReadOnly != nil && part.Confirm(p.ctx) != nil {
+			err = part.NotLeader() // a later leader may have stored the batch
+		}
 		wait := engine.Congested(err)
 		if wait == 0 {
 			return p.explain(err, s.producer, st)
