@@ -317,7 +317,9 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	next := s.with(nil, st)
 	next.NextStream = max(s.NextStream, st.ID+1)
 	if next.NextGroup += uint64(spec.Partitions); st.Standby() {
-		next.expectReports(st, cmd.Now)
+		if next.expectReports(st, cmd.Now); next.Consumers != nil {
+			next.Consumers = next.Consumers.StandBy(st.ID)
+		}
 	}
 	return next, st, nil
 }

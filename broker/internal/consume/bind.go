@@ -91,6 +91,8 @@ func (a *Partition) stepLocked(name string) step {
 		}
 	case c.Definition == 0 && s.to.Yields(&c.Config, st.ForConsumers(), s.owns):
 		s.need = importing
+	case c.Definition == 0 && !s.owns && table.Stale(s.to, &c.Config, st.ID):
+		s.need = importing
 	case !s.owns:
 		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)
 	}

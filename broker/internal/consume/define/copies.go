@@ -49,10 +49,29 @@ func fromCopies(state *cluster.State, name string, all []streamCopies, unheard [
 			}
 		}
 	}
+	if old := staleFor(state, made[0], all); old != nil && len(made) == 1 {
+		next := old.Next()
+		next.Config, next.PausedUntil, next.Moves = made[0].Config, made[0].PausedUntil, append(next.Moves, made[0].Moves...)
+		return []*definitions.Consumer{next}
+	}
 	if len(made) > 1 || state.Consumers.Named(name) != nil {
 		return divide(state, made, owners)
 	}
 	return made
+}
+
+// staleFor returns the consumer that only needs the settings of c, whose copies come from promoted streams; or nil.
+func staleFor(state *cluster.State, c *definitions.Consumer, all []streamCopies) *definitions.Consumer {
+	old := state.Consumers.Reading(c.Name, all[0].stream.ForConsumers())
+	if old == nil || !definitions.SameRecords(&old.Config, &c.Config) {
+		return nil
+	}
+	for _, one := range all {
+		if !old.Reads(one.stream.ForConsumers()) || !state.Consumers.Stale(old, &c.Config, one.stream.ID) {
+			return nil
+		}
+	}
+	return old
 }
 
 // divide gives each stream to one of the consumers with a name. owners has the streams with new copies. It returns the new
