@@ -309,6 +309,18 @@ var grpcMatrix = map[string][]call{
 	}}, {"another", Admins, func(m *Matrix) proto.Message {
 		return &adminv1.RestoreConsumerRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
 	}}},
+	// These two answer for each partition; see TestMirrorCallsCheckEachStream.
+	"tidewire.admin.v1.MirrorService/SaveConsumers":   {{"", Clients, static(&adminv1.SaveConsumersRequest{})}},
+	"tidewire.admin.v1.MirrorService/MirrorConsumers": {{"", Clients, static(&adminv1.MirrorConsumersRequest{})}},
+	"tidewire.admin.v1.MirrorService/ReportMirrors": {
+		{"", Creators, static(&adminv1.ReportMirrorsRequest{Reports: []*adminv1.MirrorReport{{Name: "orders"}}})},
+		{"another", Admins, static(&adminv1.ReportMirrorsRequest{Reports: []*adminv1.MirrorReport{{Name: "secret"}}})},
+		{"no stream", Admins, static(&adminv1.ReportMirrorsRequest{Reports: []*adminv1.MirrorReport{{Name: "absent"}}})}},
+	"tidewire.admin.v1.MirrorService/SettleStream": {{"", Creators, func(m *Matrix) proto.Message {
+		return &adminv1.SettleStreamRequest{Id: m.Fresh().ID}
+	}}, {"another by number", Admins, func(m *Matrix) proto.Message {
+		return &adminv1.SettleStreamRequest{Id: m.Node.Catalog.State().Stream("secret").ID}
+	}}},
 	"tidewire.admin.v1.BackupService/AddCopy": {{"", Subscribers, func(m *Matrix) proto.Message {
 		return &adminv1.AddCopyRequest{Id: m.Node.Catalog.State().Stream("orders").ID}
 	}}},

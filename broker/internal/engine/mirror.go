@@ -56,6 +56,9 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 		ask.Consumers, taken = append(ask.Consumers, one.Encode()), append(taken, one)
 	}
 	got, err := en.Saver.Mirror(ctx, st, ask)
+	if err == nil && len(got.InTheWay) > 0 {
+		got, err = c.replaceMirrored(ctx, st, ask, got.InTheWay)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -69,6 +72,19 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 	out.Ahead = got.Ahead
 	out.Others, err = c.dropOthers(ctx, st, ask, got.Others, r.RemoveOthers)
 	return out, err
+}
+
+// replaceMirrored repeats a request, and lets the leader replace those consumers that the client may use.
+func (c *Caller) replaceMirrored(ctx context.Context, st *cluster.Stream, ask *saving.Mirrored, inTheWay []saving.Other) (saving.Outcome, error) {
+	ask.Replace = slices.DeleteFunc(inTheWay, func(o saving.Other) bool { return scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) != nil })
+	got, err := c.engine.Saver.Mirror(ctx, st, ask)
+	for _, o := range got.InTheWay {
+		if got.Refused == nil {
+			got.Refused = make(map[string]string)
+		}
+		got.Refused[o.Name] = "another consumer has its name here, and you may not use that one"
+	}
+	return got, err
 }
 
 // mirrorRest copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer in use.

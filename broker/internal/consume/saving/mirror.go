@@ -37,14 +37,17 @@ type Mirrored struct {
 	Consumed offsets.Set `json:",omitempty"` // only with Compare; see Page
 	// Remove has consumers from Outcome.Others that the client may remove. The leader spares those with another scope by now.
 	Remove []Other `json:",omitempty"`
+	// Replace has consumers from Outcome.InTheWay that the client may change.
+	Replace []Other `json:",omitempty"`
 }
 
 // Outcome answers Mirrored.
 type Outcome struct {
-	Refused map[string]string `json:",omitempty"` // by name
-	Ahead   []string          `json:",omitempty"`
-	Others  []Other           `json:",omitempty"`
-	Err     *wire.Error       `json:",omitempty"`
+	Refused  map[string]string `json:",omitempty"` // by name
+	Ahead    []string          `json:",omitempty"`
+	Others   []Other           `json:",omitempty"`
+	InTheWay []Other           `json:",omitempty"` // they have another scope than their copies, and stay as they are
+	Err      *wire.Error       `json:",omitempty"`
 }
 
 // Other is a consumer that the source lacks.
@@ -181,7 +184,9 @@ func (m *mirroring) take(data []byte) error {
 		defer m.consumers.OnConsumerChange(m.Stream, c.Name)
 	}
 	defer a.Claim(c.Name)()
-	switch has, _ := a.Saved(c.Name); {
+	switch has, uses := a.Saved(c.Name); {
+	case has != nil && !m.mayReplace(*uses, c):
+		return nil
 	case !a.Has(c.Name):
 		var outdated error
 		err = cmp.Or(a.Command(func(out *consumers.Commands) {
@@ -205,6 +210,19 @@ func (m *mirroring) take(data []byte) error {
 		return err
 	}
 	return a.Edit(c.Name, c.Follow) // also after a promotion, because the consumer has only its floor so far
+}
+
+// mayReplace reports whether the client may change the consumer with the name of c, which has the scope uses. If that is not
+// known, the outcome says so.
+func (m *mirroring) mayReplace(uses scope.Consumer, c *saved.Consumer) bool {
+	authorized := func(o Other) bool { return o.Name == c.Name && o.Scope.Equal(uses) }
+	if uses.Equal(*scopeOf(m.part.Stream(), c)) || slices.ContainsFunc(m.Replace, authorized) {
+		return true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.out.InTheWay = append(m.out.InTheWay, Other{Name: c.Name, Scope: uses})
+	return false
 }
 
 // merge adds the progress of c to a consumer that clients may use.

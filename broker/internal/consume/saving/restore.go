@@ -32,8 +32,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Con
 	if err := validRestored(c); err != nil {
 		return err
 	}
-	uses := consume.StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
-	if err := scope.Authorize(who.May, c.Name, nil, uses); err != nil || c.Note != "" {
+	if err := scope.Authorize(who.May, c.Name, nil, scopeOf(st, c)); err != nil || c.Note != "" {
 		return err
 	}
 	state := s.Catalog.State()
@@ -50,6 +49,10 @@ func (s *Saver) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Con
 		err = scope.Authorize(who.May, c.Name, consume.ScopeOf(&others[i]), nil)
 	}
 	return err
+}
+
+func scopeOf(st *cluster.Stream, c *saved.Consumer) *scope.Consumer {
+	return consume.StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 }
 
 func validRestored(c *saved.Consumer) error {
