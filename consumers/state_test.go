@@ -188,6 +188,22 @@ func TestLossesAndHolder(t *testing.T) {
 	}
 }
 
+// A partition that never had a consumer keeps its fence too.
+func TestFenceSurvivesSnapshot(t *testing.T) {
+	var s, restored State
+	var c Commands
+	c.Fence(300)
+	if err := errors.Join(s.Apply(c.Entries()[0]), restored.Restore(s.Snapshot())); err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprintf("%x %x %d", c.Entries()[0], s.Snapshot(), restored.Fence()); got != "010fac02 08000000ac02 300" {
+		t.Errorf("the command, the snapshot and the fence: %s", got)
+	}
+	if err := restored.Restore(nil); err != nil || restored.Fence() != 0 {
+		t.Errorf("an empty snapshot leaves the fence %d, %v", restored.Fence(), err)
+	}
+}
+
 func FuzzState(f *testing.F) {
 	var s State
 	var c Commands
@@ -231,6 +247,11 @@ func FuzzState(f *testing.F) {
 	}
 	f.Add([]byte{1}, noted.Snapshot())
 	c.Since("billing", 1000)
+	if err := noted.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{1}, noted.Snapshot())
+	c.Fence(300)
 	if err := noted.Apply(c.Entries()[0]); err != nil {
 		f.Fatal(err)
 	}

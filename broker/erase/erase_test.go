@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -83,5 +84,27 @@ func TestState(t *testing.T) {
 	var other State
 	if err := errors.Join(err, other.Apply(Remove(offsets.Of(8), false)[0])); err != nil || again.Removals() == 0 || again.Removals() == other.Removals() {
 		t.Errorf("after its erasure, a snapshot has the removals %d, and another removal gives %d: %v", again.Removals(), other.Removals(), err)
+	}
+}
+
+func TestConsumedOutlastsItsErasure(t *testing.T) {
+	var s State
+	apply := func(commands ...[]byte) {
+		for _, c := range commands {
+			if err := errors.Join(s.Apply(c), s.Restore(s.Snapshot())); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	apply(Consume(offsets.Of(1))[0], Remove(offsets.Of(2), false)[0], Collect("id", 1), End("id"))
+	if got := string(Consume(offsets.Of(1))[0]); got != `{"remove":"AQE","consumed":true}` || !slices.Equal(s.Consumed(), offsets.Of(1)) {
+		t.Errorf("%s leaves %v", got, s.Consumed())
+	}
+	var many offsets.Set
+	for i := range uint64(mostConsumed) {
+		many.Append(offsets.Range{Start: 3 + 2*i, End: 4 + 2*i})
+	}
+	if apply(Consume(many)...); !slices.Equal(s.Consumed(), many) {
+		t.Errorf("%d ranges from %v, want the newest", len(s.Consumed()), s.Consumed()[0])
 	}
 }

@@ -28,6 +28,42 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
+func TestExtends(t *testing.T) {
+	group := func() *Consumer {
+		return &Consumer{Name: "g", Config: wire.ConsumerConfig{Kind: wire.KindPositions}, Committed: true, Progress: Progress{Floor: 3, Metadata: "m"}}
+	}
+	for name, c := range map[string]struct {
+		of      func() *Consumer
+		change  func(*Consumer)
+		extends bool
+	}{
+		"the same":      {queue, func(*Consumer) {}, true},
+		"a new floor":   {queue, func(c *Consumer) { c.Floor, c.Done, c.Failures = 12, nil, nil }, true},
+		"a single ack":  {queue, func(c *Consumer) { c.Done = append(c.Done, consumers.Range{Start: 12, End: 13}) }, true},
+		"another delay": {queue, func(c *Consumer) { c.Failures[0].Due++ }, true},
+		"a new mark":    {queue, func(c *Consumer) { c.Mark = "n" }, true},
+		"a seek back":   {queue, func(c *Consumer) { c.Floor = 4 }, false},
+		"fewer acks":    {queue, func(c *Consumer) { c.Done = nil }, false},
+		"no failures":   {queue, func(c *Consumer) { c.Failures = nil }, false},
+		"new settings":  {queue, func(c *Consumer) { c.Config.MaxDeliveries++ }, false},
+		"a pause":       {queue, func(c *Consumer) { c.PausedUntil = 1 }, false},
+		"a commit":      {group, func(c *Consumer) { c.Floor, c.Group.Owner = 4, "o" }, true},
+		"new metadata":  {group, func(c *Consumer) { c.Metadata = "" }, true},
+		"a commit back": {group, func(c *Consumer) { c.Floor = 2 }, false},
+	} {
+		later := c.of()
+		if c.change(later); later.Extends(c.of()) != c.extends {
+			t.Errorf("%s: want %t", name, c.extends)
+		}
+		var commands consumers.Commands
+		state := c.of().state()
+		later.Follow(state.Consumer(later.Name), &commands)
+		if apply(state, &commands, later.Name); state.Consumer(later.Name).Floor != max(later.Floor, c.of().Floor) {
+			t.Errorf("%s: Follow leads to %+v", name, state.Consumer(later.Name))
+		}
+	}
+}
+
 func TestPieces(t *testing.T) {
 	want := queue()
 	for at := uint64(20); at < 60_000; at += 3 {
