@@ -27,6 +27,7 @@ var workloads = map[string]func(*trial){
 	"batches":   (*trial).batchWork,
 	"queue":     (*trial).queueWork,
 	"model":     (*trial).modelWork,
+	"readonly":  (*trial).readOnlyWork,
 	"kv":        (*trial).kvWork,
 	"grpc":      (*trial).grpcWork,
 	"http":      (*trial).httpWork,
