@@ -80,7 +80,7 @@ func (s *Snapshot) left(c *adminv1.Consumer) string {
 func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 	var idle []string
 	for _, c := range all {
-		if s.Unwatched[c.Name] && len(c.Members) == 0 {
+		if s.Unwatched[c.Name] && len(c.Members) == 0 && s.servedHere(c) != nil {
 			idle = append(idle, c.Name)
 		} else {
 			s.examineConsumer(found, c)
@@ -100,6 +100,14 @@ func Temporary(expire time.Duration) bool { return expire > 0 && expire <= aband
 // examineConsumer adds what is wrong with a consumer.
 func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	examineImported(found, c)
+	here := s.servedHere(c)
+	if here == nil {
+		if s.examineGivenUp(found, c); len(c.Members) > 0 { // a client reads a mirror
+			s.examineLost(found, c)
+		}
+		return
+	}
+	c = here
 	var own Findings
 	crashes := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
 	if Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !crashes { // it waits to expire, and nobody waits for its records
@@ -368,6 +376,9 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 			because("It keeps its settings, and reads any new stream that captures %s from the first record.", prose.SomeNames(c.Filters)).
 			do("See the streams:", "stream", "ls").
 			do("If the consumer is not needed any more, delete it:", "consumer", "rm", c.Name)
+		return
+	}
+	if s.servedHere(c) == nil {
 		return
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {

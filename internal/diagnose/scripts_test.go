@@ -24,6 +24,7 @@ var update = flag.Bool("update", false, "write the texts of the findings into th
 // questions with the answers that they must get:
 //
 //	? why [KIND NAME] => the kinds of the findings
+//	? state => the first line of why
 //	? can-stop NODE [few] => yes, no or never
 //	? wait => the kinds for whose end cluster status --wait waits
 //	? condition NODE => what the autopilot learns of the node
@@ -108,6 +109,8 @@ func ask(s *diagnose.Snapshot, words []string) (answer string, shown diagnose.Fi
 	switch words[0] {
 	case "wait":
 		return kinds(s.Why(diagnose.Target{}).Findings.Unsettling()), nil
+	case "state":
+		return s.Why(diagnose.Target{}).State, nil
 	case "at-risk":
 		return strconv.Itoa(s.AtRisk()), nil
 	case "condition":

@@ -39,6 +39,8 @@ type Snapshot struct {
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
 	Withheld  map[uint64]bool // the streams with consumers that the user may not see
+
+	Unmirrored []Unmirrored // ordered by name
 }
 
 // Node is a member of the cluster, with what it does at present.

@@ -129,7 +129,7 @@ func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 	readLately := a.SinceRead != nil && a.SinceRead.AsDuration() < lately
 	read := a.Subscriptions > 0 || len(st.Consumers) > 0 || s.Withheld[st.Id] || readLately
 	unknown := !st.led() || s.Unanswered || slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Activity == nil })
-	if read || unknown || a.Records == 0 || st.KeepLatest > 0 {
+	if read || unknown || a.Records == 0 || st.KeepLatest > 0 || st.servedElsewhere() {
 		return
 	}
 	level := levelNote // many streams are only there to be read later
@@ -156,7 +156,7 @@ func examineArrivals(found *Findings, st *Stream) {
 	switch a := st.Activity; {
 	case slices.ContainsFunc(*found, func(f Finding) bool { return f.Kind == "stream-silent" && f.About == st.About() }):
 		return
-	case !st.led() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
+	case !st.led() || st.Restoring || st.ReadOnly != nil || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
 		return
 	case a.SincePublished != nil:
 		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s for %s.", st.Name, prose.Roughly(a.SincePublished.AsDuration()))

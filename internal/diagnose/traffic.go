@@ -63,9 +63,10 @@ func (p *Publisher) RateAt(now time.Time) float64 {
 	return p.Rate * math.Exp(-max(now.Sub(p.Last), 0).Seconds()/PublisherWindow.Seconds())
 }
 
-// Interrupted reports whether an outage or a restore decides what the stream stores, instead of its publishers.
+// Interrupted reports whether an outage, a restore, a move or a mirror process decides what the stream stores, instead of its publishers.
 func (s *Snapshot) Interrupted(st *Stream) bool {
-	return st.Restoring && st.Mirror == nil || len(s.stopped(st)) > 0
+	restored := st.Restoring && st.Mirror == nil
+	return restored || st.ReadOnly != nil || mirrorTrouble(st.Mirror, s.Now) != "" || len(s.stopped(st)) > 0
 }
 
 // trafficOf combines the reports of the nodes. Its rates are those of the whole stream.

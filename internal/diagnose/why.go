@@ -30,7 +30,7 @@ func (s *Snapshot) examine(t Target) *Report {
 		s.whySubject(r, t.Name)
 	case KindConsumer:
 		if i := slices.IndexFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name }); i >= 0 {
-			r.State = s.describeConsumer(s.Consumers[i])
+			r.State = s.describeConsumer(s.Consumers[i]) + s.describeMirrors(s.streamsOf(s.Consumers[i])...)
 			s.examineConsumer(found, s.Consumers[i])
 			s.examineMembers(found, s.Consumers[i])
 			s.examineStreams(found, s.streamsOf(s.Consumers[i]))
@@ -71,6 +71,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 	s.examineReplication(&r.Findings, s.Streams)
 	examineMoves(&r.Findings, s.Streams)
 	s.examineCopying(&r.Findings)
+	s.examineMirrors(&r.Findings, s.Streams)
+	s.examineUnmirrored(&r.Findings)
 	s.examineConsumers(&r.Findings, s.Consumers)
 	r.Findings = append(r.Findings, s.ofKafkaGroups()...)
 	s.examineChurn(&r.Findings)
@@ -86,6 +88,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 	if s.Unanswered {
 		r.State += "; the consumers of partitions without a leader are not known"
 	}
+	r.State += s.describeMirrors(s.Streams...)
 }
 
 func (s *Snapshot) whyNode(r *Report, n *Node) {
@@ -114,7 +117,7 @@ func (s *Snapshot) whyStream(r *Report, name string) {
 	if st == nil {
 		return
 	}
-	r.State = st.describe(s.Withheld[st.Id])
+	r.State = st.describe(s.Withheld[st.Id]) + s.describeMirrors(st)
 	s.examineStreams(&r.Findings, []*Stream{st})
 	s.examineRetention(&r.Findings, st)
 	s.examineConsumers(&r.Findings, st.Consumers)
@@ -145,6 +148,7 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 	if len(readers) > 0 {
 		r.State = "goes to stream " + prose.SomeNames(names) + ", and to consumer " + prose.SomeNames(readers)
 	}
+	r.State += s.describeMirrors(streams...)
 }
 
 // explainUncaptured adds a subject or filter that no stream captures.
@@ -190,6 +194,7 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 		examineArrivals(found, st)
 	}
 	examineMoves(found, streams)
+	s.examineMirrors(found, streams)
 }
 
 // youMaySee follows a count that may be incomplete.

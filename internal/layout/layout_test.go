@@ -58,7 +58,7 @@ var rooms = map[string][]string{
 	"internal/kafkarecord":  {"proto/wire"},
 	"internal/definitions":  {"proto/wire"},
 	"internal/kafkatopic":   {"proto/wire"},
-	"internal/diagnose":     {"internal/units", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
+	"internal/diagnose":     {"internal/units", "cluster", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
 
 	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},
 }

@@ -90,6 +90,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalog, &l.info, v.sees)
+	l.Unmirrored = v.unmirrored()
 	l.Hide(v.hides)
 	activity.Streams = only(activity.Streams, v.seesActivity)
 	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalog.Streams[st.Id]) }

@@ -54,10 +54,17 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 
 // storeError returns what the viewer learns of an error of object storage, which may name any stream.
 func (v *viewer) storeError(text string) string {
-	if text != "" && len(only(v.catalog.Living(), v.sees)) < len(v.catalog.Living()) {
-		return "only a user who may see all streams gets it"
+	if text != "" && !v.seesAllStreams() {
+		return forAllStreams
 	}
 	return text
+}
+
+// forAllStreams replaces an error that may name a hidden stream.
+const forAllStreams = "only a user who may see all streams gets it"
+
+func (v *viewer) seesAllStreams() bool {
+	return len(only(v.catalog.Living(), v.sees)) == len(v.catalog.Living())
 }
 
 func (v *viewer) seesQuota(r diagnose.Reached) bool {

@@ -1,0 +1,43 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	acl "github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Mirrors sums up the mirrors and read-only streams that the caller may see; nil if there are none. It asks no other node.
+func Mirrors(ctx context.Context, s *Server) *diagnose.Mirrors {
+	catalog, sees := s.node.State(), s.sees(ctx)
+	var all []*adminv1.Stream
+	for _, st := range catalog.Living() {
+		if (st.Mirror != nil || st.ReadOnly != nil) && sees(st) {
+			all = append(all, new(adminv1.Stream))
+			describeRole(catalog, st, all[len(all)-1])
+		}
+	}
+	return diagnose.SumMirrors(all...)
+}
+
+// unmirrored returns the streams that a mirror process could not create, if the viewer would see a stream with that name.
+func (v *viewer) unmirrored() (all []diagnose.Unmirrored) {
+	for _, name := range slices.Sorted(maps.Keys(v.catalog.Mirrors)) {
+		r := v.catalog.Mirrors[name]
+		if r.Stream == 0 && v.sees(cmp.Or(v.catalog.Stream(name), &cluster.Stream{Name: name, Subjects: acl.NewSubjects(name, nil)})) {
+			all = append(all, diagnose.Unmirrored{Name: name, Problem: r.Problem, Heard: time.UnixMilli(r.Heard)})
+		}
+	}
+	if len(all) > 0 && !v.seesAllStreams() {
+		for i := range all {
+			all[i].Problem = forAllStreams // it may name the stream that is in the way
+		}
+	}
+	return all
+}
