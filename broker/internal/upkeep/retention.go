@@ -68,7 +68,7 @@ func sizeLimits(r wire.Retention) raft.Retention {
 
 func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 	keep.Records = p.OffsetsOfNewest(keep.Records)
-	_, err := p.Raft.RetainWith(keep, consume.Of(p).CountLost)
+	_, err := p.Raft.RetainWith(keep, lossCounter(p))
 	jb.retentionFailed(p, err)
 }
 
@@ -111,7 +111,7 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *cluster.Stream) {
 		kept--
 	}
 	if to > 0 {
-		consume.Of(p).CountLost(state.Chunks[0].First, to)
+		lossCounter(p)(state.Chunks[0].First, to)
 		if err := p.Raft.ControlToFree(tier.Delete(to)); err != nil {
 			jb.retentionFailed(p, err)
 			return
@@ -131,4 +131,13 @@ func (jb *Jobs) MarkAges() {
 			p.Raft.MarkAge(now, allowed)
 		}
 	}
+}
+
+// lossCounter returns the function that counts what consumers lose by a deletion. In a standby or a read-only stream they
+// lose nothing, because their clients get the records from another cluster.
+func lossCounter(p *replica.Partition) func(from, to storage.Offset) {
+	if st := p.Stream(); st.Standby() || st.Frozen() {
+		return func(_, _ storage.Offset) {}
+	}
+	return consume.Of(p).CountLost
 }

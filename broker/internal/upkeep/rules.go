@@ -40,7 +40,7 @@ func (jb *Jobs) MoveStart(p *replica.Partition, to uint64) error {
 	if st := jb.Catalog.State().Streams[p.Stream().ID]; st == nil || st.Retention != p.Stream().Retention { // p takes over an update a moment later
 		return errMayNotDelete
 	}
-	consume.Of(p).CountLost(p.Raft.LocalStart(), storage.Offset(to))
+	lossCounter(p)(p.Raft.LocalStart(), storage.Offset(to))
 	return p.Raft.DeleteBelow(storage.Offset(to))
 }
 
