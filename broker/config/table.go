@@ -113,6 +113,9 @@ var table = finish([]Setting{
 			"`tidewire token create --node` makes one"},
 	{Key: "replace", Kind: Count, Max: 1 << 32, field: func(c *Config) any { return &c.Replace },
 		Doc: "number of the `NODE` that this node replaces after a lost disk, 0 for none. A node that has already joined ignores this"},
+	{Key: "cluster.name", Kind: Text, None: true, field: func(c *Config) any { return &c.ClusterName },
+		Doc: "`NAME` of the cluster in the console's header, such as frankfurt. Give every node the same one. " +
+			"Without it, the console shows the first eight digits of the cluster's id"},
 	{Key: "cluster.secret", Kind: Text, None: true, Secret: true, field: func(c *Config) any { return &c.Secret },
 		Doc: "secret of at least 16 characters that all nodes of a cluster share. Each node proves to the others that it knows the secret. " +
 			"Without a secret, a node accepts no other node"},

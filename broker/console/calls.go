@@ -2,9 +2,12 @@ package console
 
 import (
 	"context"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -56,7 +59,7 @@ func (c *Console) allCalls() map[string]call {
 	}
 }
 
-// session tells the page who the user is, and what the console may do.
+// session tells the page who the user is, what the console may do, and which cluster this is.
 type session struct {
 	Who      string `json:"who"`    // empty in a node without certificates
 	Method   string `json:"method"` // none, certificate or token
@@ -64,6 +67,10 @@ type session struct {
 	Server   string `json:"server"`
 	Node     uint64 `json:"node"`
 	Version  string `json:"version"`
+
+	Cluster       string            `json:"cluster"`
+	Mirrors       *diagnose.Mirrors `json:"mirrors"`       // nil: no stream is a mirror or read-only
+	MirrorTrouble string            `json:"mirrorTrouble"` // the kind of the most serious finding about them
 }
 
 func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*session, error) {
@@ -71,8 +78,9 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	if err != nil {
 		return nil, err
 	}
-	id, settings := calls.Caller(ctx), c.node.Settings()
-	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version}, nil
+	id, settings, mirrors := calls.Caller(ctx), c.node.Settings(), admin.Mirrors(ctx, c.admin)
+	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version,
+		Cluster: settings.Cluster, Mirrors: mirrors, MirrorTrouble: mirrors.Trouble(time.Now())}, nil
 }
 
 // mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing, so it is allowed.

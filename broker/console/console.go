@@ -41,6 +41,7 @@ type Settings struct {
 	TLS      bool     // the node has certificates
 	Hosts    []string // names under which a node without certificates serves it, in addition to IP addresses and localhost
 	Server   string   // address of the node for clients, for the command lines that the console shows
+	Cluster  string   // name of the cluster, for people
 }
 
 // Console implements web.Console.

@@ -66,6 +66,8 @@ type Config struct {
 	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves the console and the HTTP API.
 	// It always serves them under IP addresses, localhost, and the names in Address, AdminAddress, Advertise and ExternalAdvertise. Default: none.
 	ConsoleHosts string
+	// ClusterName is the name of the cluster in the console's header. Default: the first eight digits of the cluster's id.
+	ClusterName string
 	// HTTPOff turns off the HTTP API at /v1, with which clients publish, read and use keys.
 	HTTPOff bool
 	// HTTPOrigins are the origins, separated by commas, whose pages may use the HTTP API in a browser: "https://shop.example.org". Default: none.

@@ -38,7 +38,7 @@ func (c consoleNode) Transit(conn net.Conn, authorization []string) *memory.Acco
 func (c consoleNode) Settings() console.Settings {
 	cfg := c.manager.Config()
 	return console.Settings{Off: cfg.ConsoleMode == env.ConsoleOff, Writable: cfg.ConsoleMode == env.ConsoleWrite, TLS: c.manager.Certs != nil,
-		Hosts: c.manager.Hosts(), Server: c.manager.Address}
+		Hosts: c.manager.Hosts(), Server: c.manager.Address, Cluster: cmp.Or(cfg.ClusterName, c.manager.Identity.ClusterHex[:8])}
 }
 
 // Memory implements memory.Node.

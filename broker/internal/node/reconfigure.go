@@ -13,6 +13,7 @@ var reloadable = map[string]bool{
 	"Dev":                 true,
 	"ConsoleMode":         true,
 	"ConsoleHosts":        true,
+	"ClusterName":         true,
 	"HTTPOff":             true,
 	"HTTPOrigins":         true,
 	"MaxConnections":      true,

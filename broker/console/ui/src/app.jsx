@@ -15,8 +15,10 @@ import { Stream } from './pages/stream.jsx'
 import { EditStream, NewStream } from './pages/streamform.jsx'
 import { Streams } from './pages/streams.jsx'
 import { Keys } from './parts/keys.jsx'
+import { Role } from './parts/mirrors.jsx'
 import { Failure, Page } from './parts/page.jsx'
 import { Paused, usePoll } from './poll.js'
+import { printable } from './printable.js'
 import { href, useRoute } from './route.js'
 import { Session } from './session.js'
 import { useTheme } from './theme.js'
@@ -62,7 +64,10 @@ export function App() {
     <Session.Provider value={user}>
       <header>
         <button class="skip" onClick={() => document.querySelector('h1')?.focus()}>Skip to the content</button>
-        <span class="brand"><img src="/console/icon.svg" alt="" width="24" height="24" />Tidewire</span>
+        <span class="brand">
+          <img src="/console/icon.svg" alt="" width="24" height="24" />
+          <span>Tidewire{user?.cluster && <small title={`Cluster ${printable(user.cluster)}`}>{printable(user.cluster)}</small>}</span>
+        </span>
         {user && (
           <nav aria-label="Sections">
             {sections.map(({ page, label }) => <a href={href(page)} aria-current={page === (shown?.section ?? route.page) ? 'page' : undefined}>{label}</a>)}
@@ -78,6 +83,7 @@ export function App() {
           </select>
           {user?.method === 'token' && <button onClick={() => become('')}>Sign out</button>}
         </div>
+        {user && <Role {...user} />}
       </header>
       <main>
         {refusal && <SignIn error={refusal.hadToken && refusal.error} onToken={become} />}

@@ -4,6 +4,7 @@ import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { ConsumerTable } from '../parts/consumertable.jsx'
+import { RoleFindings, roleFacts } from '../parts/mirrors.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
@@ -57,11 +58,13 @@ export function Stream({ params: { name = '' } }) {
       <Loaded from={got}>
         {({ stream, look, rates }) => (
           <>
-            {stream.restoring && <p class="notice warning">The stream is being restored from a backup, and takes no publishes.</p>}
+            {(stream.mirror || stream.readOnly) && <RoleFindings name={name} />}
+            {stream.restoring && !stream.mirror && <p class="notice warning">The stream is being restored from a backup, and takes no publishes.</p>}
             <div class="charts">
               <div class="card">
                 <Facts of={[
                   ['Subjects', <code>{stream.subjects.join(' ')}</code>],
+                  ...roleFacts(stream),
                   ['Records', count(look.records)],
                   ['Size', size(look.bytes)],
                   stream.tiering && ['In object storage', size(look.archived)],

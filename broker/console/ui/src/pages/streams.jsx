@@ -2,6 +2,7 @@ import { useMemo, useState } from 'preact/hooks'
 import { listStreams } from '../api.js'
 import { count, counted, rate, size } from '../format.js'
 import { Command } from '../parts/command.jsx'
+import { RoleBadge } from '../parts/mirrors.jsx'
 import { Badge, Field, Loaded, Page } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
@@ -13,7 +14,7 @@ const columns = [
     title: 'Name',
     class: 'name',
     sort: (s) => s.name,
-    cell: (s) => <><a href={href('stream', { name: s.name })}>{s.name}</a>{s.leaderless > 0 && <> <Badge level="problem">{s.leaderless} without a leader</Badge></>}</>,
+    cell: (s) => <><a href={href('stream', { name: s.name })}>{s.name}</a><RoleBadge {...s} />{s.leaderless > 0 && <> <Badge level="problem">{s.leaderless} without a leader</Badge></>}</>,
   },
   numbers('Records', (s) => s.records, count),
   numbers('In', (s) => s.rate, rate),
