@@ -214,6 +214,11 @@ func (c *collector) collectState(emit emitter, s *State) {
 			emit(partitionLag, float64(l.Records), l.Stream, l.Consumer, strconv.Itoa(l.Partition))
 		}
 	}
+	if c.cfg.Mirrors != nil {
+		for stream, complete := range c.cfg.Mirrors() {
+			emit(mirrorComplete, float64(complete)/1000, stream)
+		}
+	}
 	for _, b := range s.Backlogs {
 		emit(consumerLeft, float64(b.Records), b.Stream, b.Consumer)
 		age := 0.0

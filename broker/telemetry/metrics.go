@@ -32,6 +32,8 @@ type Config struct {
 	BulkWait func() time.Duration
 	// PartitionLags returns the largest consumer lags by partition, in the same way. nil: there are none.
 	PartitionLags func() []PartitionLag
+	// Mirrors returns up to which Unix time in ms each mirror is complete, by label, in the same way. nil: there are none.
+	Mirrors func() map[string]int64
 	// Failures returns the counts of failures, in the same way. nil: there are none.
 	Failures func() map[Failure]uint64
 }

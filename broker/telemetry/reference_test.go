@@ -48,6 +48,7 @@ func TestCatalogue(t *testing.T) {
 	}})
 	m.cfg.Failures = func() map[Failure]uint64 { return map[Failure]uint64{{"refused", "AUTH", "http", ""}: 1} }
 	m.cfg.PartitionLags = func() []PartitionLag { return []PartitionLag{{"s", "c", 0, 1}} }
+	m.cfg.Mirrors = func() map[string]int64 { return map[string]int64{"s": 1} }
 	m.Stream("s").acks.observe(1)
 	m.HTTP("/", 200)
 	m.Call("/tidewire.admin.v1.NodeService/GetNode", codes.OK)

@@ -105,6 +105,29 @@ groups:
           summary: "the last complete backup is {{ $value | humanizeDuration }} old"
           description: "`tidewire backup create` fails or does not run. Run it by hand to see why."
           runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirebackupold
+      # The value of the next two alerts is the time up to which all mirrors of the cluster are complete.
+      - record: cluster:tidewire_mirror_complete_timestamp_seconds:min
+        expr: min by (job, namespace) (max by (job, namespace, stream) (tidewire_mirror_complete_timestamp_seconds))
+      # The finding has already waited for 45 seconds.
+      - alert: TidewireMirrorStopped
+        expr: |-
+          cluster:tidewire_mirror_complete_timestamp_seconds:min
+          and on (job, namespace) cluster:tidewire_findings:max{kind="mirror-stopped", level="problem"}
+        labels: {severity: critical}
+        annotations:
+          summary: "the mirror process of the standby {{ $labels.job }} has stopped: {{ if $value }}complete up to {{ $value | humanizeTimestamp }}{{ else }}a first copy is not complete{{ end }}"
+          description: "Start `tidewire mirror` again. `tidewire why` names the streams."
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiremirrorstopped
+      - alert: TidewireMirrorBehind
+        expr: |-
+          cluster:tidewire_mirror_complete_timestamp_seconds:min
+          and on (job, namespace) cluster:tidewire_findings:max{kind=~"mirror-behind|mirror-stopped", level="warning"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "mirrors in {{ $labels.job }} are behind their source: {{ if $value }}complete up to {{ $value | humanizeTimestamp }}{{ else }}a first copy is not complete{{ end }}"
+          description: "`tidewire why` names the streams, and quotes the error of the mirror process."
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiremirrorbehind
       - alert: TidewirePanics
         expr: increase(tidewire_panics_total[15m]) > 0 or increase(tidewire_rpc_panics_total[15m]) > 0
         labels: {severity: warning}
@@ -120,7 +143,7 @@ groups:
             kind!~"disk-full|disk-filling|disk-hangs|disk-slow|records-damaged",
             kind!~"stream-slow|node-overloaded|consumer-lost|consumer-losing|consumer-behind|consumer-absent|consumer-stuck|consumer-full",
             kind!~"client-refused|clients-lost|topic-missing|memory-exhausted|node-restarting|node-flapping|consumer-dead-letters|consumer-failing|consumer-rebalancing",
-            kind!~"consumer-dropping",
+            kind!~"consumer-dropping|mirror-stopped|mirror-behind",
           }
       - alert: TidewireProblem
         expr: cluster:tidewire_findings:other{level="problem"}

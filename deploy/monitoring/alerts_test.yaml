@@ -1,4 +1,4 @@
-# Tests of alerts.yaml, for `promtool test rules`. They look only at which alerts fire, not at their texts.
+# Tests of alerts.yaml, for `promtool test rules`. They look at which alerts fire, and only at a text that has a time.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
@@ -80,6 +80,35 @@ tests:
           - {labels: '{alertname="TidewireJobsDropped", severity="critical", about="consumer h"}', value: 1}
           - {labels: '{alertname="TidewireProblem", severity="critical", about="node 1"}', value: 1}
           - {labels: '{alertname="TidewireWarning", severity="warning", about="cluster"}', value: 1}
+
+  # Instance b has an old catalog. The standby's process dies after 10 minutes, and that of another cluster falls behind.
+  - name: mirrors
+    interval: 1m
+    input_series:
+      - {series: 'up{job="tidewire", instance="a"}', values: '1x30'}
+      - {series: 'tidewire_mirror_complete_timestamp_seconds{job="tidewire", instance="a", stream="orders"}', values: '50590x30'}
+      - {series: 'tidewire_mirror_complete_timestamp_seconds{job="tidewire", instance="a", stream="clicks"}', values: '50595x30'}
+      - {series: 'tidewire_mirror_complete_timestamp_seconds{job="tidewire", instance="b", stream="orders"}', values: '100x30'}
+      - {series: 'tidewire_consumer_oldest_seconds{job="tidewire", instance="a", stream="orders", consumer="billing"}', values: '9000+60x30'}
+      - {series: 'tidewire_findings{job="tidewire", instance="a", level="problem", kind="mirror-stopped", about="cluster"}', values: '_x10 1x20'}
+      - {series: 'tidewire_mirror_complete_timestamp_seconds{job="other", instance="c", stream="orders"}', values: '0x30'}
+      - {series: 'tidewire_findings{job="other", instance="c", level="warning", kind="mirror-behind", about="cluster"}', values: '_x10 1x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS', eval_time: 9m, exp_samples: []}
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="TidewireMirrorStopped", job="tidewire"}', value: 1}
+          - {labels: '{alertname="TidewireMirrorBehind", job="other"}', value: 1}
+    alert_rule_test:
+      - alertname: TidewireMirrorStopped
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: tidewire, severity: critical}
+            exp_annotations:
+              summary: "the mirror process of the standby tidewire has stopped: complete up to 1970-01-01 14:03:10 +0000 UTC"
+              description: "Start `tidewire mirror` again. `tidewire why` names the streams."
+              runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiremirrorstopped
 
   - name: troubles for which the nodes have no finding
     interval: 1m

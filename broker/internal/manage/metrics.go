@@ -30,6 +30,7 @@ func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry
 		WAL:      func() storage.WALStats { return manager().disk.WAL.Stats() },
 		BulkWait: nodeEnv.Bulk.Waited,
 		Failures: func() map[telemetry.Failure]uint64 { return manager().measureFailures() },
+		Mirrors:  func() map[string]int64 { return manager().measureMirrors() },
 		PartitionLags: func() []telemetry.PartitionLag {
 			return *cmp.Or(manager().consumers.PartitionLags.Load(), new([]telemetry.PartitionLag))
 		},
@@ -45,6 +46,24 @@ func (mg *Manager) measureFailures() map[telemetry.Failure]uint64 {
 		all[telemetry.Failure(labels)] = total
 	}
 	return all
+}
+
+func (mg *Manager) measureMirrors() map[string]int64 {
+	state, complete := mg.Catalog.State(), make(map[string]int64)
+	for _, st := range state.Living() {
+		r, reported := state.MirrorReport(st)
+		if !reported && !st.Standby() {
+			continue
+		}
+		label := st.Name
+		if len(complete) >= mg.Config().MetricStreams {
+			label = telemetry.OtherStreams
+		}
+		if oldest, has := complete[label]; !has || r.Complete < oldest {
+			complete[label] = r.Complete
+		}
+	}
+	return complete
 }
 
 // webConfig is what the node serves over HTTP.
