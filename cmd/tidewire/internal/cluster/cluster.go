@@ -51,6 +51,8 @@ type clusterJSON struct {
 	Left        moves.WorkJSON `json:"left" doc:"what is left to move, including what has not begun yet"`
 
 	DataFormat *dataFormatJSON `json:"data_format,omitempty" doc:"the data format, and whether a rollback is possible; missing if the node that was asked is too old to tell"`
+
+	Mirrors *diagnose.Mirrors `json:"mirrors,omitempty" doc:"the streams that are mirrors or read-only; missing if there are none"`
 }
 
 // stable reports whether there is no problem, nothing moves and no node is leaving.
@@ -148,7 +150,11 @@ func clusterStatus(ctx context.Context, cn *cli.Connection, findings bool) (j cl
 			return err
 		}
 		moving, err := moves.ListMoves(ctx, conn, &adminv1.ListMovesRequest{})
-		j = toClusterJSON(got.Cluster, moving)
+		if j = toClusterJSON(got.Cluster, moving); findings && err == nil {
+			// The state of the nodes is worth showing even if the user may not list streams.
+			streams, _, _ := cli.ListStreams(ctx, adminv1.NewStreamServiceClient(conn), &adminv1.ListStreamsRequest{})
+			j.Mirrors = diagnose.SumMirrors(streams...)
+		}
 		return err
 	})
 	return j, err
@@ -189,7 +195,11 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 	case len(c.Findings) > 0:
 		state += ", " + c.Findings.Summary()
 	}
-	fmt.Fprintf(a.Out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, prose.Plural(len(c.Nodes), "node"), state)
+	fmt.Fprintf(a.Out, "cluster %s: %d of %s up, %s\n", c.ID, up, prose.Plural(len(c.Nodes), "node"), state)
+	if m := c.Mirrors; m != nil {
+		fmt.Fprintf(a.Out, "%s: %s\n", prose.Plural(m.Streams+m.ReadOnly, "stream"), m.Describe(time.Now()))
+	}
+	fmt.Fprintln(a.Out)
 	head := []string{"NODE", "ADDRESS", "STATE", "CATALOG", "LEADS", "PARTITIONS", "LAG", "DISK FREE"}
 	zones := slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.Zone != "" })
 	if zones {

@@ -34,7 +34,13 @@ type StreamJSON struct {
 	PerSubject int64           `json:"max_msgs_per_subject,omitempty" doc:"the stream is not compacted, and a NATS client has limited it to this many of the newest records of each subject"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
 	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have acked, and the field records counts them until their segment is deleted"`
-	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
+	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes"`
+	Standby    bool            `json:"standby,omitempty" doc:"the mirror is a standby stream: it also follows the settings and consumers of its source"`
+	Complete   *time.Time      `json:"complete_up_to,omitempty" doc:"the mirror has all that its source had at this time; missing if that is not known"`
+	Reported   *time.Time      `json:"mirror_reported_at,omitempty" doc:"when the mirror process has last reported, which it does every 10 seconds"`
+	Problem    string          `json:"mirror_problem,omitempty" doc:"why the mirror falls behind, as that process has said"`
+	ReadOnly   bool            `json:"read_only,omitempty" doc:"the stream takes no records, because it moves to another cluster"`
+	MovesTo    string          `json:"moves_to,omitempty" doc:"that cluster"`
 	Sealed     bool            `json:"sealed,omitempty" doc:"the stream takes no more records, and its subjects and limits cannot change"`
 	Former     []string        `json:"former_subjects,omitempty" doc:"subject filters that the stream has captured before; it may still have such records"`
 	TierAfter  float64         `json:"tier_after_s,omitempty" doc:"records that are older move to object storage, in seconds"`
@@ -123,6 +129,19 @@ func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	j.PerSubject = PerSubject(s)
 }
 
+// SetRole fills in whether the stream is a mirror, or moves to another cluster. s may be nil.
+func (j *StreamJSON) SetRole(s *adminv1.Stream) {
+	m := s.GetMirror()
+	j.MirrorOf, j.Standby, j.Problem = m.GetSource(), m.GetStandby(), m.GetProblem()
+	j.ReadOnly, j.MovesTo = s.GetReadOnly() != nil, s.GetReadOnly().GetMovesTo()
+	if t := m.GetCompleteTime(); t != nil {
+		j.Complete = prose.TimeOf(t.AsTime())
+	}
+	if t := m.GetReportTime(); t != nil {
+		j.Reported = prose.TimeOf(t.AsTime())
+	}
+}
+
 // SettingFacts returns a label and a sentence for each setting that is set, except for retention and tiering.
 func (j *StreamJSON) SettingFacts() (facts [][]string) {
 	if j.NATSName != "" {
@@ -154,11 +173,9 @@ func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
 	if got == nil {
 		return
 	}
-	st.Restoring = got.GetRestoring()
+	st.Restoring = got.GetRestoring() && got.GetMirror() == nil
 	st.Sealed, st.Former, st.Finished = got.GetSealed(), got.GetFormerSubjects(), got.GetRemovesFinished()
-	if m := got.GetMirror(); m != nil {
-		st.MirrorOf, st.Restoring = m.Source, false
-	}
+	st.SetRole(got)
 	st.SetTiering(got)
 	st.SetSettings(got)
 	for i, p := range got.GetPartitionStates() {

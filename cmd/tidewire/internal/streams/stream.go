@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +15,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -90,6 +93,7 @@ func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.Vi
 		st := streamops.ToJSON(&streams[i])
 		st.Finished = described[st.ID].GetRemovesFinished()
 		st.SetSettings(described[st.ID])
+		st.SetRole(described[st.ID])
 		out = append(out, st)
 	}
 	return v.Print(out, func() {
@@ -118,6 +122,10 @@ func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, w
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
 	}
+	roles := diagnose.SumMirrors(slices.Collect(maps.Values(described))...) != nil
+	if roles {
+		rows[0] = append(rows[0], "ROLE")
+	}
 	for i := range streams {
 		st, more := &streams[i], described[streams[i].ID]
 		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st),
@@ -125,6 +133,9 @@ func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, w
 				streamops.OfEachSubject(streamops.PerSubject(more))}
 		if wide {
 			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))
+		}
+		if roles {
+			row = append(row, prose.OrDash(diagnose.SumMirrors(more).Describe(time.Now())))
 		}
 		rows = append(rows, row)
 	}

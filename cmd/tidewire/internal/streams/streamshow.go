@@ -100,9 +100,7 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 		facts = slices.Insert(facts, 2, []string{"captured before", strings.Join(j.Former, " ")})
 	}
 	facts = append(facts, j.SettingFacts()...)
-	if j.MirrorOf != "" {
-		facts = append(facts, []string{"mirror of", j.MirrorOf + "; it takes no publishes until `tidewire mirror promote`"})
-	}
+	facts = append(facts, roleFacts(j)...)
 	if j.Sealed {
 		facts = append(facts, []string{"sealed", "it takes no more records, and its subjects and limits cannot change"})
 	}
@@ -147,6 +145,31 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 	}
 	fmt.Fprintln(a.Out)
 	a.Headed(rows)
+}
+
+// roleFacts describes a mirror or a read-only stream.
+func roleFacts(j *streamops.StreamJSON) (facts [][]string) {
+	add := func(label, text string) { facts = append(facts, []string{label, prose.Printable(text)}) }
+	switch {
+	case j.ReadOnly:
+		add("read-only", "it moves to "+j.MovesTo+"; clients have to use that cluster")
+	case j.Standby:
+		add("standby of", j.MirrorOf+"; it takes no publishes or acks until `tidewire mirror promote --all`")
+	case j.MirrorOf != "":
+		add("mirror of", j.MirrorOf+"; it takes no publishes until `tidewire mirror promote`")
+	}
+	if j.Complete != nil {
+		add("complete", "up to "+j.Complete.Format(time.RFC3339))
+	} else if j.Reported != nil || j.Standby {
+		add("complete", "not yet: the first copy has not ended")
+	}
+	if j.Reported != nil {
+		add("last report", j.Reported.Format(time.RFC3339))
+	}
+	if j.Problem != "" {
+		add("mirror error", j.Problem)
+	}
+	return facts
 }
 
 // tierText says after separator which records move to the object store; "" for a stream without tiering.
