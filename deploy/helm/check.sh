@@ -67,6 +67,17 @@ for wrong in 'addresses={a:1,b:1}' 'addresses={a:1,a:1,b:1}' 'addresses={a,b,c}'
 	! helm template tidewire tidewire --set "external.$wrong" >/dev/null 2>&1 || fail "the chart accepts external.$wrong"
 done
 
+# The binary knows the flags of the mirror, and the chart refuses what must not run unattended.
+mirror=(--set mirror.enabled=true,mirror.from=primary:7420)
+check mirror "${mirror[@]}"
+for name in mirror everything; do
+	mapfile -t args < <(awk '/^            - mirror$/ { on = 1 } on && $1 != "-" { exit } on { print $2 }' "$work/$name.yaml")
+	[ "${args[0]:-}" = mirror ] && tidewire "${args[@]}" --help >/dev/null || fail "tidewire refuses the arguments of the mirror: ${args[*]}"
+done
+for wrong in 'mirror.args={--yes}' 'mirror.args={--save=/tmp}' 'mirror.args={--once}' mirror.from= mirror.source.tokenKey=token tls.secret=certs; do
+	! helm template tidewire tidewire "${mirror[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts a mirror with $wrong"
+done
+
 # job_of RELEASE prints the job as the Prometheus operator names it: after the service that it scrapes, unless a relabeling replaces that.
 job_of() {
 	helm template "$1" tidewire --set serviceMonitor.enabled=true |

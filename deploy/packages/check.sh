@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Check the service and the contents of the packages for this machine's architecture. 5 s after the first build; needs systemd-analyze.
+# Check the services and the contents of the packages for this machine's architecture. 5 s after the first build; needs systemd-analyze.
 set -euo pipefail
 cd "$(dirname "$0")"
 PATH=$(../tools/path systemd-analyze)
@@ -26,7 +26,7 @@ for file in $protos; do
 	cmp "../../$file" "$dir/archive/$file" || fail "the archive lacks $file"
 done
 # Errors, help, alerts and the service name these pages.
-pages=$(grep -aohE 'docs/((guides|reference)/[a-z-]+|runbooks|README)\.md' "$dir/root/usr/bin/tidewire" ../systemd/tidewire.service | sort -u)
+pages=$(grep -aohE 'docs/((guides|reference)/[a-z-]+|runbooks|README)\.md' "$dir/root/usr/bin/tidewire" ../systemd/*.service | sort -u)
 for manual in "$dir/root/usr/share/doc/tidewire" "$dir/archive"; do
 	for file in $pages; do [ -s "$manual/$file" ] || fail "$manual lacks $file"; done
 	links=$(grep -roP --include '*.md' '\]\(\K[\w./-]*[./][\w./-]+(?=[#)])' "$manual")
@@ -43,9 +43,11 @@ dpkg-deb -I "$dir"/release/*.deb conffiles | grep -qx /etc/tidewire/tidewire.yam
 for script in ./*.sh ../image/*.sh; do bash -n "$script"; done
 
 # systemd-analyze wants the program and the manual page of the unit to be there.
-unit=$dir/tidewire.service
-sed -e "s|/usr/bin/tidewire|$dir/root/usr/bin/tidewire|" -e '/^Documentation=/d' "$dir/root/usr/lib/systemd/system/tidewire.service" >"$unit"
-wrong=$(systemd-analyze verify --man=no "$unit" 2>&1 | grep -F tidewire.service || true)
-[ -z "$wrong" ] || fail "$wrong"
-systemd-analyze security --offline=yes --threshold=20 "$unit" >"$dir/score" || fail "the service is more exposed than 2.0: $(tail -n 1 "$dir/score")"
-tail -n 1 "$dir/score"
+for name in tidewire.service tidewire-mirror.service; do
+	unit=$dir/$name
+	sed -e "s|/usr/bin/tidewire|$dir/root/usr/bin/tidewire|" -e '/^Documentation=/d' "$dir/root/usr/lib/systemd/system/$name" >"$unit"
+	wrong=$(systemd-analyze verify --man=no "$unit" 2>&1 | grep -F "$name" || true)
+	[ -z "$wrong" ] || fail "$wrong"
+	systemd-analyze security --offline=yes --threshold=20 "$unit" >"$dir/score" || fail "$name is more exposed than 2.0: $(tail -n 1 "$dir/score")"
+	tail -n 1 "$dir/score"
+done

@@ -23,6 +23,9 @@ contents:
   - src: ${DEPLOY}/systemd/tidewire.service
     dst: /usr/lib/systemd/system/tidewire.service
     file_info: {mode: 0644}
+  - src: ${DEPLOY}/systemd/tidewire-mirror.service
+    dst: /usr/lib/systemd/system/tidewire-mirror.service
+    file_info: {mode: 0644}
   - src: ${DEPLOY}/packages/tidewire.yaml
     dst: /etc/tidewire/tidewire.yaml
     type: config|noreplace

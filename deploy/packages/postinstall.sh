@@ -30,3 +30,4 @@ else
 	timeout 120 systemctl restart tidewire ||
 		echo "The node does not serve clients yet. See: systemctl status tidewire" >&2
 fi
+systemctl try-restart tidewire-mirror || echo "The mirror has not started again. See: systemctl status tidewire-mirror" >&2

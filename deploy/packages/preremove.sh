@@ -1,5 +1,5 @@
 #!/bin/sh
-# Before a removal or upgrade. Only a removal stops the node.
+# Before a removal or upgrade. Only a removal stops the node and the mirror.
 set -e
 
 case "$1" in
@@ -7,5 +7,5 @@ case "$1" in
 	*) exit 0 ;;
 esac
 if [ -d /run/systemd/system ]; then
-	systemctl --quiet disable --now tidewire
+	systemctl --quiet disable --now tidewire-mirror tidewire
 fi

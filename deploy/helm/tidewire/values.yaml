@@ -98,3 +98,19 @@ backup:
   resources:
     requests: {cpu: 100m, memory: 512Mi}
     limits: {memory: 1Gi}
+
+# Runs `tidewire mirror`, which makes this cluster a standby of another one. After a promotion, set enabled to false.
+mirror:
+  enabled: false
+  from: ""               # addresses of the source, separated by commas: its client port, and its admin port if it has one
+  streams: []            # patterns such as orders-*. Default: all streams
+  access: false          # also copy ACLs, quotas and revocations
+  # Credentials for clusters with certificates: a secret with ca.crt, and either client.crt and client.key (or tls.crt and
+  # tls.key), or a token under the key tokenKey. The target is this cluster.
+  source: {secret: "", tokenKey: ""}
+  target: {secret: "", tokenKey: ""}
+  metrics: false         # serve the metrics of the process at port 9420, without TLS. The alerts need only those of the nodes
+  args: []               # more flags of `tidewire mirror`
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+    limits: {memory: 1Gi}

@@ -33,3 +33,13 @@ nodeSelector: {disk: nvme}
 tolerations: [{key: broker, operator: Exists}]
 priorityClassName: system-cluster-critical
 backup: {enabled: true, schedule: "0 * * * *", to: "s3://bucket/prefix?region=eu-central-1", secret: bucket, keep: 7, args: [--rate, 50MB], resources: {limits: {memory: 2Gi}}}
+mirror:
+  enabled: true
+  from: primary.example.org:7420,primary.example.org:7421
+  streams: [orders-*, payments]
+  access: true
+  source: {secret: primary, tokenKey: token}
+  target: {secret: standby, tokenKey: token}
+  metrics: true
+  args: [--timeout=30s]
+  resources: {limits: {memory: 2Gi}}
