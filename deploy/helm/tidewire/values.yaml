@@ -99,7 +99,7 @@ backup:
     requests: {cpu: 100m, memory: 512Mi}
     limits: {memory: 1Gi}
 
-# Runs `tidewire mirror`, which makes this cluster a standby of another one. After a promotion, set enabled to false.
+# Runs `tidewire mirror`, which makes this cluster a standby (docs/guides/standby.md). After a promotion, set enabled to false.
 mirror:
   enabled: false
   from: ""               # addresses of the source, separated by commas: its client port, and its admin port if it has one
