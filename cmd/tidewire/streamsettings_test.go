@@ -48,7 +48,8 @@ func TestEverySettingIsCopied(t *testing.T) {
 			t.Errorf("after %s, %s is %d, want %d", after, s.Key, got, want)
 		}
 	}
-	source, applied, restored, mirrored, store := start(), start(), start(), start(), t.TempDir()
+	source, applied, restored, mirrored, standby, store := start(), start(), start(), start(), start(), t.TempDir()
+	all := []string{"--all", "--from", source.env["TIDEWIRE_SERVER"]}
 	for step, verb := range []string{"create", "edit --yes"} {
 		for _, s := range streamsettings.All {
 			want, flag := sampleOf(s, uint64(step+1))
@@ -60,6 +61,7 @@ func TestEverySettingIsCopied(t *testing.T) {
 			applied.typing(source.ok("export")).ok("apply", "-f", "-", "--yes")
 			check(verb+" and apply", applied, s, want)
 		}
+		standby.ok(append([]string{"mirror", "--once"}, all...)...)
 	}
 	source.ok("backup", "create", store)
 	restored.ok("backup", "restore", store)
@@ -75,6 +77,14 @@ func TestEverySettingIsCopied(t *testing.T) {
 			want = 0
 		}
 		check("a mirror", mirrored, s, want)
+	}
+	standby.ok(append([]string{"mirror", "promote", "--yes"}, all...)...)
+	for _, s := range streamsettings.All {
+		want, _ := sampleOf(s, 2)
+		if s.Local && !s.Native {
+			want = 0
+		}
+		check("a move", standby, s, want)
 	}
 
 	source.says("stream edit tier_after --tier-bytes 1MiB", "after 2h, or if a partition has more than")

@@ -75,6 +75,15 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	return err
 }
 
+// noteFormerSource adds to the notes of a promotion that the source of a standby still has its records. It becomes the next standby.
+func (en *Engine) noteFormerSource(st *cluster.Stream, notes cluster.Notes) {
+	if st.Standby() && len(st.Notes)+len(notes) < cluster.MaxNotes {
+		one := Copy{Kind: "mirror", Place: st.Mirror.Source, Created: en.Config().Clock().UnixMilli()}
+		note, _ := json.Marshal(one) // it has no type that can fail
+		one.note().Set(notes, string(note))
+	}
+}
+
 // ForgetCopy removes the registered copies at a place, and reports whether there were any.
 func (c *Caller) ForgetCopy(ctx context.Context, st *cluster.Stream, place string) (found bool, err error) {
 	if err := c.mayErase(st, ""); err != nil {

@@ -195,6 +195,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 		}
 		if update.Restored && old.Restoring {
 			update.Notes, update.Fork = notesAfterCopy(old, update.Notes), en.forkOf(ctx, old)
+			en.noteFormerSource(old, update.Notes)
 		}
 		if update.Replicas != nil {
 			if err := en.placer.MayShrink(ctx, old); err != nil {

@@ -74,14 +74,11 @@ func toProblemJSON(p *problem.Error) ProblemJSON {
 	}
 	if told := refusalIn(p.Err); told != nil {
 		out.Fields = errorinfo.JSON(told.About, told.Transient)
-		if told.Detail == wire.DetailReadOnly { // its number is that of UNSUPPORTED, whose advice is about versions
-			out.Do = cmp.Or(p.Todo, "Connect to the cluster that takes the writes. `tidewire stream show` names it.")
-		}
 	} else if id == explain.DiskAlmostFull {
 		out.Fields = errorinfo.JSON(wire.About{Detail: wire.DetailDiskFull}, false)
 	}
 	if e, ok := explain.Lookup(id); ok {
-		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(out.Do, e.Remedy)
+		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.Todo, Advice(p.Err), e.Remedy)
 	}
 	return out
 }
@@ -111,6 +108,9 @@ func Reason(err error) string {
 
 // Advice is what the catalogue says to do about err; empty if it has no number of its own.
 func Advice(err error) string {
+	if told := refusalIn(err); told != nil && told.Detail == wire.DetailReadOnly { // its number is that of UNSUPPORTED
+		return "Connect to the cluster that takes the writes."
+	}
 	if id, ok := causeID(err); ok {
 		e, _ := explain.Lookup(id)
 		return e.Remedy

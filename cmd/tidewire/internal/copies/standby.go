@@ -32,7 +32,6 @@ func (f *standbyFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&f.all, "all", false, "all streams of a Tidewire cluster, also new ones, instead of STREAM")
 	c.Flags().StringSliceVar(&f.streams, "streams", nil, "like --all, but only the streams that match a `PATTERN`, such as 'orders*,payments'")
 	c.Flags().BoolVar(&f.access, "access", false, "with --all or --streams: also copy ACLs, quotas and revocations")
-	c.MarkFlagsMutuallyExclusive("all", "streams")
 }
 
 func (f *standbyFlags) chosen() bool { return f.all || f.streams != nil }
@@ -61,7 +60,7 @@ func (f *standbyFlags) check(c *cobra.Command, args []string, own ...string) err
 	}
 	err := mirror.CheckPatterns(f.streams)
 	switch i := slices.IndexFunc(refused, c.Flags().Changed); {
-	case f.chosen() && len(args) > 0:
+	case f.chosen() && len(args) > 0, f.all && f.streams != nil:
 		err = errors.New("give STREAM, --all or --streams, but only one of them")
 	case f.streams != nil && len(f.streams) == 0:
 		err = errors.New("--streams is empty: give a pattern, or --all")
@@ -154,6 +153,13 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	if len(plan) == 0 {
 		return nil
 	}
+	failsBack := slices.ContainsFunc(plan, func(t mirror.Takeover) bool { return t.Relation == mirror.Superseded })
+	if unattended := v.yes == "" && !a.Typed; unattended && !failsBack { // a service must still protect the other streams
+		for _, t := range plan {
+			v.note(fmt.Sprintf("stream %s exists at the target; with --yes, it becomes a standby", t.Name))
+		}
+		return nil
+	}
 	var only uint64
 	for _, t := range plan {
 		only += t.Records
@@ -196,7 +202,7 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 
 func describeTakeover(t mirror.Takeover) string {
 	switch {
-	case t.Mirror:
+	case t.Relation == mirror.Adoptable:
 		return "it is a mirror, and continues as a standby; the consumers of the source replace its own"
 	case t.Replaced == "":
 		return "no record is only at the target; it continues without a full copy"

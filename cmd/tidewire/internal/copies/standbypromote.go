@@ -42,15 +42,14 @@ func (p *standbyPromotion) flags(c *cobra.Command) {
 	f.DurationVar(&p.drain, "drain", 10*time.Second, "in a planned move, how long consumers may take to ack what they hold")
 	f.BoolVar(&p.cancel, "cancel", false, "with --all or --streams: call off a move, so that the source takes writes again")
 	f.BoolVar(&p.targetLost, "target-lost", false, "with --cancel: do not ask the standby; you know that it was not promoted")
-	c.MarkFlagsMutuallyExclusive("source-lost", "from")
-	c.MarkFlagsMutuallyExclusive("source-lost", "cancel")
-	c.MarkFlagsMutuallyExclusive("dry-run", "cancel")
 }
 
 func (p *standbyPromotion) run(c *cobra.Command) error {
 	switch {
-	case p.from == "" && !p.sourceLost:
-		return cli.Usage(c, errors.New("give --from for a planned move, which loses nothing, or --source-lost after a disaster"))
+	case p.cancel && (p.from == "" || p.sourceLost || p.dryRun):
+		return cli.Usage(c, errors.New("--cancel needs --from, and takes neither --source-lost nor --dry-run"))
+	case (p.from != "") == p.sourceLost:
+		return cli.Usage(c, errors.New("give either --from for a planned move, which loses nothing, or --source-lost after a disaster"))
 	case p.targetLost && !p.cancel:
 		return cli.Usage(c, errors.New("--target-lost needs --cancel"))
 	case p.drain < 0:

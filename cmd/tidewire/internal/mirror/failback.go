@@ -23,10 +23,10 @@ import (
 // Takeover says how a stream at the target becomes a standby.
 type Takeover struct {
 	Name     string
-	Mirror   bool   // it is a mirror already, and only its consumers are replaced
-	Records  uint64 // that only the target has
-	Replaced string // why it needs a full copy; empty if it continues
-	File     string // with those records, after Failback
+	Relation Relation // Superseded, Adoptable, or Unrelated if it has never had a record
+	Records  uint64   // that only the target has
+	Replaced string   // why it needs a full copy; empty if it continues
+	File     string   // with those records, after Failback
 }
 
 // Leftover is a stream that only the target has. It stays as it is.
@@ -100,7 +100,7 @@ func (s *Standby) leftovers(ctx context.Context, v *survey) (left []Leftover, er
 // planTakeover returns nil for an Unrelated stream, unless that has never had a record.
 func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Divergence, error) {
 	if p.Relation == Adoptable {
-		return &Takeover{Name: p.Name, Mirror: true}, nil, nil
+		return &Takeover{Name: p.Name, Relation: Adoptable}, nil, nil
 	}
 	if p.Relation == Unrelated {
 		ranges, _, err := s.Target.ranges(ctx, p.Target)
@@ -112,7 +112,7 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	if err != nil {
 		return nil, nil, err
 	}
-	t := &Takeover{Name: p.Name, Records: d.Records}
+	t := &Takeover{Name: p.Name, Relation: p.Relation, Records: d.Records}
 	from, to := p.Source, p.Target
 	switch otherKeys := to.KeepLatest > 0 && (from.KeepLatest == 0 || from.Partitions != to.Partitions); {
 	case d.parted():
@@ -195,7 +195,7 @@ func (s *Standby) takeOver(ctx context.Context, p *Pair, store objects.Store) (*
 		origin = discarded + origin
 	}
 	_, err = s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: s.mirrorOf(origin, generationOf(p.Source))}, "mirror")
-	if err == nil && t.Mirror { // its clients must leave its consumers
+	if err == nil && t.Relation == Adoptable { // its clients must leave its consumers
 		_, err = s.Target.settle(ctx, p.Target)
 	}
 	return t, atTarget(err)

@@ -1,0 +1,187 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// twoSites returns the shells of two nodes, and for each the flags that name it as the source.
+func twoSites(t *testing.T) (a, b *shell, fromA, fromB string) {
+	a, b = newCLI(t, clitest.StartNode(t, t.TempDir(), true)), newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	return a, b, " --all --from " + a.env["TIDEWIRE_SERVER"], " --all --from " + b.env["TIDEWIRE_SERVER"]
+}
+
+func (c *shell) refuses(code int, line string, words ...string) {
+	c.t.Helper()
+	c.fails(code, strings.Fields(line), words...)
+}
+
+func (c *shell) holds(filter, want string) {
+	c.t.Helper()
+	if got := strings.Join(strings.Fields(c.ok("sub", filter, "--from", "first", "--no-follow")), " "); got != want {
+		c.t.Errorf("%s has %q, want %q", filter, got, want)
+	}
+}
+
+// A delayed job keeps the floor of the queue at 0, so each later ack is a single one.
+func TestStandbyRoundTrip(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, fromB := twoSites(t)
+	a.says("pub jobs later --delay 24h")
+	a.pubs("jobs", "1 2 3")
+	a.works("jobs", "1 2")
+	b.says("mirror --once"+fromA, "1 stream: copied 4 records and 1 consumer; complete up to")
+	b.refuses(1, "pub jobs x", "read-only standby", "the cluster that takes the writes")
+	b.refuses(1, "sub jobs --queue workers --count 1", "read-only standby")
+	a.refuses(1, "mirror --once"+fromB, "no mirror in both directions")
+
+	a.pubs("jobs", "4 5")
+	a.works("jobs", "3")
+	b.says("mirror promote --dry-run"+fromA, "1 stream would move")
+	b.refuses(2, "mirror promote"+fromA, "give --yes")
+	a.pubs("mail", "new")
+	b.says("mirror promote --yes"+fromA, "promoted 2 streams")
+	a.refuses(1, "pub jobs x", "read-only, because it moves to "+b.env["TIDEWIRE_SERVER"])
+	a.refuses(1, "sub jobs --queue workers --count 1", "read-only")
+	b.refuses(1, "mirror promote --cancel"+fromA, "takes writes already")
+	b.says("mirror"+fromA, "the mirror has ended")
+	b.works("jobs", "4")
+	b.typing("consumers: {workers: {filter: jobs, kind: queue, ack_wait: 7m}}").ok(applying("--yes")...)
+
+	a.refuses(2, "mirror --once"+fromB, "give --yes")
+	a.says("mirror --once --yes"+fromB, "jobs: no record is only at the target; it continues without a full copy", "copied 0 records")
+	a.says("mirror promote --yes" + fromB)
+	a.says("mirror --yes"+fromB, "the mirror has ended") // each stream has a fork that names the other
+	a.works("jobs", "5")
+	a.says("consumer show workers", "7m")
+	b.says("mirror --once --yes"+fromA, "without a full copy")
+	b.holds("jobs", "later 1 2 3 4 5")
+}
+
+func TestFailbackSavesBeforeItDeletes(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, fromB := twoSites(t)
+	a.pubs("orders", "1 2")
+	a.pubs("users", "ann")
+	a.says("pub users bob --key bob")
+	b.says("mirror --once" + fromA)
+	a.pubs("orders", "only-1 only-2")
+	a.pubs("late", "only-3")
+	b.refuses(2, "mirror promote --all --yes", "--source-lost")
+	b.says("mirror promote --all --source-lost --yes", "promoted 2 streams", "complete up to")
+	b.pubs("orders", "3 4 5")
+	b.says("stream purge users --key bob --yes", a.env["TIDEWIRE_SERVER"])
+
+	a.refuses(1, "mirror orders --once --from "+b.env["TIDEWIRE_SERVER"], "2 records that the source lacks", "--save DIR")
+	a.refuses(2, "mirror --once --yes"+fromB, "2 acknowledged records", "late: the source has no such stream", "nothing was changed")
+	a.pubs("orders", "only-4")
+	dir := filepath.Join(t.TempDir(), "rescued")
+	clitest.WriteFile(t, dir, "a file where the directory should be")
+	a.refuses(1, "mirror --once --yes --save "+dir+fromB, "TW-6083")
+	a.holds("orders", "1 2 only-1 only-2 only-4")
+	a.refuses(1, "pub orders x", "read-only")
+	if err := os.Remove(dir); err != nil {
+		t.Fatal(err)
+	}
+	a.says("mirror --once --yes --save "+dir+fromB, "orders: saved 3 records", "the source has erased")
+	b.typing(string(sure(os.ReadFile(sure(filepath.Glob(dir + "/orders-*.jsonl"))[0])))).ok("pub", "--from-json")
+	a.says("mirror promote --yes" + fromB)
+	a.holds("orders", "1 2 3 4 5 only-1 only-2 only-4")
+	a.holds("users", "ann")
+	a.holds("late", "only-3")
+}
+
+func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	for _, stream := range []string{"gone", "anew", "jobs"} {
+		a.pubs(stream, "1 2")
+	}
+	a.works("jobs", "1 2")
+	a.says("sub jobs --as audit --from first --count 1")
+	a.says("acl allow ann read jobs")
+	b.says("mirror --once --access" + fromA)
+	a.says("stream rm gone --yes")
+	a.says("stream rm anew --yes")
+	a.pubs("anew", "3")
+	a.says("consumer rm audit --yes")
+	a.says("consumer seek workers first --yes")
+	a.says(fmt.Sprint("acl rm ", strings.Count(a.ok("acl", "ls", "--json"), `"effect"`)))
+	b.refuses(1, "mirror --once --access"+fromA, "stream anew: the stream was recreated", "stream gone: it is deleted at the source",
+		"consumer audit exists only at the target", `only the target has the ACL "allow ann to read on jobs"`)
+	b.holds("gone", "1 2")
+	b.holds("anew", "1 2")
+	b.says("consumer ls", "audit")
+	b.refuses(1, "mirror promote --yes"+fromA, "recreated")
+	a.pubs("jobs", "3")
+
+	b.says("stream rm anew --yes")
+	b.says("mirror promote --yes"+fromA, "promoted 3 streams")
+	b.holds("anew", "3")
+	b.works("jobs", "1 2 3")
+	b.refuses(1, "consumer show audit", "there is no consumer")
+}
+
+func TestMoveIsCalledOff(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	a.pubs("jobs", "1")
+	b.says("mirror --once" + fromA)
+	interrupt := func() { // as a move that was killed after its second step
+		sure(adminv1.NewStreamServiceClient(a.clients().Admin).UpdateStream(t.Context(), &adminv1.UpdateStreamRequest{
+			Stream: &adminv1.Stream{Name: "jobs", ReadOnly: &adminv1.ReadOnly{MovesTo: "b"}}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"read_only"}}}))
+		a.refuses(1, "pub jobs x", "read-only")
+	}
+	interrupt()
+	b.says("mirror promote --cancel"+fromA, "takes writes again in 1 stream")
+	a.works("jobs", "1")
+	interrupt()
+	b.says("mirror promote --cancel --target-lost --yes"+fromA, "takes writes again")
+	a.pubs("jobs", "2")
+	interrupt()
+	b.says("mirror promote --yes"+fromA, "promoted 1 stream")
+	b.works("jobs", "2")
+}
+
+func TestStandbyRefusals(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	from := " --from " + a.env["TIDEWIRE_SERVER"]
+	for line, want := range map[string]string{
+		"mirror orders" + fromA:                      "only one of them",
+		"mirror --streams [" + from:                  "is no pattern",
+		"mirror --streams=" + from:                   "--streams is empty",
+		"mirror orders --access" + from:              "--access needs --all",
+		"mirror --no-consumers" + fromA:              "only for one STREAM",
+		"mirror --all --from nats://127.0.0.1:1":     "follows a Tidewire cluster",
+		"mirror promote orders --dry-run":            "--dry-run needs --all",
+		"mirror promote --target-lost" + fromA:       "needs --cancel",
+		"mirror promote --source-lost --yes" + fromA: "source-lost",
+	} {
+		b.refuses(2, line, want)
+	}
+	a.refuses(1, "mirror --once"+fromA, "the same cluster")
+	b.refuses(1, "mirror promote --all --source-lost --yes", "no standby stream")
+
+	a.pubs("taken", "1")
+	a.pubs("empty", "2")
+	a.pubs("other", "3")
+	b.says("stream create taken")
+	b.says("stream create empty")
+	b.pubs("taken", "own")
+	b.refuses(1, "mirror --once --streams empty,other"+from, "with --yes, it becomes a standby")
+	b.holds("other", "3")
+	a.pubs("unchosen", "4")
+	b.refuses(1, "mirror --once --yes --streams ta*,empty"+from, "stream taken: the target has a stream of that name")
+	b.holds("taken", "own")
+	b.holds("empty", "2")
+	b.refuses(1, "stream show unchosen")
+}
