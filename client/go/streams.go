@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -31,23 +33,26 @@ func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology,
 			seen[n.ID] = true
 		}
 	}
+	var leaders []uint64
 	for i := range top.Streams {
 		for _, p := range top.Streams[i].Partitions {
-			if seen[p.Leader] {
-				continue
-			}
-			seen[p.Leader] = true
-			of, e := c.metadataOf(ctx, p.Leader, m)
-			if e != nil {
-				of = new(wire.Topology)
-			}
-			if changing := replaceLed(top, of, p.Leader); e == nil {
-				e = changing
-			}
-			if e != nil {
-				err = e
+			if !seen[p.Leader] {
+				seen[p.Leader], leaders = true, append(leaders, p.Leader)
 			}
 		}
+	}
+	said, errs := make([]*wire.Topology, len(leaders)), make([]error, len(leaders))
+	var asking sync.WaitGroup
+	for i, leader := range leaders {
+		asking.Go(func() {
+			if said[i], errs[i] = c.metadataOf(ctx, leader, m); errs[i] != nil {
+				said[i] = new(wire.Topology)
+			}
+		})
+	}
+	asking.Wait()
+	for i, leader := range leaders {
+		err = cmp.Or(errs[i], replaceLed(top, said[i], leader), err)
 	}
 	return top, err
 }
