@@ -67,7 +67,7 @@ type Creation struct {
 	Compacted func(context.Context) ([]uint64, error)
 
 	Full     bool // use no records of earlier backups
-	Parallel int  // partitions that are read at a time; default 4, each with ChunkBytes of memory
+	Parallel int  // partitions that are read at a time; default 4, each with about twice ChunkBytes of memory
 	Rate     int  // bytes a second that are read at most; 0: no limit
 	// Note is called with what the user should know, such as a stream that was deleted meanwhile. It may be called by several goroutines.
 	Note func(string)
@@ -462,14 +462,17 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 		}
 		return nil, fmt.Errorf("%s: %w", j.where(), err)
 	}
-	size := 0
-	for _, r := range got.Runs {
-		size += len(r.Batches)
-	}
-	for ; size > 0 && err == nil; size -= j.limit.Burst() { // a large record may exceed the burst
+	for size := sizeOf(got.Runs); size > 0 && err == nil; size -= j.limit.Burst() { // a large record may exceed the burst
 		err = j.limit.WaitN(ctx, min(size, j.limit.Burst()))
 	}
 	return got, err
+}
+
+func sizeOf(runs []wire.Run) (bytes int) {
+	for _, r := range runs {
+		bytes += len(r.Batches)
+	}
+	return bytes
 }
 
 // read reads the records from j.from up to the mark, and stores them.
@@ -480,8 +483,9 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 	p, at := j.part, j.from
 	o := output{job: j}
-	for skipped := j.toEnd; at < p.End || skipped; {
-		got, err := j.fetch(ctx, at)
+	for skipped, page := j.toEnd, link.FirstPage; at < p.End || skipped; {
+		asked := time.Now()
+		got, err := j.fetch(link.WithPage(ctx, page), at)
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
 			missing := Range{at, min(e.Value, p.End)}
 			switch e.Code {
@@ -507,6 +511,7 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 		if err != nil || got == nil {
 			return err
 		}
+		page = max(1, link.Flight(sizeOf(got.Runs), time.Since(asked))) // with the wait for Rate
 		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (skipped || !gapless(got, at)) {
 			p.End = got.HighWatermark
 		}

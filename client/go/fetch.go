@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -54,6 +56,9 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 		Filter:    cfg.filter,
 		Newest:    cfg.newest,
 	}
+	if cfg.maxBytes > wire.MaxBatch && !cfg.newest { // the last frame of a page may have a whole batch more
+		m.PageBytes = uint32(min(cfg.maxBytes-wire.MaxBatch, link.MaxWindow))
+	}
 	if cfg.start.From == wire.FromLast {
 		// The batch with the last record may begin before that record, so
 		// the client needs the record's offset to leave out the others.
@@ -73,6 +78,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	if err != nil {
 		return nil, err
 	}
+	got.limit(cfg.maxBytes)
 	from := uint64(0)
 	switch m.Start.From {
 	case wire.FromOffset:
@@ -95,6 +101,17 @@ type part struct {
 	wire.RecordsHeader
 	runs      []byte
 	scattered bool // see wire.NextScattered
+
+	// The last frame with records begins at this position of runs, and at this offset.
+	lastAt    int
+	lastFirst uint64
+}
+
+// limit drops the last frame of a page if the page exceeds maxBytes. That happens if the frame has a large record.
+func (p *part) limit(maxBytes int) {
+	if len(p.runs) > maxBytes && p.lastAt > 0 {
+		p.runs, p.Next = p.runs[:p.lastAt], p.lastFirst
+	}
 }
 
 // read calls fetch until it succeeds, or fails with an error that a retry cannot cure.
@@ -201,11 +218,14 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 		if cn.welcome.Features&wire.FeatureNewest == 0 {
 			ask.Newest = false // an older node sends all records, and the callers use the newest ones
 		}
+		if cn.welcome.Features&wire.FeaturePages == 0 {
+			ask.PageBytes = 0 // an older node answers with one frame
+		}
 		if m.Latest > 0 && cn.welcome.Features&wire.FeatureLatest == 0 || m.Below > 0 && cn.welcome.Features&wire.FeatureHistory == 0 {
 			return nil, errNoLatest
 		}
 		frames, err := cn.call(ctx, ask.AppendTo)
-		if err == nil {
+		if err == nil || ask.PageBytes > 0 && len(frames) > 0 { // a page ends at an error, which the next fetch gets if it lasts
 			return answered(m, frames)
 		}
 		var r *redirect
@@ -223,12 +243,22 @@ func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 		return nil, err
 	}
 	p := new(part)
-	var err error
-	if p.runs, err = p.Decode(frames[0].Body); err != nil {
-		return nil, publicError(err)
+	var runs [][]byte
+	for i, size := 0, 0; i < len(frames); i++ {
+		some, err := p.Decode(frames[i].Body)
+		if err != nil {
+			return nil, publicError(err)
+		}
+		if p.Stream != m.Stream || p.Partition != m.Partition {
+			return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", p.Stream, p.Partition, m.Stream, m.Partition)
+		}
+		if len(some) > 0 {
+			runs, p.runs = append(runs, some), some
+			p.lastAt, p.lastFirst, size = size, p.First, size+len(some)
+		}
 	}
-	if p.Stream != m.Stream || p.Partition != m.Partition {
-		return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", p.Stream, p.Partition, m.Stream, m.Partition)
+	if len(runs) > 1 {
+		p.runs = bytes.Join(runs, nil)
 	}
 	if m.Latest > 0 && p.Next == wire.NextScattered {
 		p.scattered, p.Next = true, p.HighWatermark
@@ -273,6 +303,9 @@ func (p *part) decode(st *stream, from uint64) (*Fetched, error) {
 		rest = more
 		if err := out.add(st, p.Partition, &run, from, &subject); err != nil {
 			return nil, fmt.Errorf("tidewire: %s/%d from offset %d: %w", st.name, p.Partition, run.Base, publicError(err))
+		}
+		if n := len(out.Records); n > 0 { // in a page, a piece of a batch may come before the whole batch
+			from = out.Records[n-1].Offset + 1
 		}
 	}
 	return out, nil

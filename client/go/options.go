@@ -310,6 +310,7 @@ func NewestOfKeys() FetchOption { return fetchFunc(func(c *fetchConfig) { c.newe
 
 // MaxBytes limits the size of the batches that one Fetch returns.
 // Fetch returns at least one batch if there is any. Default 1 MiB.
+// Over a long round trip, a higher limit reads faster: one Fetch returns up to about 16 MiB.
 func MaxBytes(n int) FetchOption { return fetchFunc(func(c *fetchConfig) { c.maxBytes = n }) }
 
 // MaxWait sets how long the node waits for a first record if there is none. Default 0: the node answers at once.

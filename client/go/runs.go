@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,7 +24,8 @@ func (c *Client) FetchRuns(ctx context.Context, stream string, partition uint32,
 	if err != nil {
 		return nil, err
 	}
-	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from}, MaxBytes: wire.WholeBatches})
+	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
+		MaxBytes: wire.WholeBatches, PageBytes: link.PageOf(ctx)})
 	if err != nil {
 		return nil, err
 	}

@@ -74,6 +74,11 @@ const WholeBatches = 1<<32 - 1
 // If Below is set too with Latest, the body has version 4 (FeatureHistory). It has the fields of version 2, and then this one.
 //
 //	Below uvarint
+//
+// If PageBytes is set, the body has version 5 (FeaturePages), and these fields follow. Filter may be empty. Several RECORDS answer it, and
+// all except the last have FlagMore. MaxBytes applies to each of them.
+//
+//	Filter string | PageBytes uvarint
 type Fetch struct {
 	Stream    uint64
 	Partition uint32
@@ -91,6 +96,8 @@ type Fetch struct {
 
 	Newest   bool // only the newest record of each key whose subject matches Filter (version 3)
 	KeysOnly bool // with Newest, bit 1: without the values
+
+	PageBytes uint32 // the answer ends when its frames have so many bytes, or earlier (version 5); 0: one frame
 }
 
 // AppendTo appends a FETCH frame.
@@ -103,6 +110,8 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 		version = 4
 	case f.Latest > 0:
 		version = 2
+	case f.PageBytes > 0:
+		version = 5
 	case f.Filter != "":
 		version = 1
 	}
@@ -117,6 +126,8 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 	switch version {
 	case 1:
 		dst = appendString(dst, f.Filter)
+	case 5:
+		dst = binary.AppendUvarint(appendString(dst, f.Filter), uint64(f.PageBytes))
 	case 2, 4:
 		dst = binary.AppendUvarint(dst, uint64(f.Latest))
 		dst = appendString(dst, f.Key)
@@ -136,7 +147,7 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a FETCH of version 0.
 func (f *Fetch) Decode(body []byte) error { return f.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a FETCH of the given version, 0 to 4. Key refers to body.
+// DecodeVersion decodes the body of a FETCH of the given version, 0 to 5. Key refers to body.
 func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "FETCH", b: body}
 	f.Stream = d.uvarint("stream")
@@ -147,10 +158,14 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	f.Read = Read(d.u8("read"))
 	f.MinOffset = d.uvarint("min offset")
 	f.Filter, f.Latest, f.Key, f.Subject, f.Below = "", 0, "", "", 0
-	f.Newest, f.KeysOnly = version == 3, false
+	f.Newest, f.KeysOnly, f.PageBytes = version == 3, false, 0
 	switch version {
 	case 1:
 		f.Filter = d.string("filter")
+	case 5:
+		if f.Filter, f.PageBytes = d.string("filter"), d.uvarint32("page bytes"); d.err == nil && f.PageBytes == 0 {
+			d.fail("a page of 0 bytes")
+		}
 	case 2, 4:
 		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), string(d.bytes("key")), d.string("subject")
 		if version == 4 {
@@ -380,6 +395,12 @@ type Run struct {
 // BeginRecords appends the header of a RECORDS frame. Append runs with Run.AppendTo, and then call EndRecords(dst, at).
 func BeginRecords(dst []byte, corr uint32, h *RecordsHeader) (out []byte, at int) {
 	dst, at = begin(dst, OpRecords, 0, corr)
+	return h.append(dst), at
+}
+
+// BeginMoreRecords is BeginRecords for a frame with FlagMore.
+func BeginMoreRecords(dst []byte, corr uint32, h *RecordsHeader) (out []byte, at int) {
+	dst, at = begin(dst, OpRecords, FlagMore, corr)
 	return h.append(dst), at
 }
 

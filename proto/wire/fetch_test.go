@@ -14,7 +14,7 @@ func FuzzFetch(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, version uint8, body []byte) {
 		var q Fetch
-		if version > 4 || q.DecodeVersion(body, version) != nil {
+		if version > 5 || q.DecodeVersion(body, version) != nil {
 			return
 		}
 		again, _, err := Decode(q.AppendTo(nil, 1), MaxFrameLimit)

@@ -5,7 +5,7 @@ import "encoding/binary"
 // Flags are the low four bits of a frame's sixth byte.
 type Flags uint8
 
-// FlagMore means that another frame of the same answer follows. Only TOPOLOGY uses it. The other bits are zero in version 1.
+// FlagMore means that another frame of the same answer follows. Only TOPOLOGY and RECORDS use it. The other bits are zero in version 1.
 const FlagMore Flags = 1
 
 // Frame is one frame. Body refers to the bytes that the frame was decoded from.
@@ -61,7 +61,7 @@ func DecodeHeader(b []byte, limit int) (f Frame, body int, err error) {
 	if f.Op == 0 {
 		return Frame{}, 0, malformed("frame", "op 0")
 	}
-	if f.Flags&^FlagMore != 0 || f.Flags != 0 && f.Op != OpTopology && f.Version == 0 && f.Op.Known() {
+	if f.Flags&^FlagMore != 0 || f.Flags != 0 && f.Op != OpTopology && f.Op != OpRecords && f.Version == 0 && f.Op.Known() {
 		return Frame{}, 0, malformed("frame", "undefined flags %#x of %s", uint8(f.Flags), f.Op)
 	}
 	return f, int(length) - (HeaderBytes - 4), nil

@@ -171,6 +171,7 @@ var vectors = []vector{
 		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, Filter: "orders.new",
 	}}},
 	{"fetch_history", OpFetch, 4, &fetchBody{version: 4, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 64, Key: "4711", Below: 1140}}},
+	{"fetch_page", OpFetch, 4, &fetchBody{version: 5, Fetch: Fetch{Stream: 5, Start: Start{From: FromOffset, Value: 1140}, MaxBytes: 1 << 18, PageBytes: 8 << 20}}},
 	{"fetch_latest", OpFetch, 4, &fetchBody{version: 2, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 1, Key: "4711"}}},
 	{"records", OpRecords, 4, &recordsBody{
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1140, Next: 1145},

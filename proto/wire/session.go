@@ -85,6 +85,8 @@ const (
 	// FeatureLarge adds large batches, ANNOUNCE and CONTINUE, and the RecordLimit of each stream: version 5 of TOPOLOGY.
 	// It needs FeatureLastTime.
 	FeatureLarge Features = 268435456
+	// FeaturePages lets several RECORDS answer one FETCH, with version 5 of its body.
+	FeaturePages Features = 536870912
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -90,7 +90,7 @@ func (c *cursor) nextFrame() frames.Frame {
 	f := frames.Frame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
 		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
 	if fetched, ok := c.sink.(*fetch); ok {
-		f.Check = fetched.check
+		f.Check, f.More = fetched.check, fetched.pageLeft > 0
 	}
 	return f
 }

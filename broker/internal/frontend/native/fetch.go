@@ -14,13 +14,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// fetch is a Corr that FETCH made. One RECORDS answers it. Only its session's loop touches it.
+// fetch is a Corr that FETCH made. One RECORDS answers it, or a page of them. Only its session's loop touches it.
 type fetch struct {
 	request
 	cursor   *cursor
 	filter   string        // that the client gave; empty: it reads all subjects of the stream
 	check    *frames.Check // only without a filter
 	maxBytes int
+	pageLeft int64     // bytes until the page is full; 0: the answer is one frame
+	pageEnd  time.Time // the page ends after this time; zero before its first frame
 	deadline time.Time
 	timer    *time.Timer
 	span     *telemetry.Span // nil: not traced, or ended
@@ -29,6 +31,9 @@ type fetch struct {
 
 // maxFetchWait is how long a FETCH can wait at most.
 const maxFetchWait = time.Minute
+
+// pageTime is for how long a page gets more frames. So a quota, an object store or a narrow link delays its end only briefly.
+const pageTime = time.Second
 
 // fetch serves FETCH.
 func (s *session) fetch(corr uint32, q *wire.Fetch) error {
@@ -109,7 +114,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	if err != nil {
 		return err
 	}
-	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1)}
+	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1), pageLeft: int64(q.PageBytes)}
 	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
 	f.cursor, c.sink = c, f
 	if q.Filter == "" {
@@ -159,9 +164,20 @@ func (f *fetch) release(int) {}
 
 func (f *fetch) woken() {}
 
-// ready implements sink.
-func (f *fetch) ready(*cursor, int) bool {
-	f.session.finish(f.corr)
+// ready implements sink. A page ends with a frame without records.
+func (f *fetch) ready(c *cursor, size int) bool {
+	if f.pageLeft == 0 {
+		f.session.finish(f.corr)
+		return false
+	}
+	now := time.Now()
+	if f.pageEnd.IsZero() {
+		f.pageEnd, f.deadline = now.Add(pageTime), now // it waits for no further records
+	}
+	if f.pageLeft -= int64(size); f.pageLeft > 0 && c.readable() && now.Before(f.pageEnd) {
+		return true
+	}
+	f.empty()
 	return false
 }
 

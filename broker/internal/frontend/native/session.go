@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/features"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/looptls"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/roster"
@@ -228,11 +229,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		}
 	}
 	s.frameLimit = int(h.FrameLimit)
-	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
-		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
-		wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
-		wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-		wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge)
+	s.features = h.Features & features.Served
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -274,41 +271,9 @@ func (s *session) clients() int {
 // knowsReplicas reports whether the client can read partitions from other nodes if this node has no replica of them.
 func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas != 0 }
 
-// knowsVersion reports whether the client may send this frame with a Version above 0.
-func (s *session) knowsVersion(f wire.Frame) bool {
-	if f.Version != 1 {
-		needs := map[wire.Op]wire.Features{wire.OpFetch: wire.FeatureLatest, wire.OpPublish: wire.FeatureKeys, wire.OpCredit: wire.FeatureDemand,
-			wire.OpConsume: wire.FeatureRejoin}[f.Op]
-		if f.Op == wire.OpFetch && f.Version > 2 {
-			return s.features&map[uint8]wire.Features{3: wire.FeatureNewest, 4: wire.FeatureHistory}[f.Version] != 0
-		}
-		if (f.Op == wire.OpConsume || f.Op == wire.OpCredit) && f.Version == 3 {
-			return s.features&wire.FeatureRejoin != 0
-		}
-		return f.Version == 2 && s.features&needs != 0
-	}
-	switch f.Op {
-	case wire.OpMetadata:
-		return s.features&wire.FeatureWatch != 0
-	case wire.OpSub:
-		return s.knowsReplicas()
-	case wire.OpConsume:
-		return s.features&wire.FeatureSettings != 0
-	case wire.OpConsumed, wire.OpCredit:
-		return s.knowsConsumers()
-	case wire.OpCreate:
-		return s.features&wire.FeatureLatest != 0
-	case wire.OpPublish:
-		return s.features&wire.FeatureConditions != 0
-	case wire.OpFetch:
-		return s.features&wire.FeatureFilteredFetch != 0
-	}
-	return false
-}
-
 // frame serves one frame after WELCOME. If it returns an error, the error ends the connection.
 func (s *session) frame(f wire.Frame) error {
-	if !f.Op.Known() || f.Op == wire.OpAnnounce && !s.knowsLarge() || f.Version != 0 && !s.knowsVersion(f) {
+	if !f.Op.Known() || f.Op == wire.OpAnnounce && !s.knowsLarge() || f.Version != 0 && !features.Allow(s.features, f) {
 		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr,
 			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version)})
 		return nil

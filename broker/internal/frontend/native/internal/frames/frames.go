@@ -25,6 +25,7 @@ type Frame struct {
 	FrameLimit int
 	Large      bool // the client reads large batches
 	Pieces     bool // the client takes pieces of batches
+	More       bool // another frame of the same answer follows
 	Meter      *quota.Meter
 
 	End              uint64 // the offset after the frame; Build may lower it
@@ -127,8 +128,11 @@ func (f *Frame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
 
 // assemble appends the frame up to f.End. end is where it had to stop, or f.End.
 func (f *Frame) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int) (out []byte, end uint64, err error) {
-	begin := len(dst)
-	dst, at := wire.BeginRecords(dst, f.Corr, &wire.RecordsHeader{
+	begin, beginRecords := len(dst), wire.BeginRecords
+	if f.More {
+		beginRecords = wire.BeginMoreRecords
+	}
+	dst, at := beginRecords(dst, f.Corr, &wire.RecordsHeader{
 		Stream: f.Part.Stream().ID, Partition: f.Part.Number, LogStart: f.Part.Start(),
 		HighWatermark: high, First: f.Next, Next: f.End,
 	})
