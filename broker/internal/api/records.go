@@ -49,4 +49,5 @@ type Restore struct {
 	Start     uint64 `json:"start,omitempty"`
 	LostStart uint64 `json:"lost_start,omitempty"`
 	LostEnd   uint64 `json:"lost_end,omitempty"`
+	After     uint64 `json:"after,omitempty"` // store nothing while the partition ends below this offset
 }

@@ -41,6 +41,7 @@ type Engine struct {
 	groups   groups
 	keyCount keyCount
 	surveys  keySurveys
+	restores restoreOrder
 }
 
 // New returns the Engine of a node. It starts nothing.
@@ -51,6 +52,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
+	peer.Handle(ps, peer.AskRestoreAhead, en.answerRestoreAhead)
 	peer.Handle(ps, peer.AskKeyStates, en.answerKeyStates)
 	peer.Handle(ps, peer.AskKeySurvey, en.answerKeySurvey)
 	peer.Handle(ps, peer.AskKeyRoom, en.answerKeyRoom)

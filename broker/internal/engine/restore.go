@@ -98,6 +98,13 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 			return 0, err
 		}
 	}
+	return en.restores.run(ctx, replica.Key{Stream: st.ID, Number: r.Partition}, r.After, func() (uint64, error) {
+		return en.restoreAtLeader(ctx, st, &r)
+	})
+}
+
+// restoreAtLeader has the leader of the partition add the records.
+func (en *Engine) restoreAtLeader(ctx context.Context, st *cluster.Stream, r *api.Restore) (uint64, error) {
 	if len(r.Runs) > memory.LargeBytes {
 		turn, err := en.Memory.LargeCopy.Await(ctx, len(r.Runs))
 		if err != nil {
@@ -105,12 +112,17 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		}
 		defer turn.Release()
 	}
-	end, err := en.restoreHere(ctx, &r) // not through OnceAtLeader, which would encode the records
+	end, err := en.restoreHere(ctx, r) // not through OnceAtLeader, which would encode the records
 	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
 		return end, err
 	}
 	var a restoreAnswer
-	if err := en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskRestore, &r, &a); err != nil {
+	if r.After == 0 {
+		err = en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskRestore, r, &a)
+	} else { // an older leader refuses this question. In AskRestore it would ignore After, and leave a gap
+		err = en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskRestoreAhead, encodeAhead(*r), &a)
+	}
+	if err != nil {
 		return 0, err
 	}
 	if a.Refused != nil {
@@ -142,6 +154,9 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	}
 	if err := en.writable(p); err != nil {
 		return 0, err
+	}
+	if high := p.High(); high < r.After {
+		return high, nil
 	}
 	defer en.holdCopy(r.Runs).Release()
 	if st.Mirror != nil && len(r.Runs) == 0 && r.End == 0 && r.Start == 0 {

@@ -113,6 +113,13 @@ func TestRestoreOfWrongRecords(t *testing.T) {
 		_, err = api.RestoreRecords(api.Ctx, r)
 		api.Refused(err, codes.InvalidArgument, "BAD_BATCH")
 	}
+	for _, r := range []*adminv1.RestoreRecordsRequest{
+		{Id: st.ID, Ahead: &adminv1.RecordsAhead{EndOffset: 5}},
+		{Id: st.ID, EndOffset: 5, Ahead: &adminv1.RecordsAhead{AfterOffset: 1}},
+	} {
+		_, err = api.RestoreRecords(api.Ctx, r)
+		api.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
+	}
 	if end := ReplicaOn(t, n, st).Raft.HighWatermark(); end != 0 {
 		t.Errorf("the partition ends at %d, want 0", end)
 	}

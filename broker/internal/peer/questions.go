@@ -77,6 +77,12 @@ const (
 // AskUncompact has the id of a stream whose compaction has ended. Its answer is nothing, when the node has opened its replica again.
 const AskUncompact Question = 85
 
+// AskRestoreAhead has an api.Restore with After, as Raw: see engine.encodeAhead. Its answer is that of AskRestore.
+const AskRestoreAhead Question = 95
+
+// Raw is a request that is sent as it is, and not as JSON.
+type Raw []byte
+
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.
 const StatusTime = 2 * time.Second
 
@@ -90,7 +96,9 @@ type answerer func(ctx context.Context, request []byte) ([]byte, error)
 func Handle[Request, Reply any](ps *Peers, q Question, f func(context.Context, Request) (Reply, error)) {
 	ps.answerers[q] = func(ctx context.Context, b []byte) ([]byte, error) {
 		var request Request
-		if err := json.Unmarshal(b, &request); err != nil {
+		if raw, is := any(&request).(*Raw); is {
+			*raw = b
+		} else if err := json.Unmarshal(b, &request); err != nil {
 			return nil, err
 		}
 		reply, err := f(ctx, request)
@@ -128,10 +136,12 @@ func (ps *Peers) askRaw(ctx context.Context, to raft.ServerID, q Question, reque
 // Ask asks a server, which may be this one, and decodes its reply. reply may be nil.
 //
 // Errors: raft.ErrNoPeer if there is no connection; raft.ErrRefused if the server does not know the question; those of the server.
-func (ps *Peers) Ask(ctx context.Context, to raft.ServerID, q Question, request, reply any) error {
-	b, err := json.Marshal(request)
-	if err != nil {
-		return err
+func (ps *Peers) Ask(ctx context.Context, to raft.ServerID, q Question, request, reply any) (err error) {
+	b, raw := request.(Raw)
+	if !raw {
+		if b, err = json.Marshal(request); err != nil {
+			return err
+		}
 	}
 	b, err = ps.askRaw(ctx, to, q, b)
 	if err != nil || reply == nil || len(b) == 0 { // older versions send no bytes for nothing

@@ -2202,6 +2202,9 @@ type RestoreRecordsRequest struct {
 	// The offset after that range, which must have no record. The part of it that the partition has after this call becomes an
 	// open loss. This needs data format 16, and a partition takes at most 256 losses. 0: none.
 	LostEndOffset uint64 `protobuf:"varint,7,opt,name=lost_end_offset,json=lostEndOffset,proto3" json:"lost_end_offset,omitempty"`
+	// Records that the caller sends before its earlier calls for the partition have their answers. The fields from runs to
+	// lost_end_offset must be empty then. So a node that does not know this field stores nothing.
+	Ahead         *RecordsAhead `protobuf:"bytes,8,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2285,17 +2288,92 @@ func (x *RestoreRecordsRequest) GetLostEndOffset() uint64 {
 	return 0
 }
 
+func (x *RestoreRecordsRequest) GetAhead() *RecordsAhead {
+	if x != nil {
+		return x.Ahead
+	}
+	return nil
+}
+
+// RecordsAhead has records that the partition takes only after those before them. The call waits up to 10 seconds for these.
+// If the end_offset of the answer is too low, send the records again without ahead, after the earlier calls have succeeded.
+type RecordsAhead struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node stores nothing while the partition ends below this offset. At least 1.
+	AfterOffset uint64 `protobuf:"varint,1,opt,name=after_offset,json=afterOffset,proto3" json:"after_offset,omitempty"`
+	// As in RestoreRecordsRequest.
+	Runs []byte `protobuf:"bytes,2,opt,name=runs,proto3" json:"runs,omitempty"`
+	// As in RestoreRecordsRequest.
+	EndOffset     uint64 `protobuf:"varint,3,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordsAhead) Reset() {
+	*x = RecordsAhead{}
+	mi := &file_admin_v1_stream_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordsAhead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordsAhead) ProtoMessage() {}
+
+func (x *RecordsAhead) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordsAhead.ProtoReflect.Descriptor instead.
+func (*RecordsAhead) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *RecordsAhead) GetAfterOffset() uint64 {
+	if x != nil {
+		return x.AfterOffset
+	}
+	return 0
+}
+
+func (x *RecordsAhead) GetRuns() []byte {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *RecordsAhead) GetEndOffset() uint64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
 type RestoreRecordsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Where the partition ends now. The next call continues here.
-	EndOffset     uint64 `protobuf:"varint,1,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	EndOffset uint64 `protobuf:"varint,1,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	// How many bytes of such calls a caller should have in flight at this node. If it is 0, the node does not know ahead, and
+	// counts each call against the rate limit of the admin API.
+	WindowBytes   uint64 `protobuf:"varint,2,opt,name=window_bytes,json=windowBytes,proto3" json:"window_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreRecordsResponse) Reset() {
 	*x = RestoreRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[28]
+	mi := &file_admin_v1_stream_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2307,7 +2385,7 @@ func (x *RestoreRecordsResponse) String() string {
 func (*RestoreRecordsResponse) ProtoMessage() {}
 
 func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[28]
+	mi := &file_admin_v1_stream_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2320,12 +2398,19 @@ func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsResponse.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{28}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RestoreRecordsResponse) GetEndOffset() uint64 {
 	if x != nil {
 		return x.EndOffset
+	}
+	return 0
+}
+
+func (x *RestoreRecordsResponse) GetWindowBytes() uint64 {
+	if x != nil {
+		return x.WindowBytes
 	}
 	return 0
 }
@@ -2510,7 +2595,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x14ListErasuresResponse\x126\n" +
 	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12-\n" +
 	"\x12unknown_partitions\x18\x02 \x03(\rR\x11unknownPartitions\x12\x1a\n" +
-	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\xef\x01\n" +
+	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\xa6\x02\n" +
 	"\x15RestoreRecordsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
@@ -2519,10 +2604,17 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"end_offset\x18\x04 \x01(\x04R\tendOffset\x12!\n" +
 	"\fstart_offset\x18\x05 \x01(\x04R\vstartOffset\x12*\n" +
 	"\x11lost_start_offset\x18\x06 \x01(\x04R\x0flostStartOffset\x12&\n" +
-	"\x0flost_end_offset\x18\a \x01(\x04R\rlostEndOffset\"7\n" +
+	"\x0flost_end_offset\x18\a \x01(\x04R\rlostEndOffset\x125\n" +
+	"\x05ahead\x18\b \x01(\v2\x1f.tidewire.admin.v1.RecordsAheadR\x05ahead\"d\n" +
+	"\fRecordsAhead\x12!\n" +
+	"\fafter_offset\x18\x01 \x01(\x04R\vafterOffset\x12\x12\n" +
+	"\x04runs\x18\x02 \x01(\fR\x04runs\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x03 \x01(\x04R\tendOffset\"Z\n" +
 	"\x16RestoreRecordsResponse\x12\x1d\n" +
 	"\n" +
-	"end_offset\x18\x01 \x01(\x04R\tendOffset2\xd6\a\n" +
+	"end_offset\x18\x01 \x01(\x04R\tendOffset\x12!\n" +
+	"\fwindow_bytes\x18\x02 \x01(\x04R\vwindowBytes2\xd6\a\n" +
 	"\rStreamService\x12_\n" +
 	"\fCreateStream\x12&.tidewire.admin.v1.CreateStreamRequest\x1a'.tidewire.admin.v1.CreateStreamResponse\x12V\n" +
 	"\tGetStream\x12#.tidewire.admin.v1.GetStreamRequest\x1a$.tidewire.admin.v1.GetStreamResponse\x12\\\n" +
@@ -2547,7 +2639,7 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
 	(*Mirror)(nil),                 // 1: tidewire.admin.v1.Mirror
@@ -2577,24 +2669,25 @@ var file_admin_v1_stream_proto_goTypes = []any{
 	(*ListErasuresRequest)(nil),    // 25: tidewire.admin.v1.ListErasuresRequest
 	(*ListErasuresResponse)(nil),   // 26: tidewire.admin.v1.ListErasuresResponse
 	(*RestoreRecordsRequest)(nil),  // 27: tidewire.admin.v1.RestoreRecordsRequest
-	(*RestoreRecordsResponse)(nil), // 28: tidewire.admin.v1.RestoreRecordsResponse
-	(*timestamppb.Timestamp)(nil),  // 29: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 30: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 31: google.protobuf.FieldMask
-	(*Work)(nil),                   // 32: tidewire.admin.v1.Work
-	(*ListCopiesResponse)(nil),     // 33: tidewire.admin.v1.ListCopiesResponse
+	(*RecordsAhead)(nil),           // 28: tidewire.admin.v1.RecordsAhead
+	(*RestoreRecordsResponse)(nil), // 29: tidewire.admin.v1.RestoreRecordsResponse
+	(*timestamppb.Timestamp)(nil),  // 30: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 31: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 32: google.protobuf.FieldMask
+	(*Work)(nil),                   // 33: tidewire.admin.v1.Work
+	(*ListCopiesResponse)(nil),     // 34: tidewire.admin.v1.ListCopiesResponse
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
 	3,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	29, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	29, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	29, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	30, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	30, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	30, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
 	4,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
 	2,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
 	1,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
-	30, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
-	30, // 8: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	30, // 9: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	31, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
+	31, // 8: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	31, // 9: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
 	6,  // 10: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
 	5,  // 11: tidewire.admin.v1.Partition.skipped_ranges:type_name -> tidewire.admin.v1.OffsetRange
 	0,  // 12: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
@@ -2602,43 +2695,44 @@ var file_admin_v1_stream_proto_depIdxs = []int32{
 	0,  // 14: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 15: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
 	0,  // 16: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	31, // 17: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	32, // 17: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
 	0,  // 18: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	32, // 19: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	33, // 19: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
 	0,  // 20: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 21: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 22: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	29, // 23: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	30, // 23: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
 	23, // 24: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	33, // 25: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
+	34, // 25: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
 	24, // 26: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	29, // 27: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	30, // 27: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
 	23, // 28: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	7,  // 29: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	9,  // 30: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	11, // 31: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	13, // 32: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	15, // 33: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	17, // 34: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	19, // 35: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	21, // 36: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	25, // 37: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	27, // 38: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	8,  // 39: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	10, // 40: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	12, // 41: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	14, // 42: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	16, // 43: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	18, // 44: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	20, // 45: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	22, // 46: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	26, // 47: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	28, // 48: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	39, // [39:49] is the sub-list for method output_type
-	29, // [29:39] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	28, // 29: tidewire.admin.v1.RestoreRecordsRequest.ahead:type_name -> tidewire.admin.v1.RecordsAhead
+	7,  // 30: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	9,  // 31: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	11, // 32: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	13, // 33: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	15, // 34: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	17, // 35: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	19, // 36: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	21, // 37: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	25, // 38: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	27, // 39: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	8,  // 40: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	10, // 41: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	12, // 42: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	14, // 43: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	16, // 44: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	18, // 45: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	20, // 46: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	22, // 47: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	26, // 48: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	29, // 49: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	40, // [40:50] is the sub-list for method output_type
+	30, // [30:40] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2659,7 +2753,7 @@ func file_admin_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -197,7 +197,9 @@ func newSubjects(name string) []string { return []string{name, name + ".>"} }
 
 // acted notes a call that changes something in the audit log.
 func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
-	if _, restores := request.(*adminv1.RestoreRecordsRequest); onlyLooks(access[method]) || restores && err == nil { // the log has the stream's creation
+	_, restores := request.(*adminv1.RestoreRecordsRequest)
+	usual := err == nil || errors.Is(err, context.Canceled) // after one error, a mirror cancels all its calls
+	if onlyLooks(access[method]) || restores && usual {     // the log has the stream's creation
 		return
 	}
 	if errors.Is(err, auth.ErrDenied) { // the refusal has its line

@@ -51,3 +51,11 @@ func TestLogServiceNamesItsRate(t *testing.T) {
 		t.Errorf("got %v, want a refusal that names 10000 calls", err)
 	}
 }
+
+func TestRestoreRecordsLeavesTheRateToOperators(t *testing.T) {
+	conn, _ := serve(t, &broken{}, telemetry.New(telemetry.Config{}), func(s *Server) { s.gate.Records = rate.NewLimiter(0, 0) })
+	_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(t.Context(), &adminv1.RestoreRecordsRequest{})
+	if !strings.Contains(err.Error(), "more than 10000 calls a second") {
+		t.Errorf("got %v, want a refusal that names the rate for records", err)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tidewire/tidewire/auth"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,7 +23,8 @@ const (
 )
 
 // recordRate is how many calls of LogService a second the clients of a lane may make. That is about what two processors can serve. A client that
-// publishes more needs ProduceStream, where a record costs much less.
+// publishes more needs ProduceStream, where a record costs much less. RestoreRecords has this rate too, so that a mirror of many
+// partitions leaves callRate to operators.
 const recordRate = 10_000
 
 // Lane has the rates that some callers share. Callers without an identity have a lane, the clients of each quota have
@@ -55,7 +57,7 @@ func (g *Gate) Turn(c *Call) (name string, err error) {
 	name, known := g.Claimed(c)
 	lane := g.laneOf(name, known)
 	limiter, limit := lane.Calls, uint64(callRate)
-	if AboutRecords(c.Method) {
+	if AboutRecords(c.Method) || c.Method == adminv1.StreamService_RestoreRecords_FullMethodName {
 		limiter, limit = lane.Records, recordRate
 	} else if strings.HasPrefix(c.Method, "/grpc.health.v1.Health/") {
 		limiter = lane.Checks

@@ -1,0 +1,121 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// aheadWait is how long a restore waits for the records before its own.
+const aheadWait = 10 * time.Second
+
+// restoreOrder sorts the restores that have overtaken each other. They wait at the node that the client has called: it
+// counts their memory, and the link to the leader carries one at a time.
+//
+// The order only saves attempts. The leader's check of api.Restore.After is what prevents a gap.
+type restoreOrder struct {
+	mu    sync.Mutex // guards lines and their fields
+	lines map[replica.Key]*restoreLine
+}
+
+// restoreLine has the restores of one partition, while there are any.
+type restoreLine struct {
+	calls   int           // that wait or run
+	running int           // at the leader
+	known   bool          // the leader has said where the partition ends
+	end     uint64        // what it has said
+	changed chan struct{} // closed and replaced when a call returns from the leader
+}
+
+// run calls restore when the partition seems to have the offsets below after, and again if it does not. At the end of
+// aheadWait or ctx it returns an end below after.
+func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64, restore func() (uint64, error)) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, aheadWait)
+	defer cancel()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	unlocked := func(f func()) {
+		o.mu.Unlock()
+		defer o.mu.Lock()
+		f()
+	}
+	l := o.enterLocked(key)
+	defer o.leaveLocked(key, l)
+	for {
+		for l.end < after && (l.known || l.running > 0) {
+			changed := l.changed
+			if ctx.Err() != nil {
+				return l.end, nil
+			}
+			unlocked(func() {
+				select {
+				case <-changed:
+				case <-ctx.Done():
+				}
+			})
+		}
+		var end uint64
+		var err error
+		before := l.end
+		l.running++
+		unlocked(func() { end, err = restore() })
+		l.running--
+		close(l.changed)
+		l.changed = make(chan struct{})
+		switch {
+		case after > 0 && errors.Is(err, raft.ErrRefused): // the leader is too old
+			return 0, nil
+		case err != nil:
+			return end, err
+		}
+		l.known, l.end = true, max(l.end, end)
+		if end >= after || before >= after { // in the second case the line was wrong
+			return end, nil
+		}
+	}
+}
+
+func (o *restoreOrder) enterLocked(key replica.Key) *restoreLine {
+	if o.lines == nil {
+		o.lines = make(map[replica.Key]*restoreLine)
+	}
+	if o.lines[key] == nil {
+		o.lines[key] = &restoreLine{changed: make(chan struct{})}
+	}
+	o.lines[key].calls++
+	return o.lines[key]
+}
+
+func (o *restoreOrder) leaveLocked(key replica.Key, l *restoreLine) {
+	if l.calls--; l.calls == 0 {
+		delete(o.lines, key)
+	}
+}
+
+// encodeAhead returns the request of AskRestoreAhead: r as JSON without its runs, a newline, and the runs. In JSON, the
+// runs would take longer to decode than to store.
+func encodeAhead(r api.Restore) peer.Raw {
+	runs := r.Runs
+	r.Runs = nil
+	head, _ := json.Marshal(r) // it has only numbers
+	return bytes.Join([][]byte{head, runs}, []byte("\n"))
+}
+
+// answerRestoreAhead answers AskRestoreAhead.
+func (en *Engine) answerRestoreAhead(ctx context.Context, request peer.Raw) (restoreAnswer, error) {
+	var r api.Restore
+	head, runs, _ := bytes.Cut(request, []byte("\n"))
+	if err := json.Unmarshal(head, &r); err != nil {
+		return restoreAnswer{}, err
+	}
+	r.Runs = runs
+	return en.answerRestore(ctx, r)
+}
