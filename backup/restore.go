@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -9,7 +10,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/archive"
+	"github.com/tidewire/tidewire/internal/inflight"
 	"github.com/tidewire/tidewire/objects"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,6 +25,20 @@ type Target interface {
 	Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error)
 	// Last returns the run with the last record below an offset of the partition, or nil if that record is gone.
 	Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error)
+}
+
+// caller is a Target that takes any request of RestoreRecords, so several calls for a partition can be in flight.
+type caller interface {
+	RestoreRecords(context.Context, *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error)
+}
+
+// call makes a call at the target. If that is no caller, the answers have no window, so no request is ahead.
+func (r *Restoration) call(ctx context.Context, q *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
+	if c, is := r.Target.(caller); is {
+		return c.RestoreRecords(ctx, q)
+	}
+	end, err := r.Target.Restore(ctx, q.Id, int(q.Partition), q.Runs, q.EndOffset, q.StartOffset)
+	return &adminv1.RestoreRecordsResponse{EndOffset: end}, err
 }
 
 // Restoration says which stream to restore, and where to.
@@ -65,8 +82,10 @@ func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records
 		r.Progress = new(Progress)
 	}
 	jobs := make([]*restoring, len(r.Stream.Partitions))
+	window := &inflight.Window{Calls: r.Parallel}
 	for n := range jobs {
-		jobs[n] = &restoring{Restoration: r, store: store, number: n, part: &r.Stream.Partitions[n], prefix: partitionPrefix(r.Manifest.Cluster, r.Stream.ID, n)}
+		jobs[n] = &restoring{Restoration: r, store: store, window: window, number: n, part: &r.Stream.Partitions[n],
+			prefix: partitionPrefix(r.Manifest.Cluster, r.Stream.ID, n)}
 	}
 	err = each(ctx, r.Parallel, jobs, (*restoring).run)
 	for _, j := range jobs {
@@ -79,12 +98,15 @@ func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records
 type restoring struct {
 	*Restoration
 	store   objects.Store
+	window  *inflight.Window
+	pipe    *inflight.Pipe
 	number  int
 	part    *Partition
 	prefix  string
-	at      uint64 // where the partition ends
+	at      uint64 // where the partition ends after the calls in flight
 	checked bool   // the records that were there before are those of the backup
 	message []byte
+	reach   uint64 // the offset after the last batch that add has taken
 	records uint64
 }
 
@@ -93,31 +115,35 @@ func (r *restoring) run(ctx context.Context) (err error) {
 		return err
 	}
 	r.checked = r.at == 0
+	r.pipe = r.window.Open(ctx, r.call, r.at)
+	end, err := r.chunks(ctx)
+	if err := cmp.Or(r.pipe.Close(), err); err != nil {
+		return err
+	}
+	if r.at = r.pipe.End(); end < r.at {
+		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d", ErrOtherRecords, r.number, r.Name, r.at, end)
+	}
+	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
+	return err
+}
+
+// chunks sends the records from r.at on, and returns where the partition is to end.
+func (r *restoring) chunks(ctx context.Context) (end uint64, err error) {
 	until := uint64(1<<63 - 1)
 	if !r.Until.IsZero() {
 		until = uint64(max(r.Until.UnixMilli(), 0))
 	}
-	end := r.part.End
 	for i := range r.part.Chunks {
 		c := &r.part.Chunks[i]
 		if c.End <= r.at && r.checked || c.End < r.at {
 			r.count(c.Records)
 			continue
 		}
-		full, err := r.chunk(ctx, c, until)
-		if err != nil {
-			return err
-		}
-		if !full {
-			end = r.at
-			break
+		if full, err := r.chunk(ctx, c, until); err != nil || !full {
+			return r.at, err
 		}
 	}
-	if end < r.at {
-		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d", ErrOtherRecords, r.number, r.Name, r.at, end)
-	}
-	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
-	return err
+	return r.part.End, nil
 }
 
 func (r *restoring) count(records uint64) {
@@ -151,13 +177,13 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 			return false, p.fault(err.Error())
 		}
 		if run.Time >= until {
-			return false, r.flush(ctx, 0)
+			return false, r.flush()
 		}
 		if err := r.add(ctx, &run); err != nil {
 			return false, err
 		}
 	}
-	return true, r.flush(ctx, 0)
+	return true, r.flush()
 }
 
 // add sends a run together with others. It splits a large one.
@@ -179,7 +205,7 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 				if len(part.Batches) > 0 {
 					r.message = part.AppendTo(r.message)
 				}
-				if err := r.flush(ctx, 0); err != nil {
+				if err := r.flush(); err != nil {
 					return err
 				}
 				part.Batches = nil
@@ -187,7 +213,7 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 			if len(part.Batches) == 0 {
 				part.Base = offset - uint64(b.Span)
 			}
-			if r.Rename == nil {
+			if r.reach = offset; r.Rename == nil {
 				part.Batches = append(part.Batches, b.Bytes...)
 			} else if part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename); err != nil {
 				return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
@@ -203,12 +229,14 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 }
 
 // flush sends the runs that are collected.
-func (r *restoring) flush(ctx context.Context, end uint64) (err error) {
-	if len(r.message) > 0 {
-		r.Progress.Bytes.Add(int64(len(r.message)))
-		r.at, err = r.send(ctx, r.message, end, 0)
-		r.message = r.message[:0]
+func (r *restoring) flush() error {
+	if len(r.message) == 0 {
+		return nil
 	}
+	size := int64(len(r.message))
+	err := r.pipe.Send(&adminv1.RestoreRecordsRequest{Id: r.ID, Partition: uint32(r.number), Runs: r.message}, r.reach,
+		func(uint64) { r.Progress.Bytes.Add(size) })
+	r.at, r.message = r.pipe.End(), make([]byte, 0, size)
 	return err
 }
 

@@ -453,16 +453,21 @@ const (
 
 // Restore implements backup.Target.
 func (t *restoreTarget) Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error) {
-	request := &adminv1.RestoreRecordsRequest{Id: stream, Partition: uint32(partition), Runs: runs, EndOffset: end, StartOffset: start}
+	got, err := t.RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: stream, Partition: uint32(partition), Runs: runs, EndOffset: end, StartOffset: start})
+	return got.GetEndOffset(), err
+}
+
+// RestoreRecords is Restore for any request. With it, package backup has several calls for a partition in flight.
+func (t *restoreTarget) RestoreRecords(ctx context.Context, request *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
 	var got *adminv1.RestoreRecordsResponse
 	err := t.patiently(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		err = cli.AdminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", partition), err)
+		err = cli.AdminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", request.Partition), err)
 	}
-	return got.GetEndOffset(), err
+	return got, err
 }
 
 // patiently makes a request, and repeats it at other nodes while it may succeed later.

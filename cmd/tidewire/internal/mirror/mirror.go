@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -248,9 +247,6 @@ func (m *Mirror) Once(ctx context.Context) error {
 	}
 }
 
-// parallel is how many partitions are copied at a time.
-const parallel = 4
-
 // Round copies what the source has at this moment.
 func (m *Mirror) Round(ctx context.Context) (err error) {
 	defer func() {
@@ -282,12 +278,7 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 		return err
 	}
 	session := m.source.Origin + ", session " + m.source.Session
-	copying, copyCtx := errgroup.WithContext(ctx)
-	copying.SetLimit(parallel)
-	for i := range m.source.Ranges {
-		copying.Go(func() error { return m.copyPartition(copyCtx, i, m.checked != session) })
-	}
-	if err := copying.Wait(); err != nil {
+	if err := m.copyPartitions(ctx, m.checked != session); err != nil {
 		return err
 	}
 	m.checked, m.fresh = session, false

@@ -1,14 +1,21 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/tidewire/tidewire/internal/inflight"
+	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -18,13 +25,42 @@ import (
 // messageBytes is how many bytes of records go to the target at a time, unless one batch is larger.
 const messageBytes = 1 << 20
 
+const (
+	// parallel is how many partitions of Kafka or NATS are read at a time.
+	parallel = 4
+	// readBytes limits the partitions of a cluster that are read at a time, if each has a record of its largest size.
+	readBytes = 128 << 20
+)
+
+// pageMemory has the bytes of the pages above link.FirstPage, for all mirrors of the process.
+var pageMemory = semaphore.NewWeighted(4 * link.MaxWindow)
+
+// windows has an *inflight.Window for each Cluster.Client. So the mirrors that share a connection share its window.
+var windows sync.Map
+
+// copyPartitions copies the partitions at the same time. Without check, it makes no call for those that have nothing new.
+func (m *Mirror) copyPartitions(ctx context.Context, check bool) error {
+	copying, ctx := errgroup.WithContext(ctx)
+	if _, is := m.Source.(*tidewireSource); is {
+		copying.SetLimit(readBytes / max(int(m.source.Settings.MaxRecordBytes), link.FirstPage))
+	} else {
+		copying.SetLimit(parallel)
+	}
+	for i := range m.source.Ranges {
+		copying.Go(func() error { return m.copyPartition(ctx, i, check) })
+	}
+	return copying.Wait()
+}
+
 // copier copies one partition, in one round.
 type copier struct {
 	*Mirror
 	number int
 	id     uint64 // of the stream at the target
 	want   Range
-	at     uint64 // where the partition ends at the target
+	at     uint64 // where the partition ends at the target, after the calls in flight
+	pipe   *inflight.Pipe
+	page   int // bytes to read at once
 }
 
 // copyPartition copies a partition up to where the source ended when the round began. With check, it first makes sure where the target ends, and
@@ -33,7 +69,7 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	m.widen.Lock()
 	target := m.target
 	m.widen.Unlock()
-	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number]}
+	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number], page: link.FirstPage}
 	m.update(func() { c.at = m.partitions[number].at })
 	if check {
 		if err := c.check(ctx); err != nil {
@@ -51,35 +87,58 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	if continues {
 		c.noteGap(c.want.Start)
 	}
-	for began := c.at; c.at < c.want.End; {
-		var runs []wire.Run
-		from, next := max(c.at, c.want.Start), c.want.End
-		if from < next {
-			var err error
-			runs, next, err = m.Source.Read(ctx, m.source, number, from, next)
-			if unfit, is := errors.AsType[*unfitError](err); is && m.Oversize != nil {
-				if err := m.save(ctx, unfit); err != nil {
-					return err
-				}
-				runs, next = nil, unfit.offset+1
-			} else if err != nil {
-				return atSource(err)
-			}
-		}
-		if continues && c.at == began {
-			if err := c.checkGap(ctx, runs, next); err != nil {
-				return err
-			}
-		}
-		before := c.at
-		if err := c.write(ctx, runs, next, start); err != nil {
-			return err
-		}
-		if start = 0; c.at == before {
-			return fmt.Errorf("partition %d does not get beyond offset %d", number, c.at)
-		}
+	if c.at == c.want.End {
+		return nil
 	}
-	return nil
+	c.pipe = m.window().Open(ctx, m.restore, c.at)
+	err := c.copyPage(ctx, start, continues)
+	for err == nil && c.at < c.want.End {
+		err = c.copyPage(ctx, 0, false)
+	}
+	return cmp.Or(c.pipe.Close(), err) // err may say that the target has all records before it
+}
+
+func (m *Mirror) window() *inflight.Window {
+	w, _ := windows.LoadOrStore(m.Target.Client, new(inflight.Window))
+	return w.(*inflight.Window)
+}
+
+// copyPage reads the next records, and sends them without waiting for the answers. With checkGap, it calls that method.
+func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) error {
+	if page := int64(c.page); page > link.FirstPage && pageMemory.TryAcquire(page) {
+		defer pageMemory.Release(page)
+	} else {
+		c.page = min(c.page, link.FirstPage)
+	}
+	runs, next, err := c.readPage(ctx)
+	if err == nil && checkGap {
+		err = c.checkGap(ctx, runs, next)
+	}
+	if err != nil {
+		return err
+	}
+	if next <= c.at {
+		return fmt.Errorf("partition %d does not get beyond offset %d", c.number, c.at)
+	}
+	return c.write(ctx, runs, next, start)
+}
+
+// readPage reads the next records, and adapts the page to the time that this took.
+func (c *copier) readPage(ctx context.Context) (runs []wire.Run, next uint64, err error) {
+	from, asked := max(c.at, c.want.Start), time.Now()
+	if from >= c.want.End {
+		return nil, c.want.End, nil
+	}
+	runs, next, err = c.Source.Read(link.WithPage(ctx, c.page), c.source, c.number, from, c.want.End)
+	if unfit, is := errors.AsType[*unfitError](err); is && c.Oversize != nil {
+		return nil, unfit.offset + 1, c.save(ctx, unfit)
+	}
+	size := 0
+	for _, run := range runs {
+		size += len(run.Batches)
+	}
+	c.page = max(1, link.Flight(size, time.Since(asked)))
+	return runs, next, atSource(err)
 }
 
 // noteGap tells the user if the source starts after the end of the target.
@@ -209,20 +268,11 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 		if c.at+records != end {
 			c.keys.agree.Store(false)
 		}
-		if err := c.send(ctx, message, end, start); err != nil {
-			return err
-		}
-		if c.at < end { // the next batches would leave a gap
-			return atTarget(fmt.Errorf("partition %d has not stored the records below offset %d", c.number, end))
-		}
-		c.update(func() {
-			c.progress.Copied += records
-			if at := time.UnixMilli(int64(latest)); records > 0 && len(c.partitions) == 1 && at.After(c.progress.AsOf) && at.Before(time.Now()) {
-				c.progress.AsOf = at
-			}
-		})
-		message, records, start = message[:0], 0, 0
-		return nil
+		request := &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: message, EndOffset: end, StartOffset: start}
+		count, last := records, time.UnixMilli(int64(latest))
+		err := c.pipe.Send(request, end, func(at uint64) { c.stored(at, count, last) })
+		c.at, message, records, start = c.pipe.End(), nil, 0, 0
+		return err
 	}
 	err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
 		end := one.Base + uint64(b.Span)
@@ -233,6 +283,7 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 			if err := flush(reach); err != nil {
 				return err
 			}
+			message = make([]byte, 0, messageBytes)
 		}
 		message, records, latest, reach = one.AppendTo(message), records+uint64(b.Count), one.Time, end
 		return c.admitAll(ctx, b)
@@ -243,14 +294,31 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 	return flush(next)
 }
 
-// send calls RestoreRecords, and notes where the partition ends then.
+// stored notes that the partition ends at an offset after a call with so many records. last is the time of the last one.
+func (c *copier) stored(at, records uint64, last time.Time) {
+	c.update(func() {
+		c.partitions[c.number].at, c.progress.Known = at, true
+		c.progress.Copied += records
+		if records > 0 && len(c.partitions) == 1 && last.After(c.progress.AsOf) && last.Before(time.Now()) {
+			c.progress.AsOf = last
+		}
+	})
+}
+
+// restore calls RestoreRecords.
+func (m *Mirror) restore(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
+	got, err := m.streams().RestoreRecords(ctx, r)
+	return got, atTarget(err)
+}
+
+// send makes one call, and notes where the partition ends then. No other call for the partition may be in flight.
 func (c *copier) send(ctx context.Context, runs []byte, end, start uint64) error {
-	got, err := c.streams().RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: runs, EndOffset: end, StartOffset: start})
-	if err != nil {
-		return atTarget(err)
+	pipe := c.window().Open(ctx, c.restore, 0)
+	request := &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: runs, EndOffset: end, StartOffset: start}
+	if err := cmp.Or(pipe.Send(request, end, func(at uint64) { c.stored(at, 0, time.Time{}) }), pipe.Close()); err != nil {
+		return err
 	}
-	c.at = got.EndOffset
-	c.update(func() { c.partitions[c.number].at, c.progress.Known = c.at, true })
+	c.at = pipe.End()
 	return nil
 }
 
