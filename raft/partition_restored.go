@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
@@ -76,6 +77,7 @@ type restoring struct {
 // add adds the batches of a run from r.at on.
 func (r *restoring) add(run *wire.Run) error {
 	offset := storage.Offset(run.Base)
+	r.region = slices.Grow(r.region, min(len(run.Batches), MaxEntryBytes))
 	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
 		if err == nil {
@@ -126,5 +128,5 @@ func (r *restoring) seal() {
 	if r.at > r.base {
 		r.entries = append(r.entries, entryfmt.EncodeRestored(r.base, uint32(r.at-r.base), r.time, r.batches, r.region))
 	}
-	r.base, r.batches, r.region = r.at, 0, nil
+	r.base, r.batches, r.region = r.at, 0, r.region[:0] // the entry has a copy
 }
