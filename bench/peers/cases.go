@@ -128,7 +128,7 @@ func publishing(connections, calls, batch, size int) Spec {
 }
 
 // oneNodeCases are the cases for one node.
-var oneNodeCases = append([]Case{
+var oneNodeCases = slices.Concat([]Case{
 	{Name: "1 in flight, p50", Spec: publishing(1, 1, 1, 128), Metric: median,
 		Entries: []Entry{{System: "tidewire"}, {System: "floor"}, {System: "jetstream", Client: "raw", Known: 99}, {System: "jetstream-always", Client: "raw", Known: 384}, {System: "redis-always", Known: 215}, {System: "rabbitmq"}},
 		Goals:   []Goal{{Than: "floor", Reach: 1.1}, {Than: "redis-always", Reach: 1.3, Stretch: 1.15}}},
@@ -168,7 +168,7 @@ var oneNodeCases = append([]Case{
 				Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Known: 3300}},
 				Goals:   []Goal{{Reach: 500, Stretch: 300}}},
 		}},
-}, steadyOneNode...)
+}, steadyOneNode, mirrorCases("", 0))
 
 // length says how long loads run: to warm up a fresh server, before each measurement, and during it.
 type length struct{ warming, warmup, measured time.Duration }

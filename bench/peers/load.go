@@ -22,6 +22,8 @@ const (
 	roundTrip = "round trip"
 	get       = "get" // the newest record of a key, which is its subject
 	idle      = "idle"
+	catchUp   = "catch up" // a mirror copies what the stream holds
+	follow    = "follow"   // records are published at the source, and read at its mirror
 )
 
 // Spec describes a load on one stream, from one or more connections.
@@ -56,6 +58,9 @@ type Spec struct {
 	Sustained bool `json:"sustained,omitempty"` // the load is long, and retention deletes segments during it
 
 	Apart time.Duration `json:"apart_ns,omitempty"` // the round trip between the nodes
+
+	ToSource time.Duration `json:"to_source_ns,omitempty"` // the round trip between a mirror's process and its source
+	ToTarget time.Duration `json:"to_target_ns,omitempty"` // and its target
 }
 
 // selected returns how many records a replay must find.
@@ -118,7 +123,8 @@ type Run struct {
 	Allocs           float64       `json:"client_allocations_per_batch"`
 	Syncs            float64       `json:"syncs_per_second,omitempty"`
 	Neighbor         float64       `json:"neighbor_records_per_second,omitempty"`
-	Deleted          int           `json:"segments_deleted,omitempty"` // of those that existed when the load began
+	Deleted          int           `json:"segments_deleted,omitempty"`     // of those that existed when the load began
+	PerRoundTrip     float64       `json:"bytes_per_round_trip,omitempty"` // of values that a mirror has copied
 	Stops            *Stops        `json:"machine_stops,omitempty"`
 }
 

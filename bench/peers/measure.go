@@ -195,6 +195,8 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 				measure := in.measureLoad
 				if c.Restart {
 					measure = in.restart
+				} else if spec.Kind == catchUp || spec.Kind == follow {
+					measure = in.mirror
 				}
 				run, err := measure(ctx, s, spec)
 				if err != nil {
@@ -275,6 +277,9 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 		if err := separate(ctx, nodes, c.Spec.Apart); err != nil {
 			return err
 		}
+	}
+	if err := distance(ctx, nodes, c.Spec.ToSource); err != nil {
+		return err
 	}
 	s, err := startServer(ctx, system, dir, nodes)
 	if err != nil {

@@ -39,7 +39,7 @@ var threeNodeCases = slices.Concat([]Case{
 			{Name: "3 replicas, 1,000 idle streams, resident memory", SameRuns: true, Metric: largest, Goals: []Goal{{Reach: 100}}},
 			{Name: "3 replicas, 1,000 idle streams, anonymous memory", SameRuns: true, Metric: largestOwn, Goals: []Goal{{Reach: 100}}},
 		}},
-}, kafkaClientCases("3 replicas, ", replicated), steadyThreeNodes, distantCases)
+}, kafkaClientCases("3 replicas, ", replicated), steadyThreeNodes, distantCases, mirrorCases("3 replicas, ", 3))
 
 var (
 	replayers   = []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered"}}

@@ -78,6 +78,7 @@ type node struct {
 	peers   string // for other nodes, if the system uses another address for them; empty for a single node
 	helper  string // for the helper of a single node, if the system has one
 	far     bool   // other nodes reach it with a delay; see via
+	outside string // for clients that reach it with a delay; see distance
 
 	thread   thread // starts its process
 	isolated bool   // it listens in a network namespace that only the benchmark can reach

@@ -40,6 +40,9 @@ func (t tidewire) Command(nodes []node, i int) (*exec.Cmd, error) {
 	if n := nodes[i]; n.far {
 		cmd.Args = append(cmd.Args, "--advertise", n.via(n.address))
 	}
+	if n := nodes[i]; n.outside != "" {
+		cmd.Args = append(cmd.Args, "--listen-external", n.outside, "--advertise-external", n.forMirror())
+	}
 	if nodes[i].isolated {
 		cmd.Args = append(cmd.Args, "--insecure")
 	}
