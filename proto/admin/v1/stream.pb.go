@@ -2398,6 +2398,9 @@ type RestoreRecordsRequest struct {
 	// The offset after that range, which must have no record. The part of it that the partition has after this call becomes an
 	// open loss. This needs data format 16, and a partition takes at most 256 losses. 0: none.
 	LostEndOffset uint64 `protobuf:"varint,7,opt,name=lost_end_offset,json=lostEndOffset,proto3" json:"lost_end_offset,omitempty"`
+	// Records that the caller sends before its earlier calls for the partition have their answers. The fields from runs to
+	// lost_end_offset must be empty then. So a node that does not know this field stores nothing.
+	Ahead         *RecordsAhead `protobuf:"bytes,8,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2481,17 +2484,92 @@ func (x *RestoreRecordsRequest) GetLostEndOffset() uint64 {
 	return 0
 }
 
+func (x *RestoreRecordsRequest) GetAhead() *RecordsAhead {
+	if x != nil {
+		return x.Ahead
+	}
+	return nil
+}
+
+// RecordsAhead has records that the partition takes only after those before them. The call waits up to 10 seconds for these.
+// If the end_offset of the answer is too low, send the records again without ahead, after the earlier calls have succeeded.
+type RecordsAhead struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node stores nothing while the partition ends below this offset. At least 1.
+	AfterOffset uint64 `protobuf:"varint,1,opt,name=after_offset,json=afterOffset,proto3" json:"after_offset,omitempty"`
+	// As in RestoreRecordsRequest.
+	Runs []byte `protobuf:"bytes,2,opt,name=runs,proto3" json:"runs,omitempty"`
+	// As in RestoreRecordsRequest.
+	EndOffset     uint64 `protobuf:"varint,3,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordsAhead) Reset() {
+	*x = RecordsAhead{}
+	mi := &file_admin_v1_stream_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordsAhead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordsAhead) ProtoMessage() {}
+
+func (x *RecordsAhead) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordsAhead.ProtoReflect.Descriptor instead.
+func (*RecordsAhead) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RecordsAhead) GetAfterOffset() uint64 {
+	if x != nil {
+		return x.AfterOffset
+	}
+	return 0
+}
+
+func (x *RecordsAhead) GetRuns() []byte {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *RecordsAhead) GetEndOffset() uint64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
 type RestoreRecordsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Where the partition ends now. The next call continues here.
-	EndOffset     uint64 `protobuf:"varint,1,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	EndOffset uint64 `protobuf:"varint,1,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	// How many bytes of such calls a caller should have in flight at this node. If it is 0, the node does not know ahead, and
+	// counts each call against the rate limit of the admin API.
+	WindowBytes   uint64 `protobuf:"varint,2,opt,name=window_bytes,json=windowBytes,proto3" json:"window_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreRecordsResponse) Reset() {
 	*x = RestoreRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[30]
+	mi := &file_admin_v1_stream_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2503,7 +2581,7 @@ func (x *RestoreRecordsResponse) String() string {
 func (*RestoreRecordsResponse) ProtoMessage() {}
 
 func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[30]
+	mi := &file_admin_v1_stream_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2516,12 +2594,19 @@ func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsResponse.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{30}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RestoreRecordsResponse) GetEndOffset() uint64 {
 	if x != nil {
 		return x.EndOffset
+	}
+	return 0
+}
+
+func (x *RestoreRecordsResponse) GetWindowBytes() uint64 {
+	if x != nil {
+		return x.WindowBytes
 	}
 	return 0
 }
@@ -2727,7 +2812,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x14ListErasuresResponse\x126\n" +
 	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12-\n" +
 	"\x12unknown_partitions\x18\x02 \x03(\rR\x11unknownPartitions\x12\x1a\n" +
-	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\xef\x01\n" +
+	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\xa6\x02\n" +
 	"\x15RestoreRecordsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
@@ -2736,10 +2821,17 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"end_offset\x18\x04 \x01(\x04R\tendOffset\x12!\n" +
 	"\fstart_offset\x18\x05 \x01(\x04R\vstartOffset\x12*\n" +
 	"\x11lost_start_offset\x18\x06 \x01(\x04R\x0flostStartOffset\x12&\n" +
-	"\x0flost_end_offset\x18\a \x01(\x04R\rlostEndOffset\"7\n" +
+	"\x0flost_end_offset\x18\a \x01(\x04R\rlostEndOffset\x125\n" +
+	"\x05ahead\x18\b \x01(\v2\x1f.tidewire.admin.v1.RecordsAheadR\x05ahead\"d\n" +
+	"\fRecordsAhead\x12!\n" +
+	"\fafter_offset\x18\x01 \x01(\x04R\vafterOffset\x12\x12\n" +
+	"\x04runs\x18\x02 \x01(\fR\x04runs\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x03 \x01(\x04R\tendOffset\"Z\n" +
 	"\x16RestoreRecordsResponse\x12\x1d\n" +
 	"\n" +
-	"end_offset\x18\x01 \x01(\x04R\tendOffset2\xd6\a\n" +
+	"end_offset\x18\x01 \x01(\x04R\tendOffset\x12!\n" +
+	"\fwindow_bytes\x18\x02 \x01(\x04R\vwindowBytes2\xd6\a\n" +
 	"\rStreamService\x12_\n" +
 	"\fCreateStream\x12&.tidewire.admin.v1.CreateStreamRequest\x1a'.tidewire.admin.v1.CreateStreamResponse\x12V\n" +
 	"\tGetStream\x12#.tidewire.admin.v1.GetStreamRequest\x1a$.tidewire.admin.v1.GetStreamResponse\x12\\\n" +
@@ -2764,7 +2856,7 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
 	(*ReadOnly)(nil),               // 1: tidewire.admin.v1.ReadOnly
@@ -2796,28 +2888,29 @@ var file_admin_v1_stream_proto_goTypes = []any{
 	(*ListErasuresRequest)(nil),    // 27: tidewire.admin.v1.ListErasuresRequest
 	(*ListErasuresResponse)(nil),   // 28: tidewire.admin.v1.ListErasuresResponse
 	(*RestoreRecordsRequest)(nil),  // 29: tidewire.admin.v1.RestoreRecordsRequest
-	(*RestoreRecordsResponse)(nil), // 30: tidewire.admin.v1.RestoreRecordsResponse
-	(*timestamppb.Timestamp)(nil),  // 31: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 32: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 33: google.protobuf.FieldMask
-	(*Work)(nil),                   // 34: tidewire.admin.v1.Work
-	(*ListCopiesResponse)(nil),     // 35: tidewire.admin.v1.ListCopiesResponse
+	(*RecordsAhead)(nil),           // 30: tidewire.admin.v1.RecordsAhead
+	(*RestoreRecordsResponse)(nil), // 31: tidewire.admin.v1.RestoreRecordsResponse
+	(*timestamppb.Timestamp)(nil),  // 32: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 33: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 34: google.protobuf.FieldMask
+	(*Work)(nil),                   // 35: tidewire.admin.v1.Work
+	(*ListCopiesResponse)(nil),     // 36: tidewire.admin.v1.ListCopiesResponse
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
 	5,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	31, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	31, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	31, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	32, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	32, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	32, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
 	6,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
 	4,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
 	3,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
-	32, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
+	33, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
 	1,  // 8: tidewire.admin.v1.Stream.read_only:type_name -> tidewire.admin.v1.ReadOnly
 	2,  // 9: tidewire.admin.v1.Stream.fork:type_name -> tidewire.admin.v1.Fork
-	31, // 10: tidewire.admin.v1.Mirror.complete_time:type_name -> google.protobuf.Timestamp
-	31, // 11: tidewire.admin.v1.Mirror.report_time:type_name -> google.protobuf.Timestamp
-	32, // 12: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	32, // 13: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	32, // 10: tidewire.admin.v1.Mirror.complete_time:type_name -> google.protobuf.Timestamp
+	32, // 11: tidewire.admin.v1.Mirror.report_time:type_name -> google.protobuf.Timestamp
+	33, // 12: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	33, // 13: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
 	8,  // 14: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
 	7,  // 15: tidewire.admin.v1.Partition.skipped_ranges:type_name -> tidewire.admin.v1.OffsetRange
 	0,  // 16: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
@@ -2825,43 +2918,44 @@ var file_admin_v1_stream_proto_depIdxs = []int32{
 	0,  // 18: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 19: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
 	0,  // 20: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	33, // 21: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	34, // 21: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
 	0,  // 22: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	34, // 23: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	35, // 23: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
 	0,  // 24: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 25: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 26: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	31, // 27: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	32, // 27: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
 	25, // 28: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	35, // 29: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
+	36, // 29: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
 	26, // 30: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	31, // 31: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	32, // 31: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
 	25, // 32: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	9,  // 33: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	11, // 34: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	13, // 35: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	15, // 36: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	17, // 37: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	19, // 38: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	21, // 39: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	23, // 40: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	27, // 41: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	29, // 42: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	10, // 43: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	12, // 44: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	14, // 45: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	16, // 46: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	18, // 47: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	20, // 48: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	22, // 49: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	24, // 50: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	28, // 51: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	30, // 52: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	43, // [43:53] is the sub-list for method output_type
-	33, // [33:43] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	30, // 33: tidewire.admin.v1.RestoreRecordsRequest.ahead:type_name -> tidewire.admin.v1.RecordsAhead
+	9,  // 34: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	11, // 35: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	13, // 36: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	15, // 37: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	17, // 38: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	19, // 39: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	21, // 40: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	23, // 41: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	27, // 42: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	29, // 43: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	10, // 44: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	12, // 45: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	14, // 46: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	16, // 47: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	18, // 48: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	20, // 49: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	22, // 50: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	24, // 51: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	28, // 52: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	31, // 53: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	44, // [44:54] is the sub-list for method output_type
+	34, // [34:44] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2882,7 +2976,7 @@ func file_admin_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
