@@ -35,6 +35,9 @@ const (
 // pageMemory has the bytes of the pages above link.FirstPage, for all mirrors of the process.
 var pageMemory = semaphore.NewWeighted(4 * link.MaxWindow)
 
+// readMemory has readBytes, for all mirrors of the process.
+var readMemory = semaphore.NewWeighted(readBytes)
+
 // windows has an *inflight.Window for each Cluster.Client. So the mirrors that share a connection share its window.
 var windows sync.Map
 
@@ -105,6 +108,11 @@ func (m *Mirror) window() *inflight.Window {
 
 // copyPage reads the next records, and sends them without waiting for the answers. With checkGap, it calls that method.
 func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) error {
+	least := int64(max(int(c.source.Settings.MaxRecordBytes), link.FirstPage))
+	if err := readMemory.Acquire(ctx, min(least, readBytes)); err != nil {
+		return err
+	}
+	defer readMemory.Release(min(least, readBytes))
 	if page := int64(c.page); page > link.FirstPage && pageMemory.TryAcquire(page) {
 		defer pageMemory.Release(page)
 	} else {

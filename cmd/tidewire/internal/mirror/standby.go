@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -45,6 +46,7 @@ type Standby struct {
 	followers map[string]*follower
 	orphans   []*Pair
 	surveyed  time.Time // when the last survey began
+	surveying time.Time // when the present one began; zero: none runs
 	promoted  bool      // some streams have been
 	failure   error     // of the last survey
 	denied    error     // of the last copy of the access settings
@@ -184,10 +186,11 @@ func (s *Standby) pass(ctx context.Context) error {
 
 // advance surveys the clusters, and starts the rounds that are due, or all.
 func (s *Standby) advance(ctx context.Context, all bool) error {
+	s.update(func() { s.surveying = time.Now() })
 	v, err := s.survey(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure = err; err != nil {
+	if s.surveying, s.failure = (time.Time{}), err; err != nil {
 		return err
 	}
 	s.promoted = len(v.with(Promoted)) > 0
@@ -365,6 +368,14 @@ func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Dura
 	return ctx.Err()
 }
 
+// surveyErrorLocked also covers a survey that hangs. Its calls try several nodes before they fail.
+func (s *Standby) surveyErrorLocked() error {
+	if waits := time.Since(s.surveying); s.failure == nil && !s.surveying.IsZero() && waits > reportEvery {
+		return fmt.Errorf("the source or the target has not answered for %s", prose.Roughly(waits))
+	}
+	return s.failure
+}
+
 // Streams returns the progress of each stream of the source.
 func (s *Standby) Streams() map[string]Progress {
 	s.mu.Lock()
@@ -372,7 +383,7 @@ func (s *Standby) Streams() map[string]Progress {
 	all := make(map[string]Progress, len(s.followers))
 	for name, f := range s.followers {
 		p := f.mirror.Progress()
-		p.Complete, p.Err = f.complete, cmp.Or(s.failure, f.err, f.consumersErr, s.denied)
+		p.Complete, p.Err = f.complete, cmp.Or(s.surveyErrorLocked(), f.err, f.consumersErr, s.denied)
 		all[name] = p
 	}
 	return all
@@ -382,7 +393,7 @@ func (s *Standby) Streams() map[string]Progress {
 func (s *Standby) Progress() (sum Progress) {
 	all := s.Streams()
 	s.update(func() {
-		sum = Progress{Known: !s.surveyed.IsZero(), Copied: s.copied, AsOf: s.surveyed, Complete: s.surveyed, Consumers: s.consumers, Err: cmp.Or(s.failure, s.denied)}
+		sum = Progress{Known: !s.surveyed.IsZero(), Copied: s.copied, AsOf: s.surveyed, Complete: s.surveyed, Consumers: s.consumers, Err: cmp.Or(s.surveyErrorLocked(), s.denied)}
 	})
 	earlier := func(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 	for _, name := range slices.Sorted(maps.Keys(all)) {
