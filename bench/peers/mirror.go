@@ -15,12 +15,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-const (
-	// mirrorInterval is the pause between two rounds of a mirror that follows.
-	mirrorInterval = 200 * time.Millisecond
-	// lagFactor is how many times longer than other loads the lag is measured, because a round of the mirror is slow.
-	lagFactor = 10
-)
+// lagFactor is how many times longer than other loads the lag is measured, because a round of the mirror is slow.
+const lagFactor = 10
 
 var (
 	perRoundTrip = Metric{"copied in a round trip", "MiB", false, func(r *Run) float64 { return r.PerRoundTrip / (1 << 20) }}
@@ -103,8 +99,7 @@ func (in *runner) mirror(ctx context.Context, s **server, spec Spec) (*Run, erro
 	defer func() { fail(nil); <-ended }()
 	go func() {
 		defer close(ended)
-		fail(t.operate(ctx, source, "mirror", subject, "--from", source.nodes[0].forMirror(), "--to", nodes[0].forMirror(),
-			"--no-consumers", "--interval", mirrorInterval.String()))
+		fail(t.operate(ctx, source, "mirror", "--streams", subject, "--from", source.nodes[0].forMirror(), "--to", nodes[0].forMirror()))
 	}()
 	run := new(Run)
 	if spec.Kind == follow {
