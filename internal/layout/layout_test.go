@@ -27,7 +27,7 @@ var rooms = map[string][]string{
 	"archive":               {"proto/wire"},
 	"storage":               {},
 	"objects":               {},
-	"backup":                {"archive", "objects", "client/go", "proto/wire", "internal/keycopy"},
+	"backup":                {"archive", "objects", "client/go", "proto/wire", "proto/admin/v1", "internal/keycopy", "internal/inflight"},
 	"auth":                  {"proto/wire", "proto/creds"},
 	"auth/ca":               {"proto/creds"},
 	"raft":                  {"storage", "proto/wire"},
@@ -50,6 +50,7 @@ var rooms = map[string][]string{
 	"internal/units":        {},
 	"internal/errorinfo":    {"proto/wire"},
 	"internal/keycopy":      {"proto/wire"},
+	"internal/inflight":     {"proto/admin/v1"},
 	"internal/saved":        {"consumers", "proto/wire", "internal/importnames"},
 	"internal/yamlfile":     {},
 	"internal/impact":       {"client/go", "proto/admin/v1", "proto/wire"},
@@ -58,7 +59,7 @@ var rooms = map[string][]string{
 	"internal/kafkarecord":  {"proto/wire"},
 	"internal/definitions":  {"proto/wire"},
 	"internal/kafkatopic":   {"proto/wire"},
-	"internal/diagnose":     {"internal/units", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
+	"internal/diagnose":     {"internal/units", "cluster", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
 
 	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},
 }
