@@ -89,9 +89,7 @@ func (a *Partition) stepLocked(name string) step {
 		if a.displacesKafkaLocked(s.to, c) {
 			s.need = importing
 		}
-	case c.Definition == 0 && s.to.Yields(&c.Config, st.ForConsumers(), s.owns):
-		s.need = importing
-	case c.Definition == 0 && !s.owns && table.Stale(s.to, &c.Config, st.ID):
+	case c.Definition == 0 && (s.to.Yields(&c.Config, st.ForConsumers(), s.owns) || !s.owns && table.Stale(s.to, &c.Config, st.ID)):
 		s.need = importing
 	case !s.owns:
 		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)

@@ -17,11 +17,8 @@ func (p *Partition) Remove(records offsets.Set, soon bool) error {
 	return p.remove(erase.Remove(records, soon), cluster.FormatRemovals)
 }
 
-// Consume is Remove for records that a standby has to remove too; see erase.State.Consumed.
+// Consume is Remove for records that a standby has to remove too; see erase.State.Consumed. It needs format 21.
 func (p *Partition) Consume(records offsets.Set) error {
-	if p.replicas.Catalog.State().AllRead(cluster.FormatStandby) != nil {
-		return p.Remove(records, false)
-	}
 	return p.remove(erase.Consume(records), cluster.FormatStandby)
 }
 

@@ -118,7 +118,12 @@ func (l Log) Removes() bool {
 
 func (l Log) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
 
-func (l Log) Consume(records offsets.Set) error { return l.p.Consume(records) }
+func (l Log) Consume(records offsets.Set) error {
+	if l.jobs.Catalog.State().AllRead(cluster.FormatStandby) != nil {
+		return l.Remove(records)
+	}
+	return l.p.Consume(records)
+}
 
 func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }
 
