@@ -68,8 +68,8 @@ func TestMirrorReports(t *testing.T) {
 		{3000, MirrorNews{Name: "a", Stream: st.ID, Age: new(int64(2500))}, "map[a:{1 3000 900 }]"}, // one that knows less
 		{500, MirrorNews{Name: "a", Stream: st.ID}, "map[a:{1 500 500 }]"},                          // the clock goes back
 		{4000, MirrorNews{Name: "a", Stream: 9, Age: new(int64(0))}, "map[a:{1 500 500 }]"},
-		{5000, MirrorNews{Name: "a", Problem: "recreated"}, "map[a:{1 500 500 recreated}]"},
-		{6000, MirrorNews{Name: "b", Problem: "no room"}, "map[a:{1 500 500 recreated} b:{0 6000 0 no room}]"},
+		{5000, MirrorNews{Name: "a", Problem: "recreated"}, "map[a:{1 5000 500 recreated}]"},
+		{6000, MirrorNews{Name: "b", Problem: "no room"}, "map[a:{1 5000 500 recreated} b:{0 6000 0 no room}]"},
 		{60000, MirrorNews{Name: "a", Stream: st.ID}, "map[a:{1 60000 500 }]"},
 	} {
 		before := fmt.Sprint(s.Mirrors)

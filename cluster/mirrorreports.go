@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 )
 
@@ -56,7 +57,7 @@ func reportMirrors(s *State, cmd *command) *State {
 		r, last := MirrorReport{Stream: n.Stream, Heard: cmd.Now, Problem: n.Problem}, s.Mirrors[n.Name]
 		switch {
 		case n.Stream == 0 && last.Stream != 0 && s.Streams[last.Stream] == s.byName[n.Name]:
-			r, r.Problem = last, n.Problem // it mirrors another stream, such as one that the source has recreated
+			r.Stream, r.Complete = last.Stream, last.Complete // it mirrors another stream, such as one that the source has recreated
 		case last.Stream == n.Stream: // another process may know less, or this one has restarted
 			r.Complete = min(last.Complete, cmd.Now)
 		}
@@ -81,10 +82,11 @@ func (s *State) expectReports(st *Stream, now int64) {
 	s.Mirrors = reportMirrors(s, &command{Now: now, Mirrors: []MirrorNews{{Name: st.Name, Stream: st.ID}}}).Mirrors
 }
 
-// forgetReport removes the report about a stream from a state that is not published.
+// forgetReport removes the report about a promoted stream from a state that is not published. After the last mirror, it
+// also removes those about streams that were never created.
 func (s *State) forgetReport(name string) {
-	if _, has := s.Mirrors[name]; has {
-		s.Mirrors = maps.Clone(s.Mirrors)
-		delete(s.Mirrors, name)
+	s.Mirrors = maps.Clone(s.Mirrors)
+	if delete(s.Mirrors, name); !slices.ContainsFunc(s.living, func(st *Stream) bool { return st.Mirror != nil }) {
+		s.Mirrors = nil
 	}
 }

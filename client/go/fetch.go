@@ -66,15 +66,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 			return nil, err
 		}
 	}
-	got, err := c.read(ctx, st, &m)
-	if errors.Is(err, ErrUnknownStream) { // another stream may have the name now
-		c.topology.forget(st.id)
-		if st, err = c.streamByName(ctx, stream); err != nil {
-			return nil, err
-		}
-		m.Stream = st.id
-		got, err = c.read(ctx, st, &m)
-	}
+	st, got, err := c.readNamed(ctx, st, &m)
 	if err != nil {
 		return nil, err
 	}
@@ -112,6 +104,19 @@ func (p *part) limit(maxBytes int) {
 	if len(p.runs) > maxBytes && p.lastAt > 0 {
 		p.runs, p.Next = p.runs[:p.lastAt], p.lastFirst
 	}
+}
+
+// readNamed is read for the stream that has the name of st now, which may be another one.
+func (c *Client) readNamed(ctx context.Context, st *stream, m *wire.Fetch) (*stream, *part, error) {
+	got, err := c.read(ctx, st, m)
+	if errors.Is(err, ErrUnknownStream) {
+		c.topology.forget(st.id)
+		if st, err = c.streamByName(ctx, st.name); err == nil {
+			m.Stream = st.id
+			got, err = c.read(ctx, st, m)
+		}
+	}
+	return st, got, err
 }
 
 // read calls fetch until it succeeds, or fails with an error that a retry cannot cure.

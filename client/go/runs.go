@@ -24,7 +24,7 @@ func (c *Client) FetchRuns(ctx context.Context, stream string, partition uint32,
 	if err != nil {
 		return nil, err
 	}
-	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
+	st, got, err := c.readNamed(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
 		MaxBytes: wire.WholeBatches, PageBytes: link.PageOf(ctx)})
 	if err != nil {
 		return nil, err

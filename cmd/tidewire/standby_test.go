@@ -41,6 +41,7 @@ func TestStandbyRoundTrip(t *testing.T) {
 	b.says("mirror --once"+fromA, "1 stream: copied 4 records and 1 consumer; complete up to")
 	b.refuses(1, "pub jobs x", "read-only standby", "the cluster that takes the writes")
 	b.refuses(1, "sub jobs --queue workers --count 1", "read-only standby")
+	b.refuses(1, "consumer seek workers first --yes", "read-only standby")
 	a.refuses(1, "mirror --once"+fromB, "no mirror in both directions")
 
 	a.pubs("jobs", "4 5")
@@ -72,16 +73,23 @@ func TestFailbackSavesBeforeItDeletes(t *testing.T) {
 	a.pubs("orders", "1 2")
 	a.pubs("users", "ann")
 	a.says("pub users bob --key bob")
+	a.pubs("anew", "old")
+	a.says("kv create config")
+	a.says("kv put config k 1")
 	b.says("mirror --once" + fromA)
+	a.says("stream rm anew --yes")
+	a.pubs("anew", "only-5")
+	a.says("kv put config k only-6")
 	a.pubs("orders", "only-1 only-2")
 	a.pubs("late", "only-3")
 	b.refuses(2, "mirror promote --all --yes", "--source-lost")
-	b.says("mirror promote --all --source-lost --yes", "promoted 2 streams", "complete up to")
+	b.says("mirror promote --all --source-lost --yes", "promoted 4 streams", "complete up to")
+	b.refuses(1, "mirror promote --yes --streams orders --from "+a.env["TIDEWIRE_SERVER"], "both clusters take writes")
 	b.pubs("orders", "3 4 5")
 	b.says("stream purge users --key bob --yes", a.env["TIDEWIRE_SERVER"])
 
 	a.refuses(1, "mirror orders --once --from "+b.env["TIDEWIRE_SERVER"], "2 records that the source lacks", "--save DIR")
-	a.refuses(2, "mirror --once --yes"+fromB, "2 acknowledged records", "late: the source has no such stream", "nothing was changed")
+	a.refuses(2, "mirror --once --yes"+fromB, "4 acknowledged records", "late: the source has no successor", "nothing was changed")
 	a.pubs("orders", "only-4")
 	dir := filepath.Join(t.TempDir(), "rescued")
 	clitest.WriteFile(t, dir, "a file where the directory should be")
@@ -91,7 +99,7 @@ func TestFailbackSavesBeforeItDeletes(t *testing.T) {
 	if err := os.Remove(dir); err != nil {
 		t.Fatal(err)
 	}
-	a.says("mirror --once --yes --save "+dir+fromB, "orders: saved 3 records", "the source has erased")
+	a.says("mirror --once --yes --save "+dir+fromB, "orders: saved 3 records", "anew: saved 1 record", "config: saved 1 record", "the source has erased")
 	b.typing(string(sure(os.ReadFile(sure(filepath.Glob(dir + "/orders-*.jsonl"))[0])))).ok("pub", "--from-json")
 	a.says("mirror promote --yes" + fromB)
 	a.holds("orders", "1 2 3 4 5 only-1 only-2 only-4")
@@ -128,6 +136,27 @@ func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 	b.holds("anew", "3")
 	b.works("jobs", "1 2 3")
 	b.refuses(1, "consumer show audit", "there is no consumer")
+}
+
+// Each standby needs a subject that the other one has.
+func TestStandbyFollowsSwappedSubjects(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, _ := twoSites(t)
+	a.says("stream create x --subject p")
+	a.says("stream create y --subject q")
+	a.pubs("p", "1")
+	a.works("*", "1")
+	b.says("mirror --once" + fromA)
+	a.says("stream edit x --remove-subject p --add-subject between --yes")
+	a.says("stream edit y --remove-subject q --add-subject p --yes")
+	a.says("stream edit x --remove-subject between --add-subject q --yes")
+	a.pubs("q", "2")
+	a.works("*", "2")
+	b.says("mirror promote --dry-run --streams x --from "+a.env["TIDEWIRE_SERVER"], "consumer workers also needs a stream that does not move")
+	b.says("mirror --once"+fromA, "complete up to")
+	b.says("mirror promote --all --source-lost --yes")
+	b.pubs("q", "3")
+	b.works("*", "3")
 }
 
 func TestMoveIsCalledOff(t *testing.T) {
@@ -184,4 +213,5 @@ func TestStandbyRefusals(t *testing.T) {
 	b.holds("taken", "own")
 	b.holds("empty", "2")
 	b.refuses(1, "stream show unchosen")
+	b.says("mirror promote --all --source-lost --yes", "promoted 2 streams", "but without taken")
 }

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -18,7 +19,7 @@ const previewBytes = 512 << 20
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
 // none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
-	if err := a.AwaitCatalog(a.consumers.Ctx, c.Name); err != nil {
+	if err := cmp.Or(refuse.Elsewhere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
 		return nil, err
 	}
 	refused := func() bool { return !c.Check && !c.IsLocal() && a.InCatalog(c.Name) }
@@ -28,8 +29,7 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
 		return nil, refuse.Upgraded(c.Name)
-	}
-	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
+	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
 			return changed, a.pauseExternal(c.Name, *c.PauseUntil)
 		}

@@ -1291,7 +1291,10 @@ type ListStreamsResponse struct {
 	// Token for the next page. Empty if there are no more pages.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The list leaves out streams of which the caller may not know. It is set only in a confirmed list without name_prefix.
-	Partial       bool `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial bool `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The streams of a source that a mirror process could not create here, with the reason, by name. It is set only on the first
+	// page of a confirmed list without name_prefix.
+	Unmirrored    map[string]string `protobuf:"bytes,4,rep,name=unmirrored,proto3" json:"unmirrored,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1345,6 +1348,13 @@ func (x *ListStreamsResponse) GetPartial() bool {
 		return x.Partial
 	}
 	return false
+}
+
+func (x *ListStreamsResponse) GetUnmirrored() map[string]string {
+	if x != nil {
+		return x.Unmirrored
+	}
+	return nil
 }
 
 type UpdateStreamRequest struct {
@@ -2730,11 +2740,17 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"namePrefix\x12!\n" +
 	"\fshow_deleted\x18\x04 \x01(\bR\vshowDeleted\x12'\n" +
 	"\x0fshow_partitions\x18\x05 \x01(\bR\x0eshowPartitions\x12\x1c\n" +
-	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\"\x8c\x01\n" +
+	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\"\xa3\x02\n" +
 	"\x13ListStreamsResponse\x123\n" +
 	"\astreams\x18\x01 \x03(\v2\x19.tidewire.admin.v1.StreamR\astreams\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
-	"\apartial\x18\x03 \x01(\bR\apartial\"\xf2\x01\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\x12V\n" +
+	"\n" +
+	"unmirrored\x18\x04 \x03(\v26.tidewire.admin.v1.ListStreamsResponse.UnmirroredEntryR\n" +
+	"unmirrored\x1a=\n" +
+	"\x0fUnmirroredEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf2\x01\n" +
 	"\x13UpdateStreamRequest\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
@@ -2856,7 +2872,7 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
 	(*ReadOnly)(nil),               // 1: tidewire.admin.v1.ReadOnly
@@ -2890,72 +2906,74 @@ var file_admin_v1_stream_proto_goTypes = []any{
 	(*RestoreRecordsRequest)(nil),  // 29: tidewire.admin.v1.RestoreRecordsRequest
 	(*RecordsAhead)(nil),           // 30: tidewire.admin.v1.RecordsAhead
 	(*RestoreRecordsResponse)(nil), // 31: tidewire.admin.v1.RestoreRecordsResponse
-	(*timestamppb.Timestamp)(nil),  // 32: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 33: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 34: google.protobuf.FieldMask
-	(*Work)(nil),                   // 35: tidewire.admin.v1.Work
-	(*ListCopiesResponse)(nil),     // 36: tidewire.admin.v1.ListCopiesResponse
+	nil,                            // 32: tidewire.admin.v1.ListStreamsResponse.UnmirroredEntry
+	(*timestamppb.Timestamp)(nil),  // 33: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 34: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 35: google.protobuf.FieldMask
+	(*Work)(nil),                   // 36: tidewire.admin.v1.Work
+	(*ListCopiesResponse)(nil),     // 37: tidewire.admin.v1.ListCopiesResponse
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
 	5,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	32, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	32, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	32, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	33, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	33, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	33, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
 	6,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
 	4,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
 	3,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
-	33, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
+	34, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
 	1,  // 8: tidewire.admin.v1.Stream.read_only:type_name -> tidewire.admin.v1.ReadOnly
 	2,  // 9: tidewire.admin.v1.Stream.fork:type_name -> tidewire.admin.v1.Fork
-	32, // 10: tidewire.admin.v1.Mirror.complete_time:type_name -> google.protobuf.Timestamp
-	32, // 11: tidewire.admin.v1.Mirror.report_time:type_name -> google.protobuf.Timestamp
-	33, // 12: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	33, // 13: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	33, // 10: tidewire.admin.v1.Mirror.complete_time:type_name -> google.protobuf.Timestamp
+	33, // 11: tidewire.admin.v1.Mirror.report_time:type_name -> google.protobuf.Timestamp
+	34, // 12: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	34, // 13: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
 	8,  // 14: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
 	7,  // 15: tidewire.admin.v1.Partition.skipped_ranges:type_name -> tidewire.admin.v1.OffsetRange
 	0,  // 16: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 17: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 18: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
 	0,  // 19: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
-	0,  // 20: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	34, // 21: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 22: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	35, // 23: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
-	0,  // 24: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 25: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 26: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	32, // 27: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	25, // 28: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	36, // 29: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
-	26, // 30: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	32, // 31: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
-	25, // 32: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	30, // 33: tidewire.admin.v1.RestoreRecordsRequest.ahead:type_name -> tidewire.admin.v1.RecordsAhead
-	9,  // 34: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	11, // 35: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	13, // 36: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	15, // 37: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	17, // 38: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	19, // 39: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	21, // 40: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	23, // 41: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	27, // 42: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	29, // 43: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	10, // 44: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	12, // 45: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	14, // 46: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	16, // 47: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	18, // 48: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	20, // 49: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	22, // 50: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	24, // 51: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	28, // 52: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	31, // 53: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	44, // [44:54] is the sub-list for method output_type
-	34, // [34:44] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	32, // 20: tidewire.admin.v1.ListStreamsResponse.unmirrored:type_name -> tidewire.admin.v1.ListStreamsResponse.UnmirroredEntry
+	0,  // 21: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	35, // 22: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 23: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	36, // 24: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	0,  // 25: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 26: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 27: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	33, // 28: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	25, // 29: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	37, // 30: tidewire.admin.v1.EraseRecordsResponse.elsewhere:type_name -> tidewire.admin.v1.ListCopiesResponse
+	26, // 31: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	33, // 32: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	25, // 33: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	30, // 34: tidewire.admin.v1.RestoreRecordsRequest.ahead:type_name -> tidewire.admin.v1.RecordsAhead
+	9,  // 35: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	11, // 36: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	13, // 37: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	15, // 38: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	17, // 39: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	19, // 40: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	21, // 41: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	23, // 42: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	27, // 43: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	29, // 44: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	10, // 45: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	12, // 46: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	14, // 47: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	16, // 48: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	18, // 49: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	20, // 50: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	22, // 51: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	24, // 52: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	28, // 53: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	31, // 54: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	45, // [45:55] is the sub-list for method output_type
+	35, // [35:45] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2976,7 +2994,7 @@ func file_admin_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

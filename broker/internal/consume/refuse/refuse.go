@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -73,6 +74,14 @@ func MayExist(name string, in *cluster.Stream) error {
 func MayMerge(st *cluster.Stream) error {
 	return Undecided("the new subjects of stream %q could merge two consumers with one name, and a stream that may have "+
 		"one does not answer: `tidewire why` shows an administrator which", st.Name)
+}
+
+// Elsewhere refuses to move or pause a consumer whose clients use another cluster. The next copy would undo that.
+func Elsewhere(st *cluster.Stream, c *api.ConsumerChange) error {
+	if c.Remove || st.FromBackup() {
+		return nil
+	}
+	return st.RefusesConsumers()
 }
 
 // FilterChanged has a client join again.

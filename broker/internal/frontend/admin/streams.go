@@ -520,6 +520,12 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 			found = append(found, st)
 		}
 	}
+	if r.Confirmed && r.NamePrefix == "" && r.PageToken == "" {
+		out.Unmirrored = make(map[string]string)
+		for _, u := range s.viewerOf(ctx).unmirrored() {
+			out.Unmirrored[u.Name] = u.Problem
+		}
+	}
 	slices.SortFunc(found, byPlace)
 	partitions, bytes := 0, 0
 	for i, st := range found {

@@ -133,7 +133,7 @@ func (v *mirroring) runStandby(c *cobra.Command, ctx context.Context) error {
 	case ctx.Err() != nil:
 		fmt.Fprintln(a.Err, "stopped; the streams are still standbys, and the same command continues")
 	case errors.Is(err, mirror.ErrPromoted):
-		fmt.Fprintf(a.Err, "%v: the mirror has ended\n", err)
+		fmt.Fprintf(a.Err, "%v: the mirror has ended; to fail back, swap --from and --to\n", err)
 	case err != nil:
 		return mirrorProblem("the standby is not up to date", err)
 	case v.once:
@@ -153,7 +153,7 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	if len(plan) == 0 {
 		return nil
 	}
-	failsBack := slices.ContainsFunc(plan, func(t mirror.Takeover) bool { return t.Relation == mirror.Superseded })
+	failsBack := slices.ContainsFunc(plan, func(t mirror.Takeover) bool { return t.Relation == mirror.Superseded || t.Records > 0 })
 	if unattended := v.yes == "" && !a.Typed; unattended && !failsBack { // a service must still protect the other streams
 		for _, t := range plan {
 			v.note(fmt.Sprintf("stream %s exists at the target; with --yes, it becomes a standby", t.Name))
@@ -166,7 +166,7 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 		fmt.Fprintf(a.Err, "%s: %s\n", t.Name, describeTakeover(t))
 	}
 	for _, l := range left {
-		fmt.Fprintf(a.Err, "%s: the source has no such stream, so it stays as it is, with up to %s\n", l.Name, prose.Plural(l.Records, "record"))
+		fmt.Fprintf(a.Err, "%s: the source has no successor of this stream, so it stays as it is, with up to %s\n", l.Name, prose.Plural(l.Records, "record"))
 	}
 	unsaved := &problem.Error{ID: explain.MirrorUnsaved, What: "nothing was changed", Code: problem.ExitUsage,
 		Err:  fmt.Errorf("only %s has %s", standby.TargetAddress, prose.Plural(only, "acknowledged record")),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,7 +19,7 @@ import (
 // standbyStreamJSON is one stream of `mirror promote --all`.
 type standbyStreamJSON struct {
 	Name     string     `json:"name" doc:"name of the stream"`
-	State    string     `json:"state" doc:"promoted; planned, with --dry-run; writable, with --cancel"`
+	State    string     `json:"state" doc:"promoted; planned, with --dry-run; writable, with --cancel; missing, if the standby lacks it and the source is lost"`
 	Behind   *uint64    `json:"behind_records,omitempty" doc:"at most so many records were still to copy when the command began; absent with --source-lost"`
 	Complete *time.Time `json:"complete_time,omitempty" doc:"when the command began, the standby had all that the source had at this time"`
 }
@@ -77,8 +78,11 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 	a := p.target.App
 	plan, before, err := standby.PlanMove(ctx)
 	if err != nil {
-		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()),
-			Todo: "correct that; if the source is lost, give --source-lost instead of --from"}
+		todo := "correct that; if the source is lost, give --source-lost instead of --from"
+		if errors.Is(err, mirror.ErrTwoWriters) {
+			todo = "fail back now: `tidewire mirror " + p.standby.asGiven() + " --save DIR` in the other direction stops the source, and saves such records"
+		}
+		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()), Todo: todo}
 	}
 	if len(plan) == 0 {
 		return p.nothingToDo(before)
@@ -93,9 +97,9 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 	}
 	names, err := standby.Move(ctx, p.drain, func(step string) { fmt.Fprintln(a.Err, step) })
 	if err != nil {
-		todo := "the source may be read-only: run the same command again to continue"
+		todo := "correct that, and run the same command again to continue"
 		if len(names)+before == 0 {
-			todo += ", or add --cancel to call the move off"
+			todo += "; if the source is read-only by now, --cancel calls the move off"
 		}
 		return &problem.Error{ID: mirrorID(err), What: "the move is not complete", Err: errors.New(err.Error()), Todo: todo}
 	}
@@ -130,20 +134,15 @@ func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, stand
 	if len(plan) == 0 {
 		return p.nothingToDo(before)
 	}
-	oldest := plan[0].Complete
-	for _, m := range plan {
-		if m.Complete.Before(oldest) {
-			oldest = m.Complete
-		}
-	}
+	count, state := summary(plan)
 	p.out.Source, p.out.Unknown = plan[0].Source, "the source is lost"
 	p.preview(plan)
 	if p.dryRun {
 		return p.view.Print(p.out, func() {
-			fmt.Fprintf(a.Out, "%s would be promoted, %s; nothing was changed\n", prose.Plural(len(plan), "stream"), completeText(oldest))
+			fmt.Fprintf(a.Out, "%s would be promoted, %s; nothing was changed\n", prose.Plural(count, "stream"), state)
 		})
 	}
-	question := fmt.Sprintf("Promote %s, %s? The source must take no more writes.", prose.Plural(len(plan), "stream"), completeText(oldest))
+	question := fmt.Sprintf("Promote %s, %s? The source must take no more writes.", prose.Plural(count, "stream"), state)
 	if err := confirmCluster(c, p.target, question, *p.yes); err != nil {
 		return err
 	}
@@ -153,9 +152,25 @@ func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, stand
 	}
 	p.setState(names, "promoted")
 	return p.view.Print(p.out, func() {
-		fmt.Fprintf(a.Out, "promoted %s at %s, %s\n", prose.Plural(len(names), "stream"), standby.TargetAddress, completeText(oldest))
+		fmt.Fprintf(a.Out, "promoted %s at %s, %s\n", prose.Plural(len(names), "stream"), standby.TargetAddress, state)
 		fmt.Fprintf(a.Out, "when the source returns, `tidewire mirror %s --save DIR` in the other direction saves the records that only it has\n", p.standby.asGiven())
 	})
+}
+
+// summary returns how many streams a failover promotes, and how complete they are.
+func summary(plan []mirror.Move) (count int, state string) {
+	oldest, lacking := plan[0].Complete, []string(nil)
+	for _, m := range plan {
+		if m.Lacking {
+			lacking = append(lacking, m.Name)
+		} else if m.Complete.Before(oldest) {
+			oldest = m.Complete
+		}
+	}
+	if state = completeText(oldest); lacking != nil {
+		state += ", but without " + prose.SomeNames(lacking) + ", which the mirror could not copy"
+	}
+	return len(plan) - len(lacking), state
 }
 
 // completeText says how old a standby is.
@@ -180,7 +195,7 @@ func (p *standbyPromotion) callOff(c *cobra.Command, ctx context.Context, standb
 	if err != nil {
 		failure := &problem.Error{ID: explain.MirrorFailed, What: "the move was not called off", Err: errors.New(err.Error())}
 		if errors.Is(err, mirror.ErrTooLate) {
-			failure.Todo = "finish the move without --cancel; then mirror in the other direction, and move back"
+			failure.Todo = "if the move is not complete, finish it without --cancel; to return, mirror in the other direction and move back"
 		}
 		return failure
 	}
@@ -206,6 +221,8 @@ func (p *standbyPromotion) preview(plan []mirror.Move) {
 			j.Complete = prose.TimeOf(m.Complete)
 		}
 		switch {
+		case m.Lacking:
+			j.State, state = "missing", "not mirrored: "+prose.Printable(m.Problem)
 		case m.New:
 			state = "new"
 		case m.Deleted:
@@ -220,13 +237,13 @@ func (p *standbyPromotion) preview(plan []mirror.Move) {
 	}
 }
 
-// setState leaves only the named streams in the result.
+// setState leaves only the named streams in the result, and the missing ones.
 func (p *standbyPromotion) setState(names []string, state string) {
 	planned := make(map[string]standbyStreamJSON)
 	for _, j := range p.out.Streams {
 		planned[j.Name] = j
 	}
-	p.out.Streams = p.out.Streams[:0]
+	p.out.Streams = slices.DeleteFunc(p.out.Streams, func(j standbyStreamJSON) bool { return j.State != "missing" })
 	for _, name := range names {
 		j := planned[name]
 		j.Name, j.State = name, state

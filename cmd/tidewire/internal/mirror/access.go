@@ -47,16 +47,17 @@ func describeRule(r *adminv1.Rule) string {
 	return fmt.Sprintf("%s %s to %s on %s", r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
 }
 
-// copyAccess adds the ACLs, quotas and revocations that the target lacks. It stops after a promotion, when the target decides.
-func (s *Standby) copyAccess(ctx context.Context) (err error) {
+// copyAccess adds the ACLs, quotas and revocations that the target lacks. It follows a survey, and stops
+// after a promotion, when the target decides. Progress has its error.
+func (s *Standby) copyAccess(ctx context.Context) {
+	var err error
 	follows := false
-	if s.update(func() { follows = !s.surveyed.IsZero() && !s.promoted }); follows {
+	if s.update(func() { follows = s.Access && !s.promoted }); follows {
 		if err = s.addAccess(ctx); err != nil {
 			err = fmt.Errorf("the ACLs, quotas and revocations are not copied: %w", err)
 		}
 	}
 	s.update(func() { s.denied = err })
-	return err
 }
 
 // addAccess copies the restrictions first, so that no client gets permissions without them.

@@ -23,13 +23,13 @@ import (
 // Takeover says how a stream at the target becomes a standby.
 type Takeover struct {
 	Name     string
-	Relation Relation // Superseded, Adoptable, or Unrelated if it has never had a record
+	Relation Relation // Superseded, Adoptable or Unrelated
 	Records  uint64   // that only the target has
 	Replaced string   // why it needs a full copy; empty if it continues
 	File     string   // with those records, after Failback
 }
 
-// Leftover is a stream that only the target has. It stays as it is.
+// Leftover is a stream of the target to which the source has no counterpart. It stays as it is.
 type Leftover struct {
 	Name    string
 	Records uint64 // at most
@@ -75,15 +75,21 @@ func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Lef
 			}
 		}
 		if len(v.with(Superseded)) > 0 {
-			left, err = s.leftovers(ctx, v)
+			left, err = s.leftovers(ctx, slices.DeleteFunc(v.with(TargetOnly, Unrelated), planned(plan)))
 		}
 		return err
 	})
 	return plan, left, err
 }
 
-func (s *Standby) leftovers(ctx context.Context, v *survey) (left []Leftover, err error) {
-	for _, p := range v.with(TargetOnly) {
+func planned(plan []Takeover) func(*Pair) bool {
+	return func(p *Pair) bool {
+		return slices.ContainsFunc(plan, func(t Takeover) bool { return t.Name == p.Name })
+	}
+}
+
+func (s *Standby) leftovers(ctx context.Context, pairs []*Pair) (left []Leftover, err error) {
+	for _, p := range pairs {
 		ranges, _, err := s.Target.ranges(ctx, p.Target)
 		if err != nil {
 			return nil, atTarget(err)
@@ -97,14 +103,16 @@ func (s *Standby) leftovers(ctx context.Context, v *survey) (left []Leftover, er
 	return left, nil
 }
 
-// planTakeover returns nil for an Unrelated stream, unless that has never had a record.
+// planTakeover returns nil for an Unrelated stream, unless that has never had a record, or has replaced the one from which
+// the source's was promoted.
 func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Divergence, error) {
 	if p.Relation == Adoptable {
 		return &Takeover{Name: p.Name, Relation: Adoptable}, nil, nil
 	}
 	if p.Relation == Unrelated {
 		ranges, _, err := s.Target.ranges(ctx, p.Target)
-		if used := slices.ContainsFunc(ranges, func(r Range) bool { return r.End > 0 }); err != nil || used || p.Target.Restoring {
+		used := slices.ContainsFunc(ranges, func(r Range) bool { return r.End > 0 })
+		if foreign := used && !p.succeeds(s.Target.clusterOrigin()); err != nil || foreign || p.Target.Restoring {
 			return nil, nil, atTarget(err)
 		}
 	}
@@ -147,17 +155,18 @@ func (s *Standby) removedSince(ctx context.Context, p *Pair) (string, error) {
 //
 // Errors: ErrUnsaved. After an error, some streams may be read-only, and none has lost a record.
 func (s *Standby) Failback(ctx context.Context, plan []Takeover, store objects.Store, done func(Takeover)) error {
-	planned := func(p *Pair) bool {
-		return slices.ContainsFunc(plan, func(t Takeover) bool { return t.Name == p.Name })
-	}
 	return patiently(ctx, func() error {
 		v, err := s.survey(ctx)
 		if err != nil {
 			return err
 		}
-		pairs := slices.DeleteFunc(v.with(Superseded, Adoptable, Unrelated), func(p *Pair) bool { return !planned(p) })
+		pairs := slices.DeleteFunc(v.with(Superseded, Adoptable, Unrelated), func(p *Pair) bool { return !planned(plan)(p) })
 		if err := forEach(pairs, func(p *Pair) (err error) {
-			if p.Relation != Adoptable {
+			switch {
+			case p.Relation == Adoptable:
+			case frozen(p.Target): // a new etag would disturb another failback
+				_, err = s.Target.settle(ctx, p.Target)
+			default:
 				p.Target, _, err = s.Target.stop(ctx, p.Target, &adminv1.ReadOnly{MovesTo: s.SourceAddress})
 			}
 			return atTarget(err)

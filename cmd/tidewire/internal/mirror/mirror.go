@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Mirror copies a source into the target. Set the exported fields, and call Create or Find first. Only Progress may be called beside another method.
@@ -349,7 +350,11 @@ func (m *Mirror) adapt(ctx context.Context) error {
 	if len(paths) == 0 {
 		return nil
 	}
-	return m.change(ctx, change, paths...)
+	err := m.change(ctx, change, paths...)
+	if errorinfo.Decode(err).Reason == wire.CodeSubjectOverlap.String() && m.target.Mirror.Standby {
+		m.giveWay(ctx)
+	}
+	return err
 }
 
 // change updates the stream at the target, unless somebody else has changed it since the mirror has looked.

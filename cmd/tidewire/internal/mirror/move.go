@@ -5,9 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -70,93 +68,8 @@ func (c *Cluster) stop(ctx context.Context, st *adminv1.Stream, how *adminv1.Rea
 	return st, ends, err
 }
 
-// Move describes one stream of a promotion.
-type Move struct {
-	Name     string
-	Source   string    // of its mirror
-	New      bool      // the target does not have it yet
-	Deleted  bool      // the source has deleted it
-	Behind   uint64    // offsets that the source has and the target lacks; not known if the source is lost
-	Complete time.Time // as the target knows it; zero: it never was
-	Problem  string    // as its mirror has reported it
-}
-
-func moveOf(p *Pair) Move {
-	m := Move{Name: p.Name, Source: p.Target.GetMirror().GetSource(), New: p.Target == nil, Deleted: p.Relation == Orphaned}
-	if at := p.Target.GetMirror().GetCompleteTime(); at != nil {
-		m.Complete = at.AsTime()
-	}
-	if !m.Deleted {
-		m.Problem = p.Target.GetMirror().GetProblem()
-	}
-	return m
-}
-
-// moving are the relations of the streams that a planned move promotes.
-var moving = []Relation{Following, Missing, Discarded, Orphaned}
-
-// PlanMove returns the streams that Move would promote, and counts those that are promoted already. It changes nothing.
-func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err error) {
-	if err := s.Source.checkUpgraded(ctx, atSource); err != nil {
-		return nil, 0, err
-	}
-	err = patiently(ctx, func() error {
-		v, err := s.surveyForMove(ctx)
-		if err != nil {
-			return err
-		}
-		plan, promoted = nil, len(v.with(Promoted))
-		for _, p := range v.with(moving...) {
-			m := moveOf(p)
-			if m.Behind, err = s.behind(ctx, p); err != nil {
-				return fmt.Errorf("stream %s: %w", p.Name, err)
-			}
-			plan = append(plan, m)
-		}
-		return nil
-	})
-	return plan, promoted, err
-}
-
-// ErrNoStandby means that the target has nothing to promote.
-var ErrNoStandby = errors.New("the target has no standby stream that matches")
-
-// surveyForMove returns an error if a stream of the source could not move.
-func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
-	v, err := s.survey(ctx)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(v.with(Reversed)) > 0:
-		return nil, errReversed
-	case len(v.with(Following, Orphaned, Promoted)) == 0:
-		return nil, ErrNoStandby
-	}
-	for _, p := range v.pairs {
-		if p.Source.GetMirror() != nil && p.Relation != Promoted {
-			return nil, fmt.Errorf("stream %s: %w: the source is a mirror itself, so promote that first", p.Name, ErrRefused)
-		} else if err := p.obstacle(); err != nil {
-			return nil, fmt.Errorf("stream %s: %w", p.Name, err)
-		}
-	}
-	return v, nil
-}
-
-func (s *Standby) behind(ctx context.Context, p *Pair) (uint64, error) {
-	var ends []Range
-	var err error
-	if p.Relation == Following {
-		ends, _, err = s.Target.ranges(ctx, p.Target)
-	}
-	if err != nil || p.Source == nil {
-		return 0, atTarget(err)
-	}
-	source, err := (&tidewireSource{Cluster: s.Source, name: p.Name}).Describe(ctx)
-	if err != nil {
-		return 0, atSource(err)
-	}
-	return missing(source, ends), nil
-}
+// frozen reports whether a stream refuses acks too.
+func frozen(st *adminv1.Stream) bool { return st.ReadOnly != nil && !st.ReadOnly.Draining }
 
 // Move makes the source read-only, and promotes the standby when it has everything. It waits at most drain for consumers
 // to ack what they hold. It calls step with a sentence for each step, and returns the names of the promoted streams.
@@ -202,8 +115,7 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 			}
 			stopped = v.with(Following)
 			return forEach(stopped, func(p *Pair) error {
-				frozen := p.Source.ReadOnly != nil && !p.Source.ReadOnly.Draining
-				_, _, err := s.Source.stop(ctx, p.Source, &adminv1.ReadOnly{MovesTo: s.TargetAddress, Draining: draining && !frozen})
+				_, _, err := s.Source.stop(ctx, p.Source, &adminv1.ReadOnly{MovesTo: s.TargetAddress, Draining: draining && !frozen(p.Source)})
 				return atSource(err)
 			})
 		})
@@ -244,35 +156,24 @@ func (s *Standby) drain(ctx context.Context, streams []string, patience time.Dur
 // busyConsumers returns the consumers that have got records of the streams, and have not acked or committed them. Kafka
 // clients read what they like, so their groups are busy while they have members and lag.
 func (c *Cluster) busyConsumers(ctx context.Context, streams []string) (busy []string, err error) {
-	service := adminv1.NewConsumerServiceClient(c.Admin)
-	for request := (&adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}); ; {
-		page, err := service.ListConsumers(ctx, request)
-		if err != nil {
-			return nil, err
+	err = c.eachConsumer(ctx, func(one *adminv1.Consumer) error {
+		i := slices.IndexFunc(one.Streams, func(name string) bool { return slices.Contains(streams, name) })
+		if i < 0 || len(one.Members) == 0 || one.Lag.GetRecords() == 0 {
+			return nil
 		}
-		for _, one := range page.Consumers {
-			i := slices.IndexFunc(one.Streams, func(name string) bool { return slices.Contains(streams, name) })
-			if i < 0 || len(one.Members) == 0 || one.Lag.GetRecords() == 0 {
-				continue
-			}
-			got, err := service.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
-			if err != nil {
-				return nil, err
-			}
-			if slices.ContainsFunc(got.Consumer.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
-				reads := p.Lag.GetRecords() > 0 && (one.Kafka || p.Owner != "")
-				return slices.Contains(streams, p.Stream) && (reads || p.InFlight > 0)
-			}) {
-				busy = append(busy, one.Name)
-			}
+		got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
+		if slices.ContainsFunc(got.GetConsumer().GetPartitionStates(), func(p *adminv1.ConsumerPartition) bool {
+			reads := p.Lag.GetRecords() > 0 && (one.Kafka || p.Owner != "")
+			return slices.Contains(streams, p.Stream) && (reads || p.InFlight > 0)
+		}) {
+			busy = append(busy, one.Name)
 		}
-		if request.PageToken = page.NextPageToken; request.PageToken == "" {
-			return busy, nil
-		}
-	}
+		return err
+	})
+	return busy, err
 }
 
-var errCalledOff = fmt.Errorf("%w: the source takes writes again, so the move was called off", ErrRefused)
+var errCalledOff = errors.New("the source takes writes again, so somebody has called the move off")
 
 // handOver takes steps 3 to 5 for the streams that are read-only at the source, or deleted there.
 func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
@@ -281,7 +182,7 @@ func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
 		if err != nil {
 			return err
 		}
-		pairs := slices.DeleteFunc(v.with(Following), func(p *Pair) bool { return p.Source.ReadOnly == nil || p.Source.ReadOnly.Draining })
+		pairs := slices.DeleteFunc(v.with(Following), func(p *Pair) bool { return !frozen(p.Source) })
 		if len(pairs) == 0 && len(v.with(Following)) > 0 {
 			return errCalledOff
 		}
@@ -342,51 +243,6 @@ func (s *Standby) promoteAll(ctx context.Context, pairs []*Pair) (promoted []str
 	return promoted, err
 }
 
-// standbys returns the chosen standby streams of the target, without asking their source. It counts the promoted ones.
-func (s *Standby) standbys(ctx context.Context) (pairs []*Pair, promoted int, err error) {
-	all, _, err := s.Target.list(ctx, s.chooses)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		switch m := all[name].Mirror; {
-		case m.GetStandby() && strings.HasPrefix(m.Origin, discarded):
-			s.note("discarded "+name, "stream %s is not promoted: a failback was about to replace it, and it has only its old records", name)
-		case m.GetStandby():
-			pairs = append(pairs, &Pair{Name: name, Target: all[name]})
-		case m != nil:
-			s.note("mirror "+name, "stream %s is a mirror, but no standby: `tidewire mirror promote %[1]s` promotes it", name)
-		case all[name].Fork != nil && all[name].ReadOnly == nil:
-			promoted++
-		}
-	}
-	return pairs, promoted, atTarget(err)
-}
-
-// PlanFailover is PlanMove for Failover. It needs no Source. Errors: ErrNoStandby.
-func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, promoted int, err error) {
-	pairs, promoted, err := s.standbys(ctx)
-	if err == nil && len(pairs)+promoted == 0 {
-		return nil, 0, ErrNoStandby
-	}
-	for _, p := range pairs {
-		plan = append(plan, moveOf(p))
-	}
-	return plan, promoted, err
-}
-
-// Failover promotes what the target has. It needs no Source.
-func (s *Standby) Failover(ctx context.Context) (promoted []string, err error) {
-	err = patiently(ctx, func() error {
-		pairs, _, err := s.standbys(ctx)
-		if err != nil {
-			return err
-		}
-		names, err := s.promoteAll(ctx, pairs)
-		promoted = append(promoted, names...)
-		return err
-	})
-	slices.Sort(promoted)
-	return promoted, err
-}
-
 // ErrTooLate means that a move cannot be called off.
 var ErrTooLate = errors.New("the standby takes writes already")
 
@@ -394,14 +250,14 @@ var ErrTooLate = errors.New("the standby takes writes already")
 // targetLost, it needs no Target and takes the caller's word for that. It returns their names.
 func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, err error) {
 	err = patiently(ctx, func() error {
-		sources, _, err := s.Source.list(ctx, s.chooses) // before the target
+		sources, err := s.Source.list(ctx, s.chooses) // before the target
 		if err != nil {
 			return atSource(err)
 		}
 		var pairs []*Pair
-		for _, name := range slices.Sorted(maps.Keys(sources)) {
-			if sources[name].ReadOnly != nil {
-				pairs = append(pairs, &Pair{Name: name, Source: sources[name]})
+		for _, name := range sources.names() {
+			if st := sources.all[name]; st.ReadOnly != nil {
+				pairs = append(pairs, &Pair{Name: name, Source: st})
 			}
 		}
 		if !targetLost {
@@ -423,12 +279,12 @@ func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, 
 
 // keepStandbys returns nil if a move that is under way can promote none of the streams.
 func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
-	targets, _, err := s.Target.list(ctx, s.chooses)
+	targets, err := s.Target.list(ctx, s.chooses)
 	if err != nil {
 		return atTarget(err)
 	}
 	for _, p := range pairs {
-		switch p.Target = targets[p.Name]; relate(s.Source.clusterOrigin(), s.Target.clusterOrigin(), p.Source, p.Target) {
+		switch p.Target = targets.all[p.Name]; relate(s.Source.clusterOrigin(), s.Target.clusterOrigin(), p.Source, p.Target) {
 		case Following:
 		case Promoted:
 			return fmt.Errorf("stream %s: %w", p.Name, ErrTooLate)

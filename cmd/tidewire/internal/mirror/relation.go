@@ -85,18 +85,21 @@ func relate(from, to string, source, target *adminv1.Stream) Relation {
 	return Unrelated
 }
 
+// succeeds reports whether the source's stream was promoted from an earlier stream with its name in the target cluster, to.
+func (p *Pair) succeeds(to string) bool {
+	return strings.HasPrefix(strings.TrimPrefix(p.Source.Fork.GetOrigin(), discarded), to) && generationOf(p.Source) > generationOf(p.Target)
+}
+
 // obstacle returns why the target's stream does not follow the source's, or nil.
 func (p *Pair) obstacle() error {
 	switch p.Relation {
 	case Unrelated:
 		if p.Target.Mirror != nil {
-			return fmt.Errorf("%w, or the target mirrors another source (%s): promote or delete the stream at the target", ErrAnew, p.Target.Mirror.Source)
+			return fmt.Errorf("%w, or the target mirrors another source (%s): promote the stream at the target, or delete it there", ErrAnew, p.Target.Mirror.Source)
 		}
-		return fmt.Errorf("%w, and the source's was not promoted from it: delete it at the target, or leave it out with --streams", ErrNoMirror)
+		return fmt.Errorf("%w, and may have the only copy of its records: leave it out with --streams, or save them and delete it", ErrNoMirror)
 	case Superseded, Adoptable:
 		return fmt.Errorf("%w: it becomes a standby only after a confirmation, so run `tidewire mirror` for it again", ErrNoMirror)
-	case Reversed:
-		return errReversed
 	}
 	return nil
 }
@@ -137,14 +140,14 @@ func namesOf(pairs []*Pair) (names []string) {
 // survey lists the chosen streams of both clusters. It has every stream and every record that the source had when it began.
 func (s *Standby) survey(ctx context.Context) (*survey, error) {
 	v := &survey{began: time.Now()}
-	var sources, targets map[string]*adminv1.Stream
+	var sources, targets listing
 	var asking errgroup.Group
 	asking.Go(func() (err error) {
 		// The target comes first. Otherwise a new stream that another process has mirrored meanwhile would seem deleted.
-		if targets, _, err = s.Target.list(ctx, s.chooses); err != nil {
+		if targets, err = s.Target.list(ctx, s.chooses); err != nil {
 			return atTarget(err)
 		}
-		sources, v.partial, err = s.Source.list(ctx, s.chooses)
+		sources, err = s.Source.list(ctx, s.chooses)
 		return atSource(err)
 	})
 	asking.Go(func() error {
@@ -155,11 +158,13 @@ func (s *Standby) survey(ctx context.Context) (*survey, error) {
 		return nil, err
 	}
 	// A stream that is being restored from a backup has no certain records yet.
-	maps.DeleteFunc(sources, func(_ string, st *adminv1.Stream) bool { return st.Restoring && st.Mirror == nil })
+	maps.DeleteFunc(sources.all, func(_ string, st *adminv1.Stream) bool { return st.Restoring && st.Mirror == nil })
 	from, to := s.Source.clusterOrigin(), s.Target.clusterOrigin()
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(sources)), maps.Keys(targets))))) {
-		v.pairs = append(v.pairs, &Pair{name, sources[name], targets[name], relate(from, to, sources[name], targets[name])})
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(sources.names(), targets.names())))) {
+		source, target := sources.all[name], targets.all[name]
+		v.pairs = append(v.pairs, &Pair{name, source, target, relate(from, to, source, target)})
 	}
+	v.partial = sources.partial
 	return v, nil
 }
 
@@ -186,21 +191,35 @@ func (s *Standby) chooses(name string) bool {
 	})
 }
 
-// list returns some streams by name, as a majority has confirmed them.
-func (c *Cluster) list(ctx context.Context, chooses func(string) bool) (all map[string]*adminv1.Stream, partial bool, err error) {
-	all = make(map[string]*adminv1.Stream)
+// listing has some streams of a cluster, by name.
+type listing struct {
+	all        map[string]*adminv1.Stream
+	unmirrored map[string]string // see adminv1.ListStreamsResponse
+	partial    bool
+}
+
+func (l *listing) names() []string { return slices.Sorted(maps.Keys(l.all)) }
+
+// list returns the chosen streams, as a majority has confirmed them.
+func (c *Cluster) list(ctx context.Context, chooses func(string) bool) (listing, error) {
+	l := listing{all: make(map[string]*adminv1.Stream), unmirrored: make(map[string]string)}
 	for request := (&adminv1.ListStreamsRequest{PageSize: 1000, Confirmed: true}); ; {
 		page, err := adminv1.NewStreamServiceClient(c.Admin).ListStreams(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 		if err != nil {
-			return nil, false, err
+			return listing{}, err
 		}
 		for _, st := range page.Streams {
 			if chooses(st.Name) {
-				all[st.Name] = st
+				l.all[st.Name] = st
 			}
 		}
-		if partial, request.PageToken = partial || page.Partial, page.NextPageToken; request.PageToken == "" {
-			return all, partial, nil
+		for name, why := range page.Unmirrored {
+			if chooses(name) {
+				l.unmirrored[name] = why
+			}
+		}
+		if l.partial, request.PageToken = l.partial || page.Partial, page.NextPageToken; request.PageToken == "" {
+			return l, nil
 		}
 	}
 }

@@ -55,7 +55,7 @@ type savedPartition struct {
 	consumers map[string][]byte
 	removals  uint64
 	consumed  []byte // the records that a work queue or an interest stream has removed
-	err       error // they are not saved, or not restored
+	err       error  // they are not saved, or not restored
 }
 
 // snapshot has the consumers of some streams.

@@ -20,6 +20,22 @@ func standbySettings(source *adminv1.Stream) *adminv1.Stream {
 	return want
 }
 
+// giveWay frees the subjects that the source has lost, because two standbys may wait for each other's. A stream needs a
+// subject, so it may get one that the source has had in between. If none is free, the caller's error stays.
+func (m *Mirror) giveWay(ctx context.Context) {
+	has, wants := m.target.Subjects, m.source.Settings
+	choices := [][]string{slices.DeleteFunc(slices.Clone(has), func(f string) bool { return !slices.Contains(wants.Subjects, f) })}
+	if len(choices[0]) == 0 {
+		between := slices.DeleteFunc(slices.Concat(wants.Subjects, wants.FormerSubjects), func(f string) bool { return slices.Contains(has, f) })
+		choices = slices.Collect(slices.Chunk(between, 1))
+	}
+	for _, subjects := range choices {
+		if slices.Equal(subjects, has) || m.change(ctx, &adminv1.Stream{Subjects: subjects}, "subjects") == nil {
+			return
+		}
+	}
+}
+
 // followSettings gives a standby stream all settings of its source, but for those that each cluster has for itself.
 func (m *Mirror) followSettings(ctx context.Context) error {
 	has, want := m.target, standbySettings(m.source.Settings)

@@ -62,7 +62,8 @@ type follower struct {
 	ended  time.Time // of its last round
 
 	records      time.Time // the target has the records that the source had then
-	complete     time.Time // and the consumers
+	consumers    time.Time // and the consumers
+	complete     time.Time // the same, unless the source is a mirror itself, and older
 	source       *Stream   // of the last round that has succeeded
 	err          error     // of its last round
 	consumersErr error
@@ -105,9 +106,7 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) er
 			s.copyConsumers(ctx, changes, func(t time.Time) error { return s.awaitRecords(ctx, t, pause) })
 		})
 	})
-	if s.Access {
-		loops.Go(func() { repeat(ctx, accessPause, func() { _ = s.copyAccess(ctx) }) }) // Progress has the error
-	}
+	startAccess := sync.OnceFunc(func() { loops.Go(func() { repeat(ctx, accessPause, func() { s.copyAccess(ctx) }) }) })
 	for failures := 0; ctx.Err() == nil; {
 		began := time.Now()
 		err := s.advance(ctx, false)
@@ -119,6 +118,8 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) er
 		}
 		if after(); err != nil {
 			sleep(ctx, failedPause)
+		} else {
+			startAccess()
 		}
 		sleep(ctx, pause-time.Since(began))
 	}
@@ -153,11 +154,10 @@ func (s *Standby) catchUp(ctx context.Context, mode restoreMode) error {
 		if err := s.pass(ctx); err != nil { // the consumers need their streams
 			return err
 		}
+		s.copyAccess(ctx)
+		began := time.Now()
 		s.copyConsumers(ctx, mode, func(time.Time) error { return s.pass(ctx) })
-		if s.Access {
-			_ = s.copyAccess(ctx)
-		}
-		return s.Progress().Err
+		return cmp.Or(s.Progress().Err, s.lacksConsumers(began))
 	})
 }
 
@@ -175,7 +175,7 @@ func patiently(ctx context.Context, do func() error) error {
 // final reports whether an error waits for an operator.
 func final(err error) bool {
 	is := func(e error) bool { return errors.Is(err, e) }
-	return lasting(err) || slices.ContainsFunc([]error{ErrNoMirror, ErrDeletedKeys, ErrPromoted, ErrNoStandby, ErrUnsaved, ErrTooLate, errReversed}, is)
+	return lasting(err) || slices.ContainsFunc([]error{ErrNoMirror, ErrDeletedKeys, ErrPromoted, ErrNoStandby, ErrUnsaved, ErrTooLate, ErrTwoWriters, errCalledOff, errReversed}, is)
 }
 
 // pass makes a round for each stream, and waits for all. Their errors are in Progress.
@@ -193,12 +193,14 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	if s.surveying, s.failure = (time.Time{}), err; err != nil {
 		return err
 	}
-	s.promoted = len(v.with(Promoted)) > 0
-	switch following := v.with(Following); {
-	case s.promoted && len(following) == 0 && !s.finishing:
+	switch s.promoted = len(v.with(Promoted, Reversed)) > 0; {
+	case len(v.with(Following)) > 0, s.finishing:
+	case len(v.with(Promoted)) > 0:
 		return ErrPromoted
-	case len(v.with(Reversed)) > 0 && len(following) == 0:
+	case s.promoted:
 		return errReversed
+	case len(v.pairs) == len(v.with(TargetOnly)) && !slices.Contains(s.Patterns, "*"):
+		s.note("none", "no stream of the source matches --streams yet")
 	}
 	if s.surveyed, s.orphans = v.began, v.with(Orphaned); v.partial {
 		s.note("partial", "the source has streams that you may not see, and they are not mirrored")
@@ -209,7 +211,7 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	before := s.followers
 	s.followers = make(map[string]*follower)
 	for _, p := range v.pairs {
-		if p.Source == nil || p.Relation == Promoted {
+		if p.Source == nil || p.Relation == Promoted || p.Relation == Reversed {
 			continue
 		}
 		f := s.followerOf(p, before[p.Name], v.began)
@@ -333,7 +335,7 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 			if f.complete.IsZero() {
 				s.reporter.hurry()
 			}
-			f.complete = f.source.asOf(snapshot.began)
+			f.consumers, f.complete = snapshot.began, f.source.asOf(snapshot.began)
 		}
 	}
 }
@@ -349,6 +351,19 @@ func (s *Standby) lacksRecords(at time.Time) error {
 	for _, name := range slices.Sorted(maps.Keys(s.followers)) {
 		if f := s.followers[name]; f.records.Before(at) && !final(f.err) {
 			return fmt.Errorf("the consumers wait for the records of stream %s", name)
+		}
+	}
+	return nil
+}
+
+// lacksConsumers returns an error if a stream was left out of the copy of the consumers that began after a time. It may be
+// new, or have had an error until now.
+func (s *Standby) lacksConsumers(since time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, f := range s.followers {
+		if f.consumers.Before(since) {
+			return fmt.Errorf("stream %s does not have its consumers yet", name)
 		}
 	}
 	return nil

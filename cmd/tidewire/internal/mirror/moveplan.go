@@ -1,0 +1,141 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Move describes one stream of a promotion.
+type Move struct {
+	Name     string
+	Source   string    // of its mirror
+	New      bool      // the target does not have it yet
+	Lacking  bool      // and never will, because the source is lost
+	Deleted  bool      // the source has deleted it
+	Behind   uint64    // offsets that the source has and the target lacks; not known if the source is lost
+	Complete time.Time // as the target knows it; zero: it never was
+	Problem  string    // as its mirror has reported it
+}
+
+func moveOf(p *Pair) Move {
+	m := Move{Name: p.Name, Source: p.Target.GetMirror().GetSource(), New: p.Target == nil, Deleted: p.Relation == Orphaned}
+	if at := p.Target.GetMirror().GetCompleteTime(); at != nil {
+		m.Complete = at.AsTime()
+	}
+	if !m.Deleted {
+		m.Problem = p.Target.GetMirror().GetProblem()
+	}
+	return m
+}
+
+// moving are the relations of the streams that a planned move promotes.
+var moving = []Relation{Following, Missing, Discarded, Orphaned}
+
+// PlanMove returns the streams that Move would promote, and counts those that are promoted already. It changes nothing.
+func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err error) {
+	if err := s.Source.checkUpgraded(ctx, atSource); err != nil {
+		return nil, 0, err
+	}
+	err = patiently(ctx, func() error {
+		v, err := s.surveyForMove(ctx)
+		if err != nil {
+			return err
+		}
+		plan, promoted = nil, len(v.with(Promoted))
+		s.noteSplitConsumers(ctx, v.with(Following, Missing, Discarded))
+		for _, p := range v.with(moving...) {
+			m := moveOf(p)
+			if m.Behind, err = s.behind(ctx, p); err != nil {
+				return fmt.Errorf("stream %s: %w", p.Name, err)
+			}
+			plan = append(plan, m)
+		}
+		return nil
+	})
+	return plan, promoted, err
+}
+
+// ErrNoStandby means that the target has nothing to promote.
+var ErrNoStandby = errors.New("the target has no standby stream that matches")
+
+// ErrTwoWriters means that a planned move comes too late.
+var ErrTwoWriters = errors.New("it was promoted without its source, so both clusters take writes, and the source may have records that the target lacks")
+
+// surveyForMove returns an error if a stream of the source could not move.
+func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
+	v, err := s.survey(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(v.with(Reversed)) > 0 && len(v.with(Following, Promoted)) == 0:
+		return nil, errReversed
+	case len(v.with(Following, Orphaned, Promoted)) == 0:
+		return nil, ErrNoStandby
+	}
+	for _, p := range v.pairs {
+		switch err = p.obstacle(); {
+		case p.Relation == Promoted && !frozen(p.Source) && p.Source.Mirror == nil:
+			err = ErrTwoWriters
+		case p.Source.GetMirror() != nil && slices.Contains(moving, p.Relation):
+			err = fmt.Errorf("%w: the source is a mirror itself, so promote that first", ErrRefused)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("stream %s: %w", p.Name, err)
+		}
+	}
+	return v, nil
+}
+
+// noteSplitConsumers warns of the consumers that need a stream which moves, and one which does not.
+func (s *Standby) noteSplitConsumers(ctx context.Context, pairs []*Pair) {
+	if slices.Contains(s.Patterns, "*") {
+		return
+	}
+	moves := func(stream string) bool { return slices.Contains(namesOf(pairs), stream) }
+	err := s.Source.eachConsumer(ctx, func(c *adminv1.Consumer) error {
+		captures := func(p *Pair) bool { return mayHave(p.Source, c.Queue.GetDeadLetter()) }
+		leavesLetters := c.Queue.GetDeadLetter() != "" && !slices.ContainsFunc(pairs, captures)
+		if staying := slices.DeleteFunc(slices.Clone(c.Streams), moves); len(staying) < len(c.Streams) && (len(staying) > 0 || leavesLetters) {
+			s.note("split "+c.Name, "consumer %s also needs a stream that does not move, for its records or its dead letters: it will work in neither cluster",
+				prose.Printable(c.Name))
+		}
+		return nil
+	})
+	if err != nil {
+		s.note("split", "it is not known whether consumers also need streams that do not move: %s", textOf(err))
+	}
+}
+
+func (c *Cluster) eachConsumer(ctx context.Context, do func(*adminv1.Consumer) error) error {
+	for request := (&adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}); ; {
+		page, err := adminv1.NewConsumerServiceClient(c.Admin).ListConsumers(ctx, request)
+		for i := 0; i < len(page.GetConsumers()) && err == nil; i++ {
+			err = do(page.Consumers[i])
+		}
+		if request.PageToken = page.GetNextPageToken(); err != nil || request.PageToken == "" {
+			return err
+		}
+	}
+}
+
+func (s *Standby) behind(ctx context.Context, p *Pair) (uint64, error) {
+	var ends []Range
+	var err error
+	if p.Relation == Following {
+		ends, _, err = s.Target.ranges(ctx, p.Target)
+	}
+	if err != nil || p.Source == nil {
+		return 0, atTarget(err)
+	}
+	source, err := (&tidewireSource{Cluster: s.Source, name: p.Name}).Describe(ctx)
+	if err != nil {
+		return 0, atSource(err)
+	}
+	return missing(source, ends), nil
+}
