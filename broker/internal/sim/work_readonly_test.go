@@ -193,10 +193,11 @@ func (f *freezing) publishWithKafka() {
 		f.bursts("kafka", func(id string) {
 			answered := f.beginPublish(id)
 			c.Produce(f.ctx, &kgo.Record{Topic: "moving", Key: []byte(id), Value: valueOf(id)}, func(r *kgo.Record, err error) {
-				if !errors.Is(err, kerr.PolicyViolation) {
+				refused := errors.Is(err, kerr.PolicyViolation)
+				if _, ofNode := errors.AsType[*kerr.Error](err); ofNode && !refused { // franz-go also gives up after some resets
 					f.ok(err, "Kafka produce to moving")
 				}
-				answered(place{uint32(r.Partition), uint64(r.Offset)}, err, true)
+				answered(place{uint32(r.Partition), uint64(r.Offset)}, err, refused)
 			})
 		})
 		f.ok(c.Flush(f.ctx), "Kafka flush")
