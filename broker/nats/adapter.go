@@ -143,6 +143,7 @@ func (logAdapter) AgedBelow(time.Duration) uint64          { return 0 }
 func (logAdapter) FollowRemovals(func(offsets.Set)) func() { return func() {} }
 func (logAdapter) Removes() bool                           { return false }
 func (logAdapter) Remove(offsets.Set) error                { return nil }
+func (logAdapter) Consume(offsets.Set) error               { return nil }
 func (logAdapter) MoveStart(uint64) error                  { return nil }
 func (logAdapter) Free(_, _ uint64) error                  { return nil }
 
