@@ -42,6 +42,11 @@ type freezing struct {
 // readOnlyWork makes a stream read-only and writable again. While it is frozen and has settled, nothing in it changes,
 // and no publish, ack or commit succeeds. A publish that was refused as read-only is never stored.
 func (r *trial) readOnlyWork() {
+	if r.careful { // why has to report its slow consumers and its refusals
+		r.create(&adminv1.Stream{Name: "moving"})
+		r.produce("moving", 1)
+		return
+	}
 	f := &freezing{trial: r, partitions: r.takePartitions(pick[uint32](1, 1, 2)), acked: ledger{}, confirmed: map[string][]place{}}
 	r.create(&adminv1.Stream{Name: "moving", Partitions: f.partitions})
 	f.id = r.leadersCatalog().Stream("moving").ID
@@ -54,7 +59,7 @@ func (r *trial) readOnlyWork() {
 		f.useNATS()
 	}
 	r.goWriter("the operator of moving", func() {
-		for freeze := 1; !r.careful && r.pause(3*time.Second); freeze++ {
+		for freeze := 1; r.pause(3*time.Second); freeze++ {
 			if r.leadersCatalog() != nil && r.leadersCatalog().Uses(cluster.FormatStandby) {
 				f.freezeOnce(freeze)
 			}
