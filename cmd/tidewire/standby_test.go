@@ -84,22 +84,25 @@ func TestFailbackSavesBeforeItDeletes(t *testing.T) {
 	a.pubs("late", "only-3")
 	b.refuses(2, "mirror promote --all --yes", "--source-lost")
 	b.says("mirror promote --all --source-lost --yes", "promoted 4 streams", "complete up to")
-	b.refuses(1, "mirror promote --yes --streams orders --from "+a.env["TIDEWIRE_SERVER"], "both clusters take writes")
+	b.refuses(1, "mirror promote --yes --streams orders --from "+a.env["TIDEWIRE_SERVER"], "both clusters have taken writes")
 	b.pubs("orders", "3 4 5")
 	b.says("stream purge users --key bob --yes", a.env["TIDEWIRE_SERVER"])
 
 	a.refuses(1, "mirror orders --once --from "+b.env["TIDEWIRE_SERVER"], "2 records that the source lacks", "--save DIR")
-	a.refuses(2, "mirror --once --yes"+fromB, "4 acknowledged records", "late: the source has no successor", "nothing was changed")
+	a.refuses(2, "mirror --once --yes"+fromB, "3 acknowledged records", "anew: the source has no successor of this stream, so it stays as it is, with up to 1 record", "late: the source has no successor", "nothing was changed")
 	a.pubs("orders", "only-4")
 	dir := filepath.Join(t.TempDir(), "rescued")
 	clitest.WriteFile(t, dir, "a file where the directory should be")
 	a.refuses(1, "mirror --once --yes --save "+dir+fromB, "TW-6083")
 	a.holds("orders", "1 2 only-1 only-2 only-4")
 	a.refuses(1, "pub orders x", "read-only")
+	b.refuses(1, "mirror promote --yes --streams orders --from "+a.env["TIDEWIRE_SERVER"], "both clusters have taken writes")
+	a.holds("anew", "only-5")
+	a.says("stream rm anew --yes")
 	if err := os.Remove(dir); err != nil {
 		t.Fatal(err)
 	}
-	a.says("mirror --once --yes --save "+dir+fromB, "orders: saved 3 records", "anew: saved 1 record", "config: saved 1 record", "the source has erased")
+	a.says("mirror --once --yes --save "+dir+fromB, "orders: saved 3 records", "config: saved 1 record", "the source has erased")
 	b.typing(string(sure(os.ReadFile(sure(filepath.Glob(dir + "/orders-*.jsonl"))[0])))).ok("pub", "--from-json")
 	a.says("mirror promote --yes" + fromB)
 	a.holds("orders", "1 2 3 4 5 only-1 only-2 only-4")
@@ -136,6 +139,36 @@ func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 	b.holds("anew", "3")
 	b.works("jobs", "1 2 3")
 	b.refuses(1, "consumer show audit", "there is no consumer")
+}
+
+// The ends of the partitions agree, but the target has removed records by itself.
+func TestStandbyHoldsWhatItsSourceHolds(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, fromB := twoSites(t)
+	a.says("stream create log --max-age 7d")
+	a.pubs("log", "1 2 3")
+	a.says("pub users ann --key ann")
+	a.says("pub users bob --key bob")
+	a.says("pub users eve --key eve")
+	a.says("kv create config")
+	for _, put := range []string{"a 1", "b 1", "a 2"} {
+		a.says("kv put config " + put)
+	}
+	b.says("mirror --once" + fromA)
+	b.says("stream purge log --before 2 --yes")
+	b.says("stream purge users --key bob --yes")
+	b.says("stream purge config --before 1 --yes") // as compaction could
+	b.refuses(1, "mirror --once"+fromA, "stream log: the target has dropped records")
+	b.says("stream rm log --yes")
+	b.refuses(1, "mirror promote --yes"+fromA, "stream users: the target has dropped records", "offset 1")
+	a.says("stream purge users --key bob --yes")
+	b.says("mirror promote --yes" + fromA)
+
+	a.says("stream purge log --before 2 --yes") // as an older retention would
+	a.says("stream purge config --key b --yes")
+	const dropped = ": no record is only at the target; it is deleted and copied again, because it has dropped records"
+	a.says("mirror --once --yes"+fromB, "log"+dropped, "config"+dropped, "users: no record is only at the target; it continues")
+	a.holds("log", "1 2 3")
 }
 
 // Each standby needs a subject that the other one has.

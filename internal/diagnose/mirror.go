@@ -13,7 +13,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// mirrorLag is how far a mirror may be behind its source.
+// mirrorLag is how far a mirror may be behind its source. One that reports a problem may be half as far.
 const mirrorLag = time.Minute
 
 // The kinds of findings about a mirror that does not protect its stream.
@@ -35,7 +35,8 @@ func mirrorTrouble(m *adminv1.Mirror, now time.Time) string {
 		return mirrorStopped
 	case m.CompleteTime == nil:
 		return mirrorCopying
-	case m.ReportTime.AsTime().Sub(m.CompleteTime.AsTime()) > mirrorLag:
+	}
+	if lag := m.ReportTime.AsTime().Sub(m.CompleteTime.AsTime()); lag > mirrorLag || lag > mirrorLag/2 && m.Problem != "" {
 		return mirrorBehind
 	}
 	return ""

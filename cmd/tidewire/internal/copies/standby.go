@@ -153,7 +153,7 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	if len(plan) == 0 {
 		return nil
 	}
-	failsBack := slices.ContainsFunc(plan, func(t mirror.Takeover) bool { return t.Relation == mirror.Superseded || t.Records > 0 })
+	failsBack := slices.ContainsFunc(plan, func(t mirror.Takeover) bool { return t.Relation == mirror.Superseded })
 	if unattended := v.yes == "" && !a.Typed; unattended && !failsBack { // a service must still protect the other streams
 		for _, t := range plan {
 			v.note(fmt.Sprintf("stream %s exists at the target; with --yes, it becomes a standby", t.Name))
@@ -184,6 +184,9 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 		return err
 	}
 	err = standby.Failback(ctx, plan, store, func(t mirror.Takeover) {
+		if planned := slices.IndexFunc(plan, func(p mirror.Takeover) bool { return p.Name == t.Name }); plan[planned].Replaced != t.Replaced {
+			fmt.Fprintf(a.Err, "%s has changed meanwhile: %s\n", t.Name, describeTakeover(t))
+		}
 		if t.File != "" {
 			file := strings.TrimSuffix(store.String(), "/") + "/" + t.File
 			fmt.Fprintf(a.Err, "%s: saved %s in %s; `tidewire pub --from-json` publishes them\n", t.Name, prose.Plural(t.Records, "record"), file)

@@ -103,8 +103,7 @@ func (s *Standby) leftovers(ctx context.Context, pairs []*Pair) (left []Leftover
 	return left, nil
 }
 
-// planTakeover returns nil for an Unrelated stream, unless that has never had a record, or has replaced the one from which
-// the source's was promoted.
+// planTakeover returns nil for an Unrelated stream, unless that has never had a record.
 func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Divergence, error) {
 	if p.Relation == Adoptable {
 		return &Takeover{Name: p.Name, Relation: Adoptable}, nil, nil
@@ -112,7 +111,7 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	if p.Relation == Unrelated {
 		ranges, _, err := s.Target.ranges(ctx, p.Target)
 		used := slices.ContainsFunc(ranges, func(r Range) bool { return r.End > 0 })
-		if foreign := used && !p.succeeds(s.Target.clusterOrigin()); err != nil || foreign || p.Target.Restoring {
+		if err != nil || used || p.Target.Restoring {
 			return nil, nil, atTarget(err)
 		}
 	}
@@ -128,27 +127,24 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	case to.Partitions > from.Partitions, otherKeys, to.Sealed && !from.Sealed, to.Tiering != nil && from.KeepLatest > 0:
 		t.Replaced = "it cannot get the settings of the source"
 	case p.Relation == Superseded:
-		t.Replaced, err = s.removedSince(ctx, p)
+		t.Replaced, err = s.otherRemovals(ctx, p)
 	}
 	return t, d, err
 }
 
-// removedSince says if the source may have erased records that the target still has. Only a full copy is without them.
-func (s *Standby) removedSince(ctx context.Context, p *Pair) (string, error) {
+// otherRemovals says if one side has removed records that the other one holds. Only a full copy ends that difference.
+func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 	then := p.Source.Fork.Removals
-	now, err := s.Source.saveConsumers(ctx, route{name: p.Name, source: p.Source.Id, partitions: len(then)})
-	if err != nil {
+	if now, err := s.Source.removals(ctx, p.Source, len(then)); err != nil {
 		return "", atSource(err)
+	} else if !slices.Equal(now, then) {
+		return "the source has erased or removed records since its promotion", nil
 	}
-	for i, part := range now.partitions {
-		if part.err != nil && !errors.Is(part.err, errWithheld) {
-			return "", part.err
-		}
-		if part.removals != then[i] {
-			return "the source has erased or removed records since its promotion", nil
-		}
+	err := s.holding(p).check(ctx, false)
+	if errors.Is(err, ErrDropped) {
+		return "it has dropped records that the source holds", nil
 	}
-	return "", nil
+	return "", err
 }
 
 // Failback makes the streams of a plan standbys, and calls done for each. store may be nil if there is nothing to save.

@@ -55,6 +55,7 @@ type Mirror struct {
 	widen      sync.Mutex // guards target while partitions are copied
 
 	limitRefused bool // see adaptLimit
+	overlaps     int  // rounds in a row in which another stream has had one of its subjects
 
 	restorer    *restorer // nil unless the consumers are copied as in backups
 	restoreMode restoreMode
@@ -351,8 +352,13 @@ func (m *Mirror) adapt(ctx context.Context) error {
 		return nil
 	}
 	err := m.change(ctx, change, paths...)
-	if errorinfo.Decode(err).Reason == wire.CodeSubjectOverlap.String() && m.target.Mirror.Standby {
-		m.giveWay(ctx)
+	if errorinfo.Decode(err).Reason != wire.CodeSubjectOverlap.String() || !m.target.Mirror.Standby {
+		m.overlaps = 0
+		return err
+	}
+	m.giveWay(ctx)
+	if m.overlaps++; m.overlaps <= stubborn { // it does not count as lasting yet, because the other stream may give way too
+		return errors.New(err.Error())
 	}
 	return err
 }

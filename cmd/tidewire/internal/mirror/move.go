@@ -106,6 +106,15 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 	if err := s.catchUp(ctx, everything); err != nil {
 		return err
 	}
+	if err := patiently(ctx, func() error {
+		v, err := s.surveyForMove(ctx)
+		if err != nil {
+			return err
+		}
+		return s.checkAllHold(ctx, v.with(Following), false)
+	}); err != nil {
+		return err
+	}
 	var stopped []*Pair
 	stop := func(draining bool) error {
 		return patiently(ctx, func() error {
@@ -215,6 +224,9 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 		return err
 	}
 	if err := s.catchUp(ctx, exactly); err != nil {
+		return err
+	}
+	if err := s.checkAllHold(ctx, pairs, true); err != nil {
 		return err
 	}
 	return forEach(pairs, func(p *Pair) error {

@@ -47,6 +47,9 @@ func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err 
 		if err != nil {
 			return err
 		}
+		if err := forEach(v.with(Promoted), func(p *Pair) error { return s.checkMoved(ctx, p) }); err != nil {
+			return err
+		}
 		plan, promoted = nil, len(v.with(Promoted))
 		s.noteSplitConsumers(ctx, v.with(Following, Missing, Discarded))
 		for _, p := range v.with(moving...) {
@@ -65,7 +68,7 @@ func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err 
 var ErrNoStandby = errors.New("the target has no standby stream that matches")
 
 // ErrTwoWriters means that a planned move comes too late.
-var ErrTwoWriters = errors.New("it was promoted without its source, so both clusters take writes, and the source may have records that the target lacks")
+var ErrTwoWriters = errors.New("it was promoted without its source, so both clusters have taken writes, and the source may have records that the target lacks")
 
 // surveyForMove returns an error if a stream of the source could not move.
 func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
@@ -90,6 +93,18 @@ func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
 		}
 	}
 	return v, nil
+}
+
+// checkMoved returns ErrTwoWriters if the source of a promoted stream has more records. An interrupted failback has then made it read-only.
+func (s *Standby) checkMoved(ctx context.Context, p *Pair) error {
+	if !frozen(p.Source) {
+		return nil
+	}
+	d, err := diverge(ctx, s.Target, s.Source, p.Target, p.Source, s.note)
+	if err == nil && d.Records > 0 {
+		err = ErrTwoWriters
+	}
+	return err
 }
 
 // noteSplitConsumers warns of the consumers that need a stream which moves, and one which does not.

@@ -85,11 +85,6 @@ func relate(from, to string, source, target *adminv1.Stream) Relation {
 	return Unrelated
 }
 
-// succeeds reports whether the source's stream was promoted from an earlier stream with its name in the target cluster, to.
-func (p *Pair) succeeds(to string) bool {
-	return strings.HasPrefix(strings.TrimPrefix(p.Source.Fork.GetOrigin(), discarded), to) && generationOf(p.Source) > generationOf(p.Target)
-}
-
 // obstacle returns why the target's stream does not follow the source's, or nil.
 func (p *Pair) obstacle() error {
 	switch p.Relation {

@@ -67,6 +67,10 @@ type follower struct {
 	source       *Stream   // of the last round that has succeeded
 	err          error     // of its last round
 	consumersErr error
+
+	// Only its round uses these; see checkHolds.
+	compared time.Time
+	dropped  error
 }
 
 const (
@@ -258,7 +262,7 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 		s.update(func() { f.route.target, f.route.partitions = m.target, min(len(st.Ranges), int(m.target.Partitions)) })
 		err = m.copyRecords(ctx, st, v.began)
 		if copied = err == nil; copied {
-			err = m.checkKeys(ctx)
+			err = cmp.Or(s.checkHolds(ctx, f, p), m.checkKeys(ctx))
 		}
 	}
 	s.update(func() {
@@ -306,7 +310,7 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	var followers []*follower
 	s.update(func() {
 		for _, f := range s.followers {
-			if f.route.target != nil && !lasting(f.err) {
+			if f.route.target != nil && (!lasting(f.err) || errors.Is(f.err, ErrDropped)) {
 				routes, followers = append(routes, f.route), append(followers, f)
 			}
 		}
@@ -331,7 +335,7 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 		if f.consumersErr = cmp.Or(err, errs[f.route.name]); f.consumersErr != nil {
 			continue
 		}
-		if whole := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions; whole {
+		if whole := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions; whole && !errors.Is(f.err, ErrDropped) {
 			if f.complete.IsZero() {
 				s.reporter.hurry()
 			}
