@@ -17,7 +17,8 @@
 // # Compaction lag
 //
 // Pass stops at the first segment with a young record (Config.Young). Erase does not wait for such segments. It keeps
-// their replaced records, except for those before an erased record of their key.
+// their replaced records, except for those before an erased record of their key. With Config.KeepsReplaced, all records
+// count as young, and there is no such exception.
 //
 // # Damage
 //

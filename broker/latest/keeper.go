@@ -27,6 +27,8 @@ type Config struct {
 	// Young reports whether the record with an offset and a log append time is within the compaction lag. It then stays
 	// although a newer record has replaced it, unless a later record of its key is erased. Default: none is.
 	Young func(at storage.Offset, stamp int64) bool
+	// KeepsReplaced reports whether all replaced records stay, because the caller removes them with Erase. Default: no.
+	KeepsReplaced func() bool
 	// Memory is called with the bytes by which the directory has grown or shrunk. It must not block. Default: none.
 	Memory func(bytes int64)
 	// Subjects is called after Memory, with about how many keys are subjects and their total length. Default: none.
@@ -84,6 +86,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Young == nil {
 		c.Young = func(storage.Offset, int64) bool { return false }
+	}
+	if c.KeepsReplaced == nil {
+		c.KeepsReplaced = func() bool { return false }
 	}
 	if c.ClockDoubt == nil {
 		c.ClockDoubt = func() bool { return false }

@@ -35,6 +35,9 @@ func (k *Keeper) lagging(parts []part, erase *Erasing) (lagging, error) {
 		return noLag, nil
 	}
 	lag := lagging{from: parts[past].Base, erased: make(map[digest]storage.Offset)}
+	if k.cfg.KeepsReplaced() {
+		return lag, nil
+	}
 	note := func(o storage.Offset, r *wire.Record) {
 		if erase.Match(o, r) {
 			lag.erased[digestOf(KeyOf(r))] = o

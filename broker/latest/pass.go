@@ -151,7 +151,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 // parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
 // record within the grace time.
 func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
-	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
+	grace, keeps := max(k.cfg.Grace, k.cfg.LongerGrace()), k.cfg.KeepsReplaced()
 	for _, s := range k.part.Log().Settled() {
 		n, err := k.count(s)
 		if errors.Is(err, storage.ErrNotFound) {
@@ -160,7 +160,7 @@ func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err e
 		if err != nil {
 			return nil, 0, err
 		}
-		young := n.records > 0 && k.cfg.Young(s.End-1, s.LastRecord)
+		young := n.records > 0 && (keeps || k.cfg.Young(s.End-1, s.LastRecord))
 		parts = append(parts, part{SettledSegment: s, young: young, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
 		if (len(parts) == 1 || over == s.Base) && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
 			over = s.End

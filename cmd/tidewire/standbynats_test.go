@@ -124,3 +124,25 @@ func TestStandbyFollowsInterest(t *testing.T) {
 	s.mirror()
 	s.holds(2, 3)
 }
+
+func (s *natsStandby) move() string { return "mirror promote --all --yes --drain 1ms --from " + s.from }
+
+// A consumer that only the standby has delays the removal of message 2 there. An erasure makes the standby compact at once.
+func TestStandbyCompactsNoUnackedJob(t *testing.T) {
+	s := newNATSStandby(t, jetstream.StreamConfig{Retention: jetstream.InterestPolicy, MaxMsgsPerSubject: 2})
+	sure(s.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "old", FilterSubject: "jobs.a"}))
+	sure(s.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "b", FilterSubject: "jobs.b"}))
+	s.publish("aa")
+	s.mirror()
+	s.check(s.stream.DeleteConsumer(t.Context(), "old"))
+	s.next()
+	s.ack()
+	s.publish("ab")
+	s.mirror()
+	s.to.says("stream purge JOBS --subject jobs.b --yes")
+	s.holds(1, 2, 3)
+	s.publish("b")
+	s.to.says(s.move(), "no record and no ack is missing")
+	s.to.says("stream purge JOBS --subject jobs.b --yes")
+	s.holds(1, 3)
+}

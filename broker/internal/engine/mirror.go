@@ -105,6 +105,7 @@ func (c *Caller) mirrorRest(ctx context.Context, st *cluster.Stream, one *saved.
 // It returns the names of the rest, as far as the client may see them.
 func (c *Caller) dropOthers(ctx context.Context, st *cluster.Stream, asked *saving.Mirrored, others []saving.Other, all bool) (left []string, err error) {
 	drop := &saving.Mirrored{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
+	drop.Compare, drop.Names, drop.Consumed = true, asked.Names, asked.Consumed // the records go that only they have kept
 	for _, o := range others {
 		switch {
 		case st.Standby() && (all || o.Expires) && scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) == nil:

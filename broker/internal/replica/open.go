@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
@@ -350,7 +351,8 @@ func (rs *Replicas) addKeeper(p *Partition, st *cluster.Stream) error {
 	keeper, err := latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.Yield,
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
 		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
-		LongerGrace: func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
+		KeepsReplaced: func() bool { return streamrules.RulesOf(p.Stream()).RemovesReplaced() },
+		LongerGrace:   func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {
 			lag, now := rs.EnforceTopicConfigs(p.Stream()).CompactionLag(), rs.Config().Clock().UnixMilli()
 			return lag > 0 && (rs.disk.ClockDoubt.Load() || p.StoredBy(uint64(at), stamp, now) > now-lag.Milliseconds())

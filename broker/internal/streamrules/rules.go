@@ -58,6 +58,16 @@ func (r *Rules) Consumed() bool { return r.Policy == WorkQueue || r.Policy == In
 // Follows reports whether the source of a standby stream says which records it has consumed or its limits have dropped.
 func (r *Rules) Follows() bool { return r.Consumed() && r.stream.Standby() }
 
+// RemovesReplaced reports whether compaction must leave the replaced records to Tend. A standby gets a record before
+// the ack that has made room for it, so compaction would drop an older one that the source holds. That stays so after a
+// promotion, because a replica may apply those acks later.
+func (r *Rules) RemovesReplaced() bool {
+	return r.consumesHistory() && (r.stream.Standby() || r.stream.Fork != nil)
+}
+
+// consumesHistory reports whether a compacted stream can hold a record after it has consumed a newer one of its subject.
+func (r *Rules) consumesHistory() bool { return r.Consumed() && r.Stores() && r.stream.KeepLatest > 1 }
+
 // perSubject returns how many records of each subject the stream holds; 0: all. In a compacted stream, that is the number of its catalog
 // entry, which other clients can change too.
 func (r *Rules) perSubject() int {

@@ -216,7 +216,7 @@ func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 	if err != nil || unmarked { // a new leader has to find the records that need markers
 		return err
 	}
-	if due {
+	if due || r.consumesHistory() { // see RemovesReplaced
 		if err := s.remove(nil, s.store); err != nil {
 			return err
 		}
