@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -145,4 +146,53 @@ func TestStandbyCompactsNoUnackedJob(t *testing.T) {
 	s.to.says(s.move(), "no record and no ack is missing")
 	s.to.says("stream purge JOBS --subject jobs.b --yes")
 	s.holds(1, 3)
+}
+
+// Message 2 is deleted only at the source, so the limits of the standby have no room for message 1.
+func TestMoveFindsDisplacedMessages(t *testing.T) {
+	for name, config := range map[string]jetstream.StreamConfig{
+		"max_msgs":             {MaxMsgs: 3},
+		"max_bytes":            {MaxBytes: 120},
+		"max_msgs_per_subject": {MaxMsgsPerSubject: 3},
+		"without compaction":   {MaxMsgsPerSubject: 65},
+	} {
+		for _, config.Retention = range []jetstream.RetentionPolicy{jetstream.LimitsPolicy, jetstream.WorkQueuePolicy} {
+			config := config
+			t.Run(name+" "+config.Retention.String(), func(t *testing.T) {
+				s := newNATSStandby(t, config)
+				held := []uint64{1}
+				for seq := range uint64(max(config.MaxMsgsPerSubject, 3) - 1) {
+					held = append(held, seq+3)
+				}
+				s.publish(strings.Repeat("a", len(held)))
+				s.mirror()
+				s.check(s.stream.DeleteMsg(t.Context(), 2))
+				s.publish("a")
+				s.to.refuses(1, s.move(), "stream JOBS", "that the source holds", "sequence 1", "tidewire stream rm")
+				s.to.says("stream rm JOBS --yes")
+				s.mirror()
+				s.to.says(s.move(), "no record and no ack is missing")
+				s.holds(held...)
+			})
+		}
+	}
+}
+
+// The log of the source still has the messages that its own limits have dropped.
+func TestMoveOfFullStream(t *testing.T) {
+	for name, config := range map[string]jetstream.StreamConfig{
+		"max_msgs":             {MaxMsgs: 3},
+		"max_msgs_per_subject": {MaxMsgsPerSubject: 3},
+		"work queue":           {MaxMsgs: 3, Retention: jetstream.WorkQueuePolicy},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newNATSStandby(t, config)
+			s.publish("aaa")
+			s.mirror()
+			s.check(s.stream.DeleteMsg(t.Context(), 2))
+			s.publish("aaaa")
+			s.to.says(s.move(), "no record and no ack is missing")
+			s.holds(5, 6, 7)
+		})
+	}
 }

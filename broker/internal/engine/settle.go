@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -67,6 +68,13 @@ func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, e
 	}
 	if !r.Look && en.fence(ctx, p) != nil {
 		return settled{}, p.NotLeader()
+	}
+	if st := p.Stream(); !r.Look && st.ReadOnly != nil && !st.ReadOnly.Drains && streamrules.RulesOf(st).Stores() {
+		// A move compares both logs, so this one must show only what the stream holds.
+		if err := en.jobs.StoreDropped(st); err != nil {
+			return settled{}, err
+		}
+		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
 	return settled{p.High(), p.Erasures.Revision()}, nil
 }

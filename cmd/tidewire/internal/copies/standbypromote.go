@@ -98,6 +98,10 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 	names, err := standby.Move(ctx, p.drain, func(step string) { fmt.Fprintln(a.Err, step) })
 	if err != nil {
 		todo := "correct that, and run the same command again to continue"
+		if errors.Is(err, mirror.ErrDropped) {
+			todo = "delete that stream at the standby with `tidewire stream rm`, copy it again with `tidewire mirror " +
+				p.standby.asGiven() + " --once`, and run the same command again"
+		}
 		if len(names)+before == 0 {
 			todo += "; if the source is read-only by now, --cancel calls the move off"
 		}

@@ -196,7 +196,7 @@ func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
 	return promoted, err
 }
 
-// finish returns nil when the standbys have all records and acks of their sources.
+// finish returns nil when the standbys have all records and acks of their sources, and will keep them.
 func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 	if len(pairs) == 0 {
 		return nil
@@ -222,7 +222,10 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 		if err == nil && !slices.EqualFunc(has, ends[slices.Index(pairs, p)], func(r Range, end uint64) bool { return r.End == end }) {
 			err = errors.New("it does not end where the source does")
 		}
-		return atTarget(err)
+		if err != nil {
+			return atTarget(err)
+		}
+		return s.checkDisplaced(ctx, p)
 	})
 }
 
