@@ -59,7 +59,7 @@ func (r *trial) readOnlyWork() {
 		f.useNATS()
 	}
 	r.goWriter("the operator of moving", func() {
-		for freeze := 1; r.pause(3*time.Second); freeze++ {
+		for freeze := 1; r.pause(3 * time.Second); freeze++ {
 			if r.leadersCatalog() != nil && r.leadersCatalog().Uses(cluster.FormatStandby) {
 				f.freezeOnce(freeze)
 			}
