@@ -145,8 +145,8 @@ func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 func TestStandbyHoldsWhatItsSourceHolds(t *testing.T) {
 	t.Parallel()
 	a, b, fromA, fromB := twoSites(t)
-	a.says("stream create log --max-age 7d")
-	a.pubs("log", "1 2 3")
+	a.says("stream create log --max-age 7d --max-bytes 1MiB")
+	a.typing("1\n2\n3\n").ok("pub", "log", "--ttl", "1d")
 	a.says("pub users ann --key ann")
 	a.says("pub users bob --key bob")
 	a.says("pub users eve --key eve")

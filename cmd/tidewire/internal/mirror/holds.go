@@ -115,14 +115,20 @@ func keyOf(r *wire.Record) keySum {
 	return sha256.Sum256(r.Subject)
 }
 
-// goesByItself reports whether a record is a tombstone or has a TTL. Each cluster removes those at its own time.
-func goesByItself(r *wire.Record) bool {
+// goesByItself reports whether a record is a tombstone, or its TTL is about over. Each cluster removes those at its own time.
+func goesByItself(r *wire.Record, stored time.Time) bool {
+	ttl := time.Duration(r.TTL()) * time.Millisecond
 	for h := range r.Headers {
-		if name := string(h.Name); name == wire.DeletedHeader || name == "Nats-TTL" {
+		switch value := string(h.Value); string(h.Name) {
+		case wire.DeletedHeader:
 			return true
+		case "Nats-TTL":
+			if ttl, _ = time.ParseDuration(value); ttl == 0 {
+				ttl, _ = time.ParseDuration(value + "s") // 0 for "never"
+			}
 		}
 	}
-	return r.TTL() > 0
+	return ttl > 0 && time.Until(stored.Add(ttl)) < clockSlack
 }
 
 // scan finds out which offsets of the target have a record.
@@ -151,9 +157,17 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 	dropped := func(offset uint64) error {
 		return fmt.Errorf("%w, such as offset %d of partition %d: delete the stream at the target, so that it is copied again", ErrDropped, offset, p.number)
 	}
-	if err := eachRecord(gaps.Without(offsets.Set{{End: kept}}), read, func(offset uint64, r *wire.Record) error {
+	var runs []wire.Run // from that of the present record on
+	remembering := func(from, end uint64) (_ []wire.Run, next uint64, err error) {
+		runs, next, err = read(from, end)
+		return runs, next, err
+	}
+	if err := eachRecord(gaps.Without(offsets.Set{{End: kept}}), remembering, func(offset uint64, r *wire.Record) error {
+		for len(runs) > 1 && runs[1].Base <= offset {
+			runs = runs[1:]
+		}
 		switch key := keyOf(r); {
-		case goesByItself(r), p.newest[key] > offset:
+		case goesByItself(r, time.UnixMilli(int64(runs[0].Time))), p.newest[key] > offset:
 			delete(lacking, key)
 		case p.source.KeepLatest == 0:
 			return dropped(offset)
@@ -188,13 +202,13 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 			kept = max(kept, got.Next)
 		}
 	}
-	if most := limits.GetMaxBytes(); most > 0 && !p.source.KeepsWhenFull && len(p.has) > 0 {
+	// The limit of a NATS stream counts its messages, so both clusters drop the same ones.
+	if most := limits.GetMaxBytes(); most > 0 && !p.source.KeepsWhenFull && p.source.NatsSettings == "" && len(p.has) > 0 {
 		now, err := (&tidewireSource{Cluster: p.to, name: p.target.Name}).get(ctx)
 		if err != nil || len(now.PartitionStates) <= p.number {
 			return 0, atTarget(err)
 		}
-		// The limit of a NATS stream does not count the bytes on disk.
-		if state := now.PartitionStates[p.number]; state.Bytes+state.ArchivedBytes >= most/2 || p.source.NatsSettings != "" {
+		if state := now.PartitionStates[p.number]; state.Bytes+state.ArchivedBytes >= most {
 			kept = max(kept, p.has[0].Start)
 		}
 	}

@@ -199,7 +199,7 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	}
 	switch s.promoted = len(v.with(Promoted, Reversed)) > 0; {
 	case len(v.with(Following)) > 0, s.finishing:
-	case len(v.with(Promoted)) > 0:
+	case len(v.with(Promoted)) > 0, s.promoted && len(s.followers) > 0: // a failback may have followed at once
 		return ErrPromoted
 	case s.promoted:
 		return errReversed
