@@ -45,6 +45,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern rules and tokens":                  "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern the autopilot":                     "GetAutopilot SetAutopilot",
 			"they concern backups":                           "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",
+			"they concern standby clusters":                  "SaveConsumers MirrorConsumers ReportMirrors SettleStream",
 			"it concerns the data format":                    "UpgradeCluster",
 			"they concern losses":                            "RecoverPartition ListLosses DismissLosses",
 			"they configure consumers, and return no record": "CreateConsumer UpdateConsumer PauseConsumer ResumeConsumer",
