@@ -113,13 +113,17 @@ func TestFailbackSavesBeforeItDeletes(t *testing.T) {
 func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 	t.Parallel()
 	a, b, fromA, _ := twoSites(t)
-	for _, stream := range []string{"gone", "anew", "jobs"} {
+	for _, stream := range []string{"gone", "anew", "jobs", "purged"} {
 		a.pubs(stream, "1 2")
 	}
+	a.says("pub users ann --key ann")
+	a.says("pub users bob --key bob")
 	a.works("jobs", "1 2")
 	a.says("sub jobs --as audit --from first --count 1")
 	a.says("acl allow ann read jobs")
 	b.says("mirror --once --access" + fromA)
+	a.says("stream purge purged --before 1 --yes")
+	a.says("stream purge users --key bob --yes")
 	a.says("stream rm gone --yes")
 	a.says("stream rm anew --yes")
 	a.pubs("anew", "3")
@@ -135,7 +139,9 @@ func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 	a.pubs("jobs", "3")
 
 	b.says("stream rm anew --yes")
-	b.says("mirror promote --yes"+fromA, "promoted 3 streams")
+	const revived = " has records again that were purged, erased or deleted only at the source, such as offset "
+	b.says("mirror promote --yes"+fromA, "promoted 5 streams", "stream purged"+revived+"0", "stream users"+revived+"1")
+	b.holds("purged", "1 2")
 	b.holds("anew", "3")
 	b.works("jobs", "1 2 3")
 	b.refuses(1, "consumer show audit", "there is no consumer")

@@ -78,7 +78,7 @@ func TestStandbyRemovesOnlyAckedJobs(t *testing.T) {
 	s.holds(1, 3, 4, 5, 7, 8, 9)
 	s.ack()
 	s.check(s.stream.Purge(t.Context()))
-	s.to.ok("mirror", "promote", "--all", "--from", s.from, "--yes", "--drain", "1ms")
+	s.to.says(s.move(), "stream JOBS has records again that were purged, erased or deleted only at the source, such as sequence 1")
 	s.holds(1, 3, 4, 5, 7, 9)
 }
 
@@ -128,6 +128,14 @@ func TestStandbyFollowsInterest(t *testing.T) {
 
 func (s *natsStandby) move() string { return "mirror promote --all --yes --drain 1ms --from " + s.from }
 
+// movesAll moves the stream, which holds the same messages on both sides.
+func (s *natsStandby) movesAll() {
+	s.t.Helper()
+	if r := s.to.run(strings.Fields(s.move())...); !strings.Contains(r.out, "no record and no ack is missing") || strings.Contains(r.err, "records again") {
+		s.t.Fatalf("%+v", r)
+	}
+}
+
 // A consumer that only the standby has delays the removal of message 2 there. An erasure makes the standby compact at once.
 func TestStandbyCompactsNoUnackedJob(t *testing.T) {
 	s := newNATSStandby(t, jetstream.StreamConfig{Retention: jetstream.InterestPolicy, MaxMsgsPerSubject: 2})
@@ -142,6 +150,7 @@ func TestStandbyCompactsNoUnackedJob(t *testing.T) {
 	s.mirror()
 	s.to.says("stream purge JOBS --subject jobs.b --yes")
 	s.holds(1, 2, 3)
+	s.check(s.stream.DeleteMsg(t.Context(), 4))
 	s.publish("b")
 	s.to.says(s.move(), "no record and no ack is missing")
 	s.to.says("stream purge JOBS --subject jobs.b --yes")
@@ -171,7 +180,7 @@ func TestMoveFindsDisplacedMessages(t *testing.T) {
 				s.to.refuses(1, s.move(), "stream JOBS", "that the source holds", "sequence 1", "tidewire stream rm")
 				s.to.says("stream rm JOBS --yes")
 				s.mirror()
-				s.to.says(s.move(), "no record and no ack is missing")
+				s.movesAll()
 				s.holds(held...)
 			})
 		}
@@ -191,8 +200,33 @@ func TestMoveOfFullStream(t *testing.T) {
 			s.mirror()
 			s.check(s.stream.DeleteMsg(t.Context(), 2))
 			s.publish("aaaa")
-			s.to.says(s.move(), "no record and no ack is missing")
+			s.movesAll()
 			s.holds(5, 6, 7)
 		})
 	}
+}
+
+// An erasure makes the standby compact at once. The log of the source still has the replaced messages.
+func TestMoveOfCompactedStandby(t *testing.T) {
+	s := newNATSStandby(t, jetstream.StreamConfig{MaxMsgsPerSubject: 3})
+	s.publish("b")
+	s.mirror()
+	s.check(s.stream.DeleteMsg(t.Context(), 1))
+	s.publish("aaaaa")
+	s.mirror()
+	s.to.says("stream purge JOBS --subject jobs.b --yes")
+	s.movesAll()
+	s.holds(4, 5, 6)
+}
+
+// The new primary holds message 2, which the old one has deleted from the history of its subject. A move back would lose it.
+func TestFailbackComparesHistories(t *testing.T) {
+	s := newNATSStandby(t, jetstream.StreamConfig{MaxMsgsPerSubject: 3})
+	s.publish("baaa")
+	s.mirror()
+	s.check(s.stream.DeleteMsg(t.Context(), 2))
+	s.to.says(s.move(), "has records again", "sequence 2")
+	to := s.to.node.Addr().String()
+	s.to.says("mirror --all --once --yes --from "+to+" --to "+s.from, "copied again, because it has dropped records")
+	s.to.says("mirror promote --all --yes --drain 1ms --from "+to+" --to "+s.from, "no record and no ack is missing")
 }

@@ -69,7 +69,7 @@ func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, e
 	if !r.Look && en.fence(ctx, p) != nil {
 		return settled{}, p.NotLeader()
 	}
-	if st := p.Stream(); !r.Look && st.ReadOnly != nil && !st.ReadOnly.Drains && streamrules.RulesOf(st).Stores() {
+	if st := p.Stream(); !r.Look && st.RefusesConsumers() != nil && streamrules.RulesOf(st).Stores() {
 		// A move compares both logs, so this one must show only what the stream holds.
 		if err := en.jobs.StoreDropped(st); err != nil {
 			return settled{}, err

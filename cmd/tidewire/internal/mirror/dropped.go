@@ -26,7 +26,7 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 		return nil
 	}
 	theirs := (&copier{Mirror: m}).sourceReader(ctx, m.source)
-	lacks, err := m.lacking(ctx, max(m.target.KeepLatest, m.source.Settings.KeepLatest) > 1)
+	lacks, err := m.lacking(ctx)
 	if err == nil {
 		lacks, err = present(lacks, theirs)
 	}
@@ -42,17 +42,13 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 	if lacks, err = present(lacks, theirs); err != nil || len(lacks) == 0 {
 		return err
 	}
-	return droppedError(lacks)
-}
-
-func droppedError(lacks offsets.Set) error {
 	return fmt.Errorf("%w: %s, from sequence %d on. Its limits also count the messages that only the source has deleted, and they may differ",
 		ErrDropped, prose.Plural(lacks.Count(), "message"), lacks[0].Start+1)
 }
 
 // lacking returns the offsets in the range of the source at which the target may have dropped a record. It also notes if a store of keys
-// or objects has more records at the target. history says that the stream keeps a limited number of each subject, and more than one.
-func (m *Mirror) lacking(ctx context.Context, history bool) (lacks offsets.Set, err error) {
+// or objects has more records at the target.
+func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	c := &copier{Mirror: m, id: m.target.Id}
 	if err := c.send(ctx, nil, 0, 0); err != nil { // then its log shows what it holds
 		return nil, err
@@ -62,7 +58,7 @@ func (m *Mirror) lacking(ctx context.Context, history bool) (lacks offsets.Set, 
 		return nil, atTarget(err)
 	}
 	want, has := m.source.Ranges[0], offsets.Set{offsets.Range(ranges[0])}
-	if history || max(m.target.KeepLatest, m.source.Settings.KeepLatest) > 0 || m.source.Rollups {
+	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 || m.source.Rollups {
 		found, err := present(has, c.targetReader(ctx))
 		if err != nil {
 			return nil, err
@@ -71,7 +67,7 @@ func (m *Mirror) lacking(ctx context.Context, history bool) (lacks offsets.Set, 
 			m.note("more", "the target holds %s more than the source, so deleted keys may come back, and deleted objects may keep their space; to be without them, delete the stream at the target and mirror it again",
 				prose.Plural(count-m.source.Messages, "message"))
 		}
-		if history { // otherwise the limits drop only the oldest records, or those that the source drops too
+		if latest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too
 			has = found
 		}
 	}

@@ -11,18 +11,22 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Equal ends do not show that a target holds what its source holds. It may have applied an older retention while it was
-// not mirrored, or somebody may have removed records only there. A mirror copies no offset twice, so only a new copy helps.
+// not mirrored, or somebody may have removed records only there. Messages that only the source has deleted count against
+// the limits of a NATS stream, and displace older ones. A mirror copies no offset twice, so only a new copy helps.
 
 const (
 	// holdsEvery is how often a running standby compares where its partitions start.
 	holdsEvery = 30 * time.Second
 	// clockSlack is how much earlier than its source a target may find a record too old.
 	clockSlack = time.Minute
+	// revivedTime is how long a move looks for records that have come back. Scripts move the clients only afterwards.
+	revivedTime = 5 * time.Second
 )
 
 // holding compares one stream in two clusters.
@@ -36,7 +40,22 @@ func (s *Standby) holding(p *Pair) *holding {
 	return &holding{s.Source, s.Target, p.Source, p.Target, s.note}
 }
 
-// check returns ErrDropped if the target lacks a record below its end that the source holds, and that its retention and
+// lackError is ErrDropped, with one of the records.
+type lackError struct{ record string }
+
+func (e *lackError) Error() string {
+	return fmt.Sprintf("%v, such as %s: delete the stream at the target, so that it is copied again", ErrDropped, e.record)
+}
+
+func (e *lackError) Unwrap() error { return ErrDropped }
+
+// countsMessages reports whether the limits of a stream drop single messages, and not segments. After it has settled, its
+// log shows just what it holds.
+func countsMessages(st *adminv1.Stream) bool {
+	return st.NatsSettings != "" && st.Partitions == 1 && st.Tiering == nil
+}
+
+// check returns a lackError if the target lacks a record below its end that the source holds, and that its retention and
 // compaction keep. It reads all of a partition if that is compacted or has had removals. With quick it reads none, and
 // notices only what is missing at the start of other partitions.
 func (h *holding) check(ctx context.Context, quick bool) error {
@@ -48,10 +67,15 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	if err != nil {
 		return atSource(err)
 	}
-	removed := make([]bool, len(ours.Ranges))
+	removed, displaces := make([]bool, len(ours.Ranges)), make([]bool, len(theirs.Ranges))
 	if !quick {
-		if removed, err = h.to.hasRemovals(ctx, h.target, len(ours.Ranges)); err != nil {
+		if removed, err = h.to.hasRemovals(ctx, h.target, len(removed)); err != nil {
 			return atTarget(err)
+		}
+	}
+	if !quick && h.source.KeepLatest > 1 {
+		if displaces, err = h.from.hasRemovals(ctx, h.source, len(displaces)); err != nil {
+			return atSource(err)
 		}
 	}
 	for i, has := range ours.Ranges[:min(len(ours.Ranges), len(theirs.Ranges))] {
@@ -61,7 +85,7 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 			continue
 		}
 		p := &heldPartition{holding: h, number: i, end: theirs.Ranges[i].End, has: offsets.Set{offsets.Range(has)}}
-		if compacted || removed[i] {
+		if compacted || removed[i] || displaces[i] {
 			if err := p.scan(ours.reader(ctx, i, atTarget)); err != nil {
 				return err
 			}
@@ -97,22 +121,34 @@ func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream, partitions i
 	return digests, nil
 }
 
-type keySum = [sha256.Size]byte
-
 // heldPartition is one partition of a holding.
 type heldPartition struct {
 	*holding
 	number int
-	end    uint64 // at the source
-	has    offsets.Set
-	newest map[keySum]uint64 // at the target; only in a compacted stream
+	end    uint64      // at the source
+	has    offsets.Set // at the target
 }
 
-func keyOf(r *wire.Record) keySum {
+// newest has the offsets that compaction keeps, by a hash of their key.
+type newest map[[sha256.Size]byte][]uint64
+
+func keyOf(r *wire.Record) [sha256.Size]byte {
 	if r.HasKey() {
 		return sha256.Sum256(r.Key)
 	}
 	return sha256.Sum256(r.Subject)
+}
+
+func (n newest) add(offset uint64, r *wire.Record, keep uint32) {
+	key := keyOf(r)
+	all := append(n[key], offset)
+	n[key] = all[max(0, len(all)-int(keep)):]
+}
+
+func (n newest) offsets() offsets.Set {
+	all := slices.Concat(slices.Collect(maps.Values(n))...)
+	slices.Sort(all)
+	return offsets.Of(all...)
 }
 
 // goesByItself reports whether a record is a tombstone, or its TTL is about over. Each cluster removes those at its own time.
@@ -131,54 +167,80 @@ func goesByItself(r *wire.Record, stored time.Time) bool {
 	return ttl > 0 && time.Until(stored.Add(ttl)) < clockSlack
 }
 
-// scan finds out which offsets of the target have a record.
-func (p *heldPartition) scan(read reader) error {
-	all := p.has
-	p.has, p.newest = nil, make(map[keySum]uint64)
-	return eachRecord(all, read, func(offset uint64, r *wire.Record) error {
-		if p.has.Append(offsets.Range{Start: offset, End: offset + 1}); p.source.KeepLatest > 0 {
-			p.newest[keyOf(r)] = offset
-		}
+// scan finds out at which offsets the target holds a record.
+func (p *heldPartition) scan(read reader) (err error) {
+	if p.source.KeepLatest == 0 {
+		p.has, err = present(p.has, read)
+		return err
+	}
+	held := make(newest)
+	err = eachRecord(p.has, read, func(offset uint64, r *wire.Record) error {
+		held.add(offset, r, p.source.KeepLatest)
 		return nil
 	})
+	p.has = held.offsets()
+	return err
 }
 
-// compare reads the source where the target has no records.
+// compare looks for a record of the source where the target has none.
 func (p *heldPartition) compare(ctx context.Context, want Range, read reader) error {
 	gaps := offsets.Set{offsets.Range(want)}.Without(p.has)
 	if len(gaps) == 0 {
 		return nil
 	}
 	kept, err := p.keptFrom(ctx)
-	if err != nil {
+	if gaps = gaps.Without(offsets.Set{{End: kept}}); err != nil || len(gaps) == 0 {
 		return err
 	}
-	lacking := make(map[keySum]uint64)
-	dropped := func(offset uint64) error {
-		return fmt.Errorf("%w, such as offset %d of partition %d: delete the stream at the target, so that it is copied again", ErrDropped, offset, p.number)
+	if p.source.KeepLatest == 0 {
+		return eachLasting(gaps, read, func(offset uint64, _ *wire.Record, lasts bool) error {
+			if lasts {
+				return p.lacks(offset)
+			}
+			return nil
+		})
 	}
+	now, _, err := p.from.ranges(ctx, p.source) // records that came during the scan may have replaced others at the target
+	if err != nil {
+		return atSource(err)
+	}
+	held := make(newest)
+	if err := eachLasting(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read, func(offset uint64, r *wire.Record, lasts bool) error {
+		if held.add(offset, r, p.source.KeepLatest); !lasts { // the older ones go with it
+			delete(held, keyOf(r))
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	for offset := range held.offsets().All {
+		if gaps.Has(offset) {
+			return p.lacks(offset)
+		}
+	}
+	return nil
+}
+
+func (p *heldPartition) lacks(offset uint64) error {
+	if countsMessages(p.source) {
+		return &lackError{fmt.Sprint("sequence ", offset+1)}
+	}
+	return &lackError{fmt.Sprintf("offset %d of partition %d", offset, p.number)}
+}
+
+// eachLasting is eachRecord, and also tells whether a record lasts; see goesByItself.
+func eachLasting(among offsets.Set, read reader, f func(offset uint64, r *wire.Record, lasts bool) error) error {
 	var runs []wire.Run // from that of the present record on
 	remembering := func(from, end uint64) (_ []wire.Run, next uint64, err error) {
 		runs, next, err = read(from, end)
 		return runs, next, err
 	}
-	if err := eachRecord(gaps.Without(offsets.Set{{End: kept}}), remembering, func(offset uint64, r *wire.Record) error {
+	return eachRecord(among, remembering, func(offset uint64, r *wire.Record) error {
 		for len(runs) > 1 && runs[1].Base <= offset {
 			runs = runs[1:]
 		}
-		switch key := keyOf(r); {
-		case goesByItself(r, time.UnixMilli(int64(runs[0].Time))), p.newest[key] > offset:
-			delete(lacking, key)
-		case p.source.KeepLatest == 0:
-			return dropped(offset)
-		default:
-			lacking[key] = offset
-		}
-		return nil
-	}); err != nil || len(lacking) == 0 {
-		return err
-	}
-	return dropped(slices.Min(slices.Collect(maps.Values(lacking))))
+		return f(offset, r, !goesByItself(r, time.UnixMilli(int64(runs[0].Time))))
+	})
 }
 
 // keptFrom returns the offset below which the retention of the source may delete all records. Each cluster deletes whole
@@ -188,7 +250,8 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 	if p.source.Sealed {
 		return 0, nil
 	}
-	if most := limits.GetMaxRecords(); most > 0 && !p.source.KeepsWhenFull {
+	bySegments := !p.source.KeepsWhenFull && !countsMessages(p.source)
+	if most := limits.GetMaxRecords(); most > 0 && bySegments {
 		kept = p.end - min(p.end, most)
 	}
 	if age := limits.GetMaxAge().AsDuration(); age > 0 {
@@ -202,8 +265,7 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 			kept = max(kept, got.Next)
 		}
 	}
-	// The limit of a NATS stream counts its messages, so both clusters drop the same ones.
-	if most := limits.GetMaxBytes(); most > 0 && !p.source.KeepsWhenFull && p.source.NatsSettings == "" && len(p.has) > 0 {
+	if most := limits.GetMaxBytes(); most > 0 && bySegments && len(p.has) > 0 {
 		now, err := (&tidewireSource{Cluster: p.to, name: p.target.Name}).get(ctx)
 		if err != nil || len(now.PartitionStates) <= p.number {
 			return 0, atTarget(err)
@@ -217,7 +279,7 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 
 // checkHolds is holding.check for a running standby. Between two checks it returns the last result.
 func (s *Standby) checkHolds(ctx context.Context, f *follower, p *Pair) error {
-	if p.Relation != Following || p.Source.NatsSettings != "" || time.Since(f.compared) < holdsEvery {
+	if p.Relation != Following || countsMessages(p.Source) || time.Since(f.compared) < holdsEvery {
 		return f.dropped
 	}
 	err := s.holding(p).check(ctx, true)
@@ -227,13 +289,46 @@ func (s *Standby) checkHolds(ctx context.Context, f *follower, p *Pair) error {
 	return err
 }
 
-// checkAllHold is holding.check for a move. The log of a NATS stream shows what that holds only when it is frozen, so
-// nats chooses either those streams or the others.
-func (s *Standby) checkAllHold(ctx context.Context, pairs []*Pair, nats bool) error {
+// checkLiveHolds is holding.check for the streams of a move that can be compared while they take writes.
+func (s *Standby) checkLiveHolds(ctx context.Context, pairs []*Pair) error {
 	return forEach(pairs, func(p *Pair) error {
-		if (p.Source.NatsSettings != "") != nats {
+		if countsMessages(p.Source) {
 			return nil
 		}
 		return s.holding(p).check(ctx, false)
 	})
+}
+
+// checkFrozenHolds is that for another stream. Its source is read-only and has settled, and the standby has all records and acks.
+func (s *Standby) checkFrozenHolds(ctx context.Context, p *Pair) error {
+	if !countsMessages(p.Source) {
+		return nil
+	}
+	if _, err := s.Target.settle(ctx, p.Target); err != nil {
+		return atTarget(err)
+	}
+	if err := s.holding(p).check(ctx, false); err != nil {
+		return err
+	}
+	return s.holding(p).checkRoom(ctx)
+}
+
+// noteRevived names the promoted streams that hold records which only their source had deleted.
+func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
+	ctx, cancel := context.WithTimeout(ctx, revivedTime)
+	defer cancel()
+	var unknown []string
+	_ = forEach(pairs, func(p *Pair) error {
+		err := (&holding{s.Target, s.Source, p.Target, p.Source, s.note}).check(ctx, false)
+		if e, ok := errors.AsType[*lackError](err); ok {
+			s.Note(fmt.Sprintf("stream %s has records again that were purged, erased or deleted only at the source, such as %s", p.Name, e.record))
+		} else if err != nil {
+			s.update(func() { unknown = append(unknown, p.Name) })
+		}
+		return nil
+	})
+	if slices.Sort(unknown); unknown != nil {
+		s.Note(fmt.Sprintf("it is not known whether %s has records again that were deleted only at the source: the check did not end within %s",
+			prose.SomeNames(unknown), prose.Span(revivedTime)))
+	}
 }

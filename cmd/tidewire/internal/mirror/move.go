@@ -76,8 +76,12 @@ func frozen(st *adminv1.Stream) bool { return st.ReadOnly != nil && !st.ReadOnly
 func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(string)) (promoted []string, err error) {
 	for { // clients can create streams until they have moved
 		v, err := s.surveyPatiently(ctx)
-		if err != nil || len(v.with(moving...)) == 0 {
+		if err != nil {
 			return promoted, err
+		}
+		if len(v.with(moving...)) == 0 {
+			s.noteRevived(ctx, slices.DeleteFunc(v.with(Promoted), func(p *Pair) bool { return !frozen(p.Source) }))
+			return promoted, nil
 		}
 		s.finishing = true
 		if len(v.with(Following, Missing, Discarded)) > 0 {
@@ -111,7 +115,7 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 		if err != nil {
 			return err
 		}
-		return s.checkAllHold(ctx, v.with(Following), false)
+		return s.checkLiveHolds(ctx, v.with(Following))
 	}); err != nil {
 		return err
 	}
@@ -226,9 +230,6 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 	if err := s.catchUp(ctx, exactly); err != nil {
 		return err
 	}
-	if err := s.checkAllHold(ctx, pairs, true); err != nil {
-		return err
-	}
 	return forEach(pairs, func(p *Pair) error {
 		has, _, err := s.Target.ranges(ctx, p.Target)
 		if err == nil && !slices.EqualFunc(has, ends[slices.Index(pairs, p)], func(r Range, end uint64) bool { return r.End == end }) {
@@ -237,7 +238,7 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 		if err != nil {
 			return atTarget(err)
 		}
-		return s.checkDisplaced(ctx, p)
+		return s.checkFrozenHolds(ctx, p)
 	})
 }
 
