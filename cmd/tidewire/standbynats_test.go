@@ -11,6 +11,7 @@ import (
 // natsStandby is a NATS stream with the subjects jobs.>, and its standby.
 type natsStandby struct {
 	t        *testing.T
+	source   *site
 	to       *site
 	from     string
 	js       jetstream.JetStream // of the source
@@ -22,11 +23,19 @@ type natsStandby struct {
 func newNATSStandby(t *testing.T, config jetstream.StreamConfig) *natsStandby {
 	t.Parallel()
 	source := newSite(t, "")
-	s := &natsStandby{t: t, to: newSite(t, ""), from: source.node.Addr().String(), js: source.jetStream("")}
+	s := &natsStandby{t: t, source: source, to: newSite(t, ""), from: source.node.Addr().String(), js: source.jetStream("")}
 	config.Name, config.Subjects = "JOBS", []string{"jobs.>"}
 	s.stream = sure(s.js.CreateStream(t.Context(), config))
 	s.consumer = sure(s.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "a", FilterSubject: "jobs.a", MaxDeliver: 1}))
 	return s
+}
+
+// swap moves the clients to the target, which becomes the source.
+func (s *natsStandby) swap() {
+	s.source, s.to = s.to, s.source
+	s.from, s.js = s.source.node.Addr().String(), s.source.jetStream("")
+	s.stream = sure(s.js.Stream(s.t.Context(), "JOBS"))
+	s.consumer = sure(s.stream.Consumer(s.t.Context(), "a"))
 }
 
 // publish publishes a message for each letter, which ends its subject.
@@ -219,6 +228,27 @@ func TestMoveOfCompactedStandby(t *testing.T) {
 	s.holds(4, 5, 6)
 }
 
+// An ack at the new primary needs no full copy, but a deletion does.
+func TestFailbackOfWorkQueue(t *testing.T) {
+	for want, remove := range map[string]func(*natsStandby){
+		"it continues without a full copy": (*natsStandby).ack,
+		"the source has erased or removed": func(s *natsStandby) { s.check(s.stream.DeleteMsg(s.t.Context(), 2)) },
+	} {
+		t.Run(want, func(t *testing.T) {
+			s := newNATSStandby(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy})
+			s.publish("baa")
+			s.mirror()
+			s.movesAll()
+			s.swap()
+			remove(s)
+			s.publish("a")
+			s.to.says("mirror --all --once --yes --from "+s.from, want)
+			s.movesAll()
+			s.holds(1, 3, 4)
+		})
+	}
+}
+
 // The new primary holds message 2, which the old one has deleted from the history of its subject. A move back would lose it.
 func TestFailbackComparesHistories(t *testing.T) {
 	s := newNATSStandby(t, jetstream.StreamConfig{MaxMsgsPerSubject: 3})
@@ -226,7 +256,8 @@ func TestFailbackComparesHistories(t *testing.T) {
 	s.mirror()
 	s.check(s.stream.DeleteMsg(t.Context(), 2))
 	s.to.says(s.move(), "has records again", "sequence 2")
-	to := s.to.node.Addr().String()
-	s.to.says("mirror --all --once --yes --from "+to+" --to "+s.from, "copied again, because it has dropped records")
-	s.to.says("mirror promote --all --yes --drain 1ms --from "+to+" --to "+s.from, "no record and no ack is missing")
+	s.swap()
+	s.to.says("mirror --all --once --yes --from "+s.from, "copied again, because it has dropped records")
+	s.movesAll()
+	s.holds(1, 2, 3, 4)
 }

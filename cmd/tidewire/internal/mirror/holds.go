@@ -34,10 +34,16 @@ type holding struct {
 	from, to       Cluster
 	source, target *adminv1.Stream
 	note           func(key, format string, args ...any)
+	exceptConsumed bool // the source will remove what the target has consumed, as its standby
 }
 
 func (s *Standby) holding(p *Pair) *holding {
-	return &holding{s.Source, s.Target, p.Source, p.Target, s.note}
+	return &holding{from: s.Source, to: s.Target, source: p.Source, target: p.Target, note: s.note}
+}
+
+// reversed compares in the other direction.
+func (h *holding) reversed() *holding {
+	return &holding{from: h.to, to: h.from, source: h.target, target: h.source, note: h.note}
 }
 
 // lackError is ErrDropped, with one of the records.
@@ -99,26 +105,27 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 
 // hasRemovals reports for each partition whether single records were ever erased or removed there.
 func (c *Cluster) hasRemovals(ctx context.Context, st *adminv1.Stream, partitions int) (removed []bool, err error) {
-	now, err := c.removals(ctx, st, partitions)
+	now, _, err := c.removals(ctx, st, partitions)
 	for _, digest := range now {
 		removed = append(removed, digest != 0)
 	}
 	return removed, err
 }
 
-// removals returns SavePartitionResponse.removals of the first partitions.
-func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream, partitions int) (digests []uint64, err error) {
+// removals returns SavePartitionResponse.removals of the first partitions, and what a work queue or an interest stream has consumed.
+func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream, partitions int) (digests []uint64, consumed offsets.Set, err error) {
 	s, err := c.saveConsumers(ctx, route{name: st.Name, source: st.Id, partitions: partitions})
-	if err != nil {
-		return nil, err
+	if err != nil || partitions == 0 {
+		return nil, nil, err
 	}
 	for _, p := range s.partitions {
 		if p.err != nil && !errors.Is(p.err, errWithheld) {
-			return nil, errors.Unwrap(p.err) // without its side
+			return nil, nil, errors.Unwrap(p.err) // without its side
 		}
 		digests = append(digests, p.removals)
 	}
-	return digests, nil
+	err = consumed.UnmarshalText(s.partitions[0].consumed)
+	return digests, consumed, err
 }
 
 // heldPartition is one partition of a holding.
@@ -185,6 +192,12 @@ func (p *heldPartition) scan(read reader) (err error) {
 // compare looks for a record of the source where the target has none.
 func (p *heldPartition) compare(ctx context.Context, want Range, read reader) error {
 	gaps := offsets.Set{offsets.Range(want)}.Without(p.has)
+	if p.exceptConsumed { // after the scan, during which clients ack
+		_, consumed, err := p.to.removals(ctx, p.target, 1)
+		if gaps = gaps.Without(consumed); err != nil {
+			return atTarget(err)
+		}
+	}
 	if len(gaps) == 0 {
 		return nil
 	}
@@ -319,7 +332,7 @@ func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 	defer cancel()
 	var unknown []string
 	_ = forEach(pairs, func(p *Pair) error {
-		err := (&holding{s.Target, s.Source, p.Target, p.Source, s.note}).check(ctx, false)
+		err := s.holding(p).reversed().check(ctx, false)
 		if e, ok := errors.AsType[*lackError](err); ok {
 			s.Note(fmt.Sprintf("stream %s has records again that were purged, erased or deleted only at the source, such as %s", p.Name, e.record))
 		} else if err != nil {
