@@ -235,4 +235,42 @@ within 20 tidewire cluster status --certs certs
 [ "$(tidewire cluster status --certs certs -o json | jq -r .id)" = "$began" ] || fail "it is another cluster now"
 guide "Uninstall" ""
 [ -z "$(kubectl get pvc -l app.kubernetes.io/instance=tidewire -o name)" ] || fail "volumes are left"
+
+say "a standby with the values of the guide, and a CA for each cluster"
+for site in primary standby; do
+	tidewire cert init --certs $site >/dev/null
+	tidewire cert node tidewire --certs $site --host $site-tidewire.default.svc --host "*.$site-tidewire-nodes.default.svc" >/dev/null
+	kubectl create secret generic $site-certs --from-file=$site/nodes/tidewire
+	kubectl create secret generic $site-client --from-file=$site/{ca.crt,client.crt,client.key}
+done
+at() { tidewire "${@:2}" --server "$1-tidewire.default.svc" --certs "$1"; } # at SITE COMMAND...
+copied() { # copied TEXT: publish it at the primary, and wait for it at the standby
+	at primary pub orders.new "$1" >/dev/null
+	within 60 bash -c "timeout 2 tidewire sub orders.new --from first --server standby-tidewire.default.svc --certs standby | grep '$1'"
+}
+mirror_ended() { # mirror_ended CODE: the container has been restarted after this exit code
+	kubectl get pods -l app.kubernetes.io/name=tidewire-mirror -o json | jq -e ".items[0].status.containerStatuses[0].lastState.terminated.exitCode == $1"
+}
+sed -n '/^## A standby cluster/,/^```$/p' "$root/docs/guides/kubernetes.md" | sed '1,/^```yaml/d; $d; s/primary.example.org/primary-tidewire.default.svc/g' >standby.yaml
+helm install primary $chart --values deploy/helm/values/one-machine.yaml --set tls.secret=primary-certs --wait >/dev/null
+within 30 at primary stream create orders --subject 'orders.>'
+helm install standby $chart --values deploy/helm/values/one-machine.yaml --values standby.yaml --set tls.secret=standby-certs --wait >/dev/null
+copied "with certificates"
+
+say "the mirror with a token, patterns and metrics"
+at primary token create mirror >token
+at primary acl allow mirror admin '>'
+kubectl create secret generic primary-token --from-file=primary/ca.crt --from-file=token
+helm upgrade standby $chart --reset-then-reuse-values --wait \
+	--set 'mirror.source.secret=primary-token,mirror.source.tokenKey=token,mirror.streams={orders*},mirror.metrics=true' >/dev/null
+within 60 bash -c '[ "$(kubectl get pods -l app.kubernetes.io/name=tidewire-mirror -o name | wc -l)" = 1 ]'
+copied "with a token"
+curl -fsS --noproxy '*' "http://$(kubectl get pods -l app.kubernetes.io/name=tidewire-mirror -o 'jsonpath={.items[0].status.podIP}'):9420/metrics" | grep '^tidewire_mirror'
+
+say "after a promotion the mirror exits with 0, until it is disabled"
+tidewire mirror promote --all --to standby-tidewire.default.svc --certs standby --source-lost --yes
+within 60 mirror_ended 0
+at standby pub orders.new 'after the promotion'
+helm upgrade standby $chart --reset-then-reuse-values --set mirror.enabled=false --wait >/dev/null
+refused "not found" kubectl get deployment standby-tidewire-mirror
 say "all passed"
