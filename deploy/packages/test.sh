@@ -23,7 +23,7 @@ trap cleanup EXIT
 step() { echo "== $*"; }
 fail() {
 	echo "$*" >&2
-	inside journalctl -u tidewire -o cat -n 20 >&2 || true
+	inside journalctl -u tidewire -u tidewire-mirror -o cat -n 20 >&2 || true
 	exit 1
 }
 # inside COMMAND...: run it in the machine, with input from this script's.
@@ -172,6 +172,61 @@ inside systemctl stop tidewire
 inside chown -R root:root /var/lib/tidewire
 inside systemctl start tidewire
 kept
+
+step "mirror between two more nodes, each with its own CA"
+mirror() { inside systemctl show --property "$1" --value tidewire-mirror; }
+mirror_is() { [ "$(mirror ActiveState) $(mirror ExecMainStatus)" = "$1" ]; }
+# copied TEXT publishes it at the source, and waits for it at the target.
+copied() {
+	inside tidewire pub orders.new "$1" --server 127.0.0.1:7520 --certs /tmp/source >/dev/null
+	await 30 inside sh -c "timeout 2 tidewire sub orders.new --from first --server 127.0.0.1:7620 --certs /tmp/target | grep '$1'"
+}
+start_node() { # start_node NAME ADDRESS
+	inside systemd-run --quiet --unit "$1" tidewire server --data "/tmp/$1-data" --listen "$2" --certs "/tmp/$1"
+	await 20 inside tidewire cluster status --server "$2" --certs "/tmp/$1"
+}
+for side in source:7520 target:7620; do
+	name=${side%:*}
+	inside tidewire cert init --certs "/tmp/$name" >"$dir/log" 2>&1 || { cat "$dir/log"; fail "no certificates"; }
+	start_node "$name" "127.0.0.1:${side#*:}"
+	inside install -D -m 640 -g tidewire -t "/etc/tidewire/$name" "/tmp/$name"/{ca.crt,client.crt,client.key}
+done
+inside tidewire stream create orders --subject 'orders.>' --server 127.0.0.1:7520 --certs /tmp/source >/dev/null
+options=$(sed -n '/^OPTIONS=/{s/10.0.0.1/127.0.0.1:7520/; s/10.1.0.1/127.0.0.1:7620/; p}' ../../docs/guides/packages.md)
+echo "$options" >"$root/etc/tidewire/mirror"
+inside systemctl --quiet enable --now tidewire-mirror
+copied "at first"
+
+step "kill the mirror, and let it crash"
+for signal in KILL SEGV; do
+	inside systemctl kill --kill-whom main --signal $signal tidewire-mirror
+	copied "after $signal"
+done
+[ "$(mirror NRestarts)" = 2 ] || fail "the mirror has restarted $(mirror NRestarts) times"
+
+step "an upgrade restarts the mirror"
+process=$(mirror MainPID)
+inside apt-get install -y -q --reinstall /packages/new.deb >"$dir/log" 2>&1 || { cat "$dir/log"; fail "not installed"; }
+[ "$(mirror MainPID)" != "$process" ] || fail "the mirror did not restart"
+copied "after the upgrade"
+
+step "start the mirror with a wrong flag: the service does not try again"
+echo "$options --wrong-flag" >"$root/etc/tidewire/mirror"
+inside systemctl restart tidewire-mirror || true
+await 10 mirror_is "failed 2"
+await 10 inside sh -c 'journalctl -u tidewire-mirror -o cat | grep -e --wrong-flag'
+echo "$options" >"$root/etc/tidewire/mirror"
+inside systemctl start tidewire-mirror
+copied "after the correction"
+
+step "the source is lost, and returns after a promotion: the mirror ends, and ends again if it is started"
+inside systemctl stop source
+inside tidewire mirror promote --all --to 127.0.0.1:7620 --certs /tmp/target --source-lost --yes >/dev/null
+start_node source 127.0.0.1:7520
+await 30 mirror_is "inactive 0"
+inside systemctl start tidewire-mirror
+await 30 mirror_is "inactive 0"
+inside systemctl stop source target
 
 step "remove, install again, purge"
 inside apt-get remove -y -q tidewire >"$dir/log" 2>&1 || { cat "$dir/log"; fail "not removed"; }
