@@ -49,8 +49,8 @@ type Fork struct {
 	Generation uint64 `json:"generation"`
 	// Ends has an offset for each partition, below which all records came from the source. It is 0 if the leader did not
 	// answer, and a mirror that still ran may have added more.
-	Ends     []uint64 `json:"ends"`
-	Removals []uint64 `json:"removals"` // erase.State.Revision of each partition at that time
+	Ends      []uint64 `json:"ends"`
+	Deletions []uint64 `json:"deletions"` // erase.State.Deletions of each partition at that time
 }
 
 // ReadOnly says that a stream takes no records, because another cluster takes over. Its consumers get no more records.

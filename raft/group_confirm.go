@@ -33,7 +33,7 @@ func never() bool { return false }
 func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries func() bool) error {
 	g.expectReaders()
 	var answer ConfirmResponse
-	again := func(error) bool { return ctx.Err() == nil && g.ctx.Err() == nil }
+	again := func(err error) bool { return g.ctx.Err() == nil && (ctx.Err() == nil || !errors.Is(err, ctx.Err())) } // Retry adds ctx's error
 	err := g.atLeader(ctx, again, noLeader, func(ctx context.Context, leader ServerID) (err error) {
 		if leader == g.cfg.Server {
 			answer.Applied, err = g.confirmHere(ctx, request)

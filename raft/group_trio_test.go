@@ -66,6 +66,11 @@ func TestConfirm(t *testing.T) {
 	}
 	// A former leader that does not know of its successor must not confirm anything.
 	g.net.isolate(leader.id(), true)
+	ended, end := context.WithCancel(t.Context())
+	end()
+	for _, p := range g.replicas { // whatever the last attempt has met
+		wantErr(t, p.Group().Confirm(ended), context.Canceled)
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	wantErr(t, leader.Group().Confirm(ctx), context.DeadlineExceeded)

@@ -94,8 +94,9 @@ type State struct {
 	expire   bool
 	removed  offsets.Set
 	soon     bool
-	removals uint64
 	consumed offsets.Set
+
+	deletions, consumptions uint64 // digests of the commands; see Removals
 }
 
 // mostConsumed is how many ranges State.Consumed has. Each removal copies them.
@@ -107,20 +108,24 @@ func (s *State) Consumed() offsets.Set { return s.consumed }
 
 // Removals returns a digest of all commands that have removed records by their offsets, and of the counted
 // erasures; 0 if there were none. A count would not do: after a recovery, other commands can reach the same one.
-func (s *State) Removals() uint64 { return s.removals }
+func (s *State) Removals() uint64 { return s.deletions + s.consumptions }
 
 // Revision is Removals, but has another value until the erasures have ended. Meanwhile, a replica that lags may still
 // serve their records, so a copy from that time may have them.
-func (s *State) Revision() uint64 {
+func (s *State) Revision() uint64 { return s.Deletions() + s.consumptions }
+
+// Deletions is Revision without the commands of Consume, which a standby follows.
+func (s *State) Deletions() uint64 {
 	if slices.ContainsFunc(s.erasures, func(e Erasure) bool { return len(e.Offsets) == 0 }) {
-		return s.removals + 1
+		return s.deletions + 1
 	}
-	return s.removals
+	return s.deletions
 }
 
-func (s *State) countRemoval(data []byte) {
-	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, s.removals), data...))
-	s.removals = binary.BigEndian.Uint64(sum[:])
+// chain returns the digest that follows another one after a command.
+func chain(digest uint64, data []byte) uint64 {
+	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, digest), data...))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // Removed returns the removed records that no erasure has yet, and whether they have to leave the disks without delay.
@@ -178,16 +183,18 @@ func (s *State) Change(data []byte) (Change, error) {
 	case c.Begin != nil && s.at(c.Begin.ID) < 0:
 		s.erasures = append(slices.Clip(s.erasures), *c.Begin)
 		if c.Count { // without the subject and the key, because the digest outlasts the erasure
-			s.countRemoval(fmt.Append(nil, c.Begin.ID, c.Begin.Began))
+			s.deletions = chain(s.deletions, fmt.Append(nil, c.Begin.ID, c.Begin.Began))
 		}
 		return Change{Matched: len(c.Begin.Subject) > 0 || c.Begin.Key != ""}, nil
 	case c.End != "" && s.at(c.End) >= 0:
 		s.erasures = slices.Concat(s.erasures[:s.at(c.End)], s.erasures[s.at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
-		if s.countRemoval(data); c.Consumed {
+		if c.Consumed {
 			all := offsets.Union(s.consumed, c.Remove)
-			s.consumed = all[max(len(all)-mostConsumed, 0):]
+			s.consumed, s.consumptions = all[max(len(all)-mostConsumed, 0):], chain(s.consumptions, data)
+		} else {
+			s.deletions = chain(s.deletions, data)
 		}
 	case c.Collect != nil && s.at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
@@ -202,16 +209,18 @@ type snapshot struct {
 	Expire   bool        `json:"expire,omitempty"`
 	Removed  offsets.Set `json:"removed,omitempty"`
 	Soon     bool        `json:"soon,omitempty"`
-	Removals uint64      `json:"removals,omitempty"`
 	Consumed offsets.Set `json:"consumed,omitempty"`
+
+	Deletions    uint64 `json:"removals,omitempty"`
+	Consumptions uint64 `json:"consumptions,omitempty"`
 }
 
 // Snapshot returns the encoded state in one line, or nothing if there is nothing to say.
 func (s *State) Snapshot() []byte {
-	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 && s.removals == 0 {
+	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 && s.Removals() == 0 {
 		return nil
 	}
-	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.removals, s.consumed})
+	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.consumed, s.deletions, s.consumptions})
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat.
@@ -222,6 +231,6 @@ func (s *State) Restore(data []byte) error {
 			return err
 		}
 	}
-	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Removals, next.Consumed}
+	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Consumed, next.Deletions, next.Consumptions}
 	return nil
 }

@@ -6,9 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -118,12 +120,16 @@ func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 	}
 	a.says("pub users ann --key ann")
 	a.says("pub users bob --key bob")
+	a.says("kv create config")
+	a.says("kv put config k secret")
+	a.says("kv rm config k")
 	a.works("jobs", "1 2")
 	a.says("sub jobs --as audit --from first --count 1")
 	a.says("acl allow ann read jobs")
 	b.says("mirror --once --access" + fromA)
 	a.says("stream purge purged --before 1 --yes")
 	a.says("stream purge users --key bob --yes")
+	a.says("stream purge config --key k --yes")
 	a.says("stream rm gone --yes")
 	a.says("stream rm anew --yes")
 	a.pubs("anew", "3")
@@ -140,7 +146,8 @@ func TestStandbyKeepsWhatTheSourceDeletes(t *testing.T) {
 
 	b.says("stream rm anew --yes")
 	const revived = " has records again that were purged, erased or deleted only at the source, such as offset "
-	b.says("mirror promote --yes"+fromA, "promoted 5 streams", "stream purged"+revived+"0", "stream users"+revived+"1")
+	b.says("mirror promote --yes"+fromA, "promoted 6 streams", "stream purged"+revived+"0", "stream users"+revived+"1",
+		"if records of config were purged, erased or deleted only at the source")
 	b.holds("purged", "1 2")
 	b.holds("anew", "3")
 	b.works("jobs", "1 2 3")
@@ -198,6 +205,26 @@ func TestStandbyFollowsSwappedSubjects(t *testing.T) {
 	b.works("*", "3")
 }
 
+func TestFailoverEndsTheMirror(t *testing.T) {
+	t.Parallel()
+	a, b := newSite(t, ""), newSite(t, "")
+	a.pubs("jobs", "1")
+	var out clitest.Buffer
+	ended := make(chan int)
+	go func() {
+		app := &cli.App{Out: &out, Err: &out, Getenv: func(k string) string { return b.env[k] }, Environ: b.environ}
+		ended <- run(app, []string{"mirror", "--all", "--from", a.node.Addr().String()})
+	}()
+	if !out.Await("complete up to", time.After(time.Minute)) {
+		t.Fatal(out.String())
+	}
+	clitest.StopNode(t, a.node)
+	b.says("mirror promote --all --source-lost --yes")
+	if !out.Await("the mirror has ended", time.After(time.Minute)) || <-ended != 0 {
+		t.Fatal(out.String())
+	}
+}
+
 func TestMoveIsCalledOff(t *testing.T) {
 	t.Parallel()
 	a, b, fromA, _ := twoSites(t)
@@ -224,6 +251,7 @@ func TestStandbyRefusals(t *testing.T) {
 	a, b, fromA, _ := twoSites(t)
 	from := " --from " + a.env["TIDEWIRE_SERVER"]
 	for line, want := range map[string]string{
+		"mirror --from-certs nowhere" + fromA:        "of --from-certs cannot be used",
 		"mirror orders" + fromA:                      "only one of them",
 		"mirror --streams [" + from:                  "is no pattern",
 		"mirror --streams=" + from:                   "--streams is empty",

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -173,6 +174,7 @@ func TestMoveFindsDisplacedMessages(t *testing.T) {
 		"max_bytes":            {MaxBytes: 120},
 		"max_msgs_per_subject": {MaxMsgsPerSubject: 3},
 		"without compaction":   {MaxMsgsPerSubject: 65},
+		"short max_age":        {MaxMsgs: 3, MaxAge: time.Minute},
 	} {
 		for _, config.Retention = range []jetstream.RetentionPolicy{jetstream.LimitsPolicy, jetstream.WorkQueuePolicy} {
 			config := config
@@ -228,15 +230,29 @@ func TestMoveOfCompactedStandby(t *testing.T) {
 	s.holds(4, 5, 6)
 }
 
-// An ack at the new primary needs no full copy, but a deletion does.
+// Only the newest message of the subject is about to expire.
+func TestMoveFindsDisplacedBeforeTTL(t *testing.T) {
+	s := newNATSStandby(t, jetstream.StreamConfig{MaxMsgsPerSubject: 3, AllowMsgTTL: true})
+	s.publish("aaa")
+	s.mirror()
+	s.check(s.stream.DeleteMsg(t.Context(), 2))
+	sure(s.js.Publish(t.Context(), "jobs.a", nil, jetstream.WithMsgTTL(2*time.Second)))
+	s.to.refuses(1, s.move(), "that the source holds", "sequence 1")
+}
+
+// An ack at the new primary needs no full copy, but a deletion does. So does the erasure of an acked job, which is still on the disks.
 func TestFailbackOfWorkQueue(t *testing.T) {
 	for want, remove := range map[string]func(*natsStandby){
 		"it continues without a full copy": (*natsStandby).ack,
+		"it is deleted and copied again": func(s *natsStandby) {
+			s.ack()
+			s.source.says("stream purge JOBS --subject jobs.a --yes")
+		},
 		"the source has erased or removed": func(s *natsStandby) { s.check(s.stream.DeleteMsg(s.t.Context(), 2)) },
 	} {
 		t.Run(want, func(t *testing.T) {
 			s := newNATSStandby(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy})
-			s.publish("baa")
+			s.publish("bab")
 			s.mirror()
 			s.movesAll()
 			s.swap()

@@ -219,11 +219,11 @@ echo "$options" >"$root/etc/tidewire/mirror"
 inside systemctl start tidewire-mirror
 copied "after the correction"
 
-step "the source is lost, and returns after a promotion: the mirror ends, and ends again if it is started"
+step "the source is lost: a promotion ends the mirror, and it ends again if it is started when the source is back"
 inside systemctl stop source
 inside tidewire mirror promote --all --to 127.0.0.1:7620 --certs /tmp/target --source-lost --yes >/dev/null
-start_node source 127.0.0.1:7520
 await 30 mirror_is "inactive 0"
+start_node source 127.0.0.1:7520
 inside systemctl start tidewire-mirror
 await 30 mirror_is "inactive 0"
 inside systemctl stop source target

@@ -19,6 +19,7 @@ type SavedPartition struct {
 	Next      string // the name of the last consumer; empty if no more follow
 	Withheld  bool
 	Removals  uint64
+	Deletions uint64
 	Consumed  []byte
 }
 
@@ -39,6 +40,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 		if err != nil {
 			return out, err
 		}
+		out.Removals, out.Deletions = page.Removals, page.Deletions
 		if after == "" && len(page.Consumed) > 0 {
 			out.Consumed, _ = page.Consumed.MarshalText() // it cannot fail
 		}
@@ -52,12 +54,11 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 				return out, err
 			}
 			if size += len(data); size > mostPageBytes && len(out.Consumers) > 0 {
-				out.Removals = page.Removals
 				return out, nil
 			}
 			out.Consumers, out.Next = append(out.Consumers, data), one.Name
 		}
-		if out.Removals = page.Removals; !page.More {
+		if !page.More {
 			out.Next = ""
 			break
 		}

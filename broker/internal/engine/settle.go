@@ -27,7 +27,7 @@ type settleRequest struct {
 }
 
 // settled is the answer to it.
-type settled struct{ End, Removals uint64 }
+type settled struct{ End, Deletions uint64 }
 
 // settleAtOnce is how many partitions of a stream settle at a time.
 const settleAtOnce = 32
@@ -46,19 +46,19 @@ func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
 }
 
 // settle asks all partitions, also if some fail. Their numbers are 0.
-func (en *Engine) settle(ctx context.Context, st *cluster.Stream, look bool) (ends, removals []uint64, err error) {
-	ends, removals = make([]uint64, len(st.Partitions)), make([]uint64, len(st.Partitions))
+func (en *Engine) settle(ctx context.Context, st *cluster.Stream, look bool) (ends, deletions []uint64, err error) {
+	ends, deletions = make([]uint64, len(st.Partitions)), make([]uint64, len(st.Partitions))
 	var all errgroup.Group
 	all.SetLimit(settleAtOnce)
 	for i := range ends {
 		all.Go(func() error {
 			var got settled
 			err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskSettle, settleRequest{replica.Key{Stream: st.ID, Number: uint32(i)}, look}, &got)
-			ends[i], removals[i] = got.End, got.Removals
+			ends[i], deletions[i] = got.End, got.Deletions
 			return err
 		})
 	}
-	return ends, removals, all.Wait()
+	return ends, deletions, all.Wait()
 }
 
 func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, error) {
@@ -76,7 +76,8 @@ func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, e
 		}
 		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
-	return settled{p.High(), p.Erasures.Revision()}, nil
+	_, deletions := p.Erasures.Revision()
+	return settled{p.High(), deletions}, nil
 }
 
 func (en *Engine) fence(ctx context.Context, p *replica.Partition) error {
@@ -116,6 +117,6 @@ func (en *Engine) forkOf(ctx context.Context, st *cluster.Stream) *cluster.Fork 
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	fork := &cluster.Fork{Origin: cmp.Or(streamnotes.Origin.In(st.Notes), st.Mirror.Origin), Generation: st.Mirror.Generation + 1}
-	fork.Ends, fork.Removals, _ = en.settle(ctx, st, true)
+	fork.Ends, fork.Deletions, _ = en.settle(ctx, st, true)
 	return fork
 }

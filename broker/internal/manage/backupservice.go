@@ -22,7 +22,7 @@ type backupService struct {
 func (s *backupService) SavePartition(ctx context.Context, r *adminv1.SavePartitionRequest) (*adminv1.SavePartitionResponse, error) {
 	got, err := s.node.caller(ctx).SavePartition(ctx, r.Id, r.Partition, r.PageToken)
 	return &adminv1.SavePartitionResponse{Consumers: got.Consumers, NextPageToken: got.Next, Withheld: got.Withheld, Removals: got.Removals,
-		Consumed: got.Consumed}, err
+		Deletions: got.Deletions, Consumed: got.Consumed}, err
 }
 
 // RestoreConsumer implements adminv1.BackupServiceServer.

@@ -57,11 +57,11 @@ func (p *Partition) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 	}
 }
 
-// Revision is erase.State.Revision.
-func (e *Erasures) Revision() uint64 {
+// Revision returns erase.State.Revision and Deletions.
+func (e *Erasures) Revision() (removals, deletions uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.state.Revision()
+	return e.state.Revision(), e.state.Deletions()
 }
 
 // Removals is erase.State.Removals.

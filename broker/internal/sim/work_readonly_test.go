@@ -233,7 +233,7 @@ func (f *freezing) commit(c *client.Client) {
 			continue
 		}
 		_ = group.Each(f.ctx, func(r client.Record) error {
-			return f.confirm("followers", place{r.Partition, r.Offset}, func(ctx context.Context) error { return group.Commit(ctx, r) })
+			return f.confirm("followers", place{r.Partition, r.Offset}, func(ctx context.Context) error { return group.CommitRecords(ctx, []client.Record{r}) })
 		})
 		group.Close()
 	}

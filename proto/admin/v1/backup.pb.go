@@ -98,7 +98,9 @@ type SavePartitionResponse struct {
 	Removals uint64 `protobuf:"varint,4,opt,name=removals,proto3" json:"removals,omitempty"`
 	// In the first page of a NATS work queue or interest stream: the records that acks or limits have removed, in an encoding
 	// that MirrorConsumers accepts.
-	Consumed      []byte `protobuf:"bytes,5,opt,name=consumed,proto3" json:"consumed,omitempty"`
+	Consumed []byte `protobuf:"bytes,5,opt,name=consumed,proto3" json:"consumed,omitempty"`
+	// Like removals, but the records in consumed do not change it.
+	Deletions     uint64 `protobuf:"varint,6,opt,name=deletions,proto3" json:"deletions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -166,6 +168,13 @@ func (x *SavePartitionResponse) GetConsumed() []byte {
 		return x.Consumed
 	}
 	return nil
+}
+
+func (x *SavePartitionResponse) GetDeletions() uint64 {
+	if x != nil {
+		return x.Deletions
+	}
+	return 0
 }
 
 type RestoreConsumerRequest struct {
@@ -715,13 +724,14 @@ const file_admin_v1_backup_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x03 \x01(\tR\tpageToken\"\xb1\x01\n" +
+	"page_token\x18\x03 \x01(\tR\tpageToken\"\xcf\x01\n" +
 	"\x15SavePartitionResponse\x12\x1c\n" +
 	"\tconsumers\x18\x01 \x03(\fR\tconsumers\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
 	"\bwithheld\x18\x03 \x01(\bR\bwithheld\x12\x1a\n" +
 	"\bremovals\x18\x04 \x01(\x04R\bremovals\x12\x1a\n" +
-	"\bconsumed\x18\x05 \x01(\fR\bconsumed\"\x8f\x01\n" +
+	"\bconsumed\x18\x05 \x01(\fR\bconsumed\x12\x1c\n" +
+	"\tdeletions\x18\x06 \x01(\x04R\tdeletions\"\x8f\x01\n" +
 	"\x16RestoreConsumerRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x1c\n" +

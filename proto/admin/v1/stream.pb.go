@@ -405,8 +405,8 @@ type Fork struct {
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	// For each partition, an offset below which all records came from the source. It can be too low, even 0.
 	EndOffsets []uint64 `protobuf:"varint,3,rep,packed,name=end_offsets,json=endOffsets,proto3" json:"end_offsets,omitempty"`
-	// SavePartitionResponse.removals of each partition at the promotion.
-	Removals      []uint64 `protobuf:"varint,4,rep,packed,name=removals,proto3" json:"removals,omitempty"`
+	// SavePartitionResponse.deletions of each partition at the promotion.
+	Deletions     []uint64 `protobuf:"varint,4,rep,packed,name=deletions,proto3" json:"deletions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -462,9 +462,9 @@ func (x *Fork) GetEndOffsets() []uint64 {
 	return nil
 }
 
-func (x *Fork) GetRemovals() []uint64 {
+func (x *Fork) GetDeletions() []uint64 {
 	if x != nil {
-		return x.Removals
+		return x.Deletions
 	}
 	return nil
 }
@@ -2665,15 +2665,15 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x04fork\x18\x1d \x01(\v2\x17.tidewire.admin.v1.ForkR\x04fork\"A\n" +
 	"\bReadOnly\x12\x19\n" +
 	"\bmoves_to\x18\x01 \x01(\tR\amovesTo\x12\x1a\n" +
-	"\bdraining\x18\x02 \x01(\bR\bdraining\"{\n" +
+	"\bdraining\x18\x02 \x01(\bR\bdraining\"}\n" +
 	"\x04Fork\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\tR\x06origin\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x1f\n" +
 	"\vend_offsets\x18\x03 \x03(\x04R\n" +
-	"endOffsets\x12\x1a\n" +
-	"\bremovals\x18\x04 \x03(\x04R\bremovals\"\xc2\x02\n" +
+	"endOffsets\x12\x1c\n" +
+	"\tdeletions\x18\x04 \x03(\x04R\tdeletions\"\xc2\x02\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +

@@ -47,6 +47,7 @@ type Page struct {
 	Consumers []Consumer
 	More      bool
 	Removals  uint64      // see erase.State.Revision
+	Deletions uint64      `json:",omitempty"`
 	Consumed  offsets.Set `json:",omitempty"` // see erase.State.Consumed; read before the consumers
 }
 
@@ -72,7 +73,8 @@ func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page Page, err err
 	if p.Confirm(ctx) != nil || s.consumers.CatchUp(ctx, r.Stamp) != nil || consume.Of(p).AwaitCatalog(ctx, "") != nil {
 		return page, p.NotLeader()
 	}
-	page.Removals, page.Consumed = p.Erasures.Revision(), p.Erasures.Consumed()
+	page.Removals, page.Deletions = p.Erasures.Revision()
+	page.Consumed = p.Erasures.Consumed()
 	if p.Erasures.Unfinished() {
 		s.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
 	}

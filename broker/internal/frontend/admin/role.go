@@ -21,7 +21,7 @@ func describeRole(state *cluster.State, st *cluster.Stream, to *adminv1.Stream) 
 		to.ReadOnly = &adminv1.ReadOnly{MovesTo: r.MovesTo, Draining: r.Drains}
 	}
 	if f := st.Fork; f != nil {
-		to.Fork = &adminv1.Fork{Origin: f.Origin, Generation: f.Generation, EndOffsets: f.Ends, Removals: f.Removals}
+		to.Fork = &adminv1.Fork{Origin: f.Origin, Generation: f.Generation, EndOffsets: f.Ends, Deletions: f.Deletions}
 	}
 	m := st.Mirror
 	if m == nil {

@@ -40,6 +40,7 @@ type Connection struct {
 	Context    string
 	Certs      string
 	TokenFile  string
+	Side       string      // begins the names of the flags for these two, if a command has a second connection
 	Zone       *pflag.Flag // --zone; nil if the command reads no records
 	ServerFlag *pflag.Flag // --server
 	Timeout    time.Duration
@@ -319,7 +320,7 @@ func (cn *Connection) notConnected(err error) error {
 	case errors.Is(err, client.ErrUnsupported):
 		p.ID = explain.VersionGap
 	case errors.Is(err, client.ErrAuth) && cn.Proof == nil:
-		p.Err, p.Todo = errWantsTLS, adviseProof()
+		p.Err, p.Todo = errWantsTLS, adviseProof(cn.Side)
 	case errors.Is(err, client.ErrUntrusted):
 	case errors.Is(err, client.ErrNoTLS):
 		if (*Proof)(nil).Health(context.Background(), address, patience).Err == nil {
@@ -330,7 +331,7 @@ func (cn *Connection) notConnected(err error) error {
 	case otherProtocol(err) && !allRefuse(HostPorts(cn.Address()), patience): // a node that is killed resets its connections too
 		p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
 		if cn.Proof == nil && speaksTLS(address, patience) {
-			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("the server there requires TLS"), adviseProof()
+			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("the server there requires TLS"), adviseProof(cn.Side)
 		} else if cn.Proof.Health(context.Background(), address, patience).Err == nil {
 			p.Err, p.Todo = errAdminPort, "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
 		}

@@ -73,7 +73,7 @@ func (e *ContextEntry) Proof() ProofSource {
 // context in use. The last one counts only for its own addresses, because its certificates belong to that cluster.
 func (cn *Connection) ProofSource(address string) ProofSource {
 	if s := (ProofSource{Certs: cn.Certs, TokenFile: cn.TokenFile}); s.Given() {
-		s.name("--certs", "--token-file")
+		s.name("--"+cn.Side+"certs", "--"+cn.Side+"token-file")
 		return s
 	}
 	e, err := cn.entry()
@@ -256,7 +256,10 @@ func secureError(err error) error {
 
 // adviseProof says how to give the certificates in the current directory, if there are any. They are never used without being named: whoever
 // runs a command in the directory of somebody else would act in their name. Otherwise it is empty, and the advice is the usual one.
-func adviseProof() string {
+func adviseProof(side string) string {
+	if side != "" {
+		return fmt.Sprintf("give --%scerts DIR or --%[1]stoken-file FILE", side)
+	}
 	const dir = "certs" // where `tidewire cert init` puts them
 	if _, err := os.Stat(filepath.Join(dir, creds.Client.CertFile())); err != nil {
 		return ""

@@ -39,7 +39,7 @@ func (h *HealthJSON) Problem() error {
 	case h.Err != nil:
 		p := &problem.Error{ID: explain.NotConnected, What: "no answer from " + h.Address, Err: h.Err}
 		if errors.Is(h.Err, errWantsTLS) {
-			p.Todo = adviseProof()
+			p.Todo = adviseProof("")
 		}
 		return p
 	case h.Ready:

@@ -267,7 +267,8 @@ type restoreTarget struct {
 	addresses  []string // of the admin API
 	advertised []string // by the nodes; after a failure, those that answer join addresses
 	conn       *grpc.ClientConn
-	at         int // in addresses, that of conn
+	at         int      // in addresses, that of conn
+	replaced   sync.Map // the connections before conn that are still open
 }
 
 // free returns an error if a stream is in the way. A stream that is being restored is not.
@@ -543,7 +544,11 @@ func (t *restoreTarget) next(conn *grpc.ClientConn) {
 	if t.conn == conn {
 		t.conn = nil
 		t.at++
-		time.AfterFunc(restoreTimeout, func() { _ = conn.Close() }) // other partitions may be using it
+		t.replaced.Store(conn, nil)
+		time.AfterFunc(restoreTimeout, func() { // other partitions may be using it
+			t.replaced.Delete(conn)
+			_ = conn.Close()
+		})
 	}
 }
 
@@ -552,6 +557,9 @@ func (t *restoreTarget) close() {
 	defer t.mu.Unlock()
 	if t.conn != nil {
 		_ = t.conn.Close()
+	}
+	for conn := range t.replaced.Range {
+		_ = conn.(*grpc.ClientConn).Close()
 	}
 }
 

@@ -71,8 +71,8 @@ sequence minus 1. From Kafka, the command copies the committed records and the o
 groups; for groups, the target needs the setting kafka.enabled.
 
 The copy takes no publishes until "tidewire mirror promote" ends the mirror. The command
-changes no record and no committed offset at the source. It waits while a side is down. If it is
-stopped or killed, run it again: it continues without duplicates.
+changes no record and no committed offset at the source. Once it runs, it waits while a side is
+down. If it is stopped or killed, run it again: it continues without duplicates.
 
 Records that the source deletes, purges or erases after they were copied stay at the target,
 until its own retention deletes them. From Kafka or NATS, only the offset of a consumer's first

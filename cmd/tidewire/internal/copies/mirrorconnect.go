@@ -137,7 +137,7 @@ func (s *mirrorSides) targetCluster(c *cobra.Command, ctx context.Context) (mirr
 
 func (s *mirrorSides) sourceCluster(ctx context.Context) (mirror.Cluster, error) {
 	s.source = &cli.Connection{App: s.target.App, Certs: s.fromCerts, TokenFile: s.fromTokenFile, ServerFlag: new(pflag.Flag), Timeout: s.target.Timeout,
-		Zone: s.target.Zone}
+		Zone: s.target.Zone, Side: "from-"}
 	if err := point(s.source, s.from); err != nil {
 		return mirror.Cluster{}, err
 	}

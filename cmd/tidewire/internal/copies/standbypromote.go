@@ -59,6 +59,9 @@ func (p *standbyPromotion) run(c *cobra.Command) error {
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
 	standby, err := p.openStandby(c, ctx, noter(p.target.App, &p.out.Notes), !p.sourceLost, !p.targetLost)
+	if e, ok := errors.AsType[*problem.Error](err); ok && p.cancel && !p.targetLost && p.source == nil && e.ID == explain.NotConnected {
+		e.Todo = "if the standby is lost, and you know that it was not promoted, add --target-lost"
+	}
 	if err != nil {
 		return err
 	}

@@ -134,9 +134,9 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 
 // otherRemovals says if one side has removed records that the other one holds. Only a full copy ends that difference.
 func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
-	if removed, err := s.removedSinceFork(ctx, p); err != nil {
-		return "", err
-	} else if removed {
+	if deleted, err := s.Source.hasDeleted(ctx, p.Source); err != nil {
+		return "", atSource(err)
+	} else if deleted {
 		return "the source has erased or removed records since its promotion", nil
 	}
 	err := s.holding(p).check(ctx, false)
@@ -144,26 +144,6 @@ func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 		return "it has dropped records that the source holds", nil
 	}
 	return "", err
-}
-
-// removedSinceFork reports whether the target may keep a record that the source has erased or removed since its promotion.
-// Acks and TTLs remove records too, but the target follows those. Where a log also has replaced or outdated records, a
-// comparison would miss some, so there every removal counts.
-func (s *Standby) removedSinceFork(ctx context.Context, p *Pair) (bool, error) {
-	then := p.Source.Fork.Removals
-	now, _, err := s.Source.removals(ctx, p.Source, len(then))
-	if err != nil || slices.Equal(now, then) {
-		return false, atSource(err)
-	}
-	if !countsMessages(p.Target) || p.Target.KeepLatest > 0 {
-		return true, nil
-	}
-	h := s.holding(p).reversed()
-	h.exceptConsumed = true
-	if err = h.check(ctx, false); errors.Is(err, ErrDropped) {
-		return true, nil
-	}
-	return false, err
 }
 
 // Failback makes the streams of a plan standbys, and calls done for each. store may be nil if there is nothing to save.

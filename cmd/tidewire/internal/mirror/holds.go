@@ -23,8 +23,6 @@ import (
 const (
 	// holdsEvery is how often a running standby compares where its partitions start.
 	holdsEvery = 30 * time.Second
-	// clockSlack is how much earlier than its source a target may find a record too old.
-	clockSlack = time.Minute
 	// revivedTime is how long a move looks for records that have come back. Scripts move the clients only afterwards.
 	revivedTime = 5 * time.Second
 )
@@ -34,16 +32,10 @@ type holding struct {
 	from, to       Cluster
 	source, target *adminv1.Stream
 	note           func(key, format string, args ...any)
-	exceptConsumed bool // the source will remove what the target has consumed, as its standby
 }
 
 func (s *Standby) holding(p *Pair) *holding {
-	return &holding{from: s.Source, to: s.Target, source: p.Source, target: p.Target, note: s.note}
-}
-
-// reversed compares in the other direction.
-func (h *holding) reversed() *holding {
-	return &holding{from: h.to, to: h.from, source: h.target, target: h.source, note: h.note}
+	return &holding{s.Source, s.Target, p.Source, p.Target, s.note}
 }
 
 // lackError is ErrDropped, with one of the records.
@@ -73,14 +65,14 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	if err != nil {
 		return atSource(err)
 	}
-	removed, displaces := make([]bool, len(ours.Ranges)), make([]bool, len(theirs.Ranges))
+	var removed, displacing []uint64
 	if !quick {
-		if removed, err = h.to.hasRemovals(ctx, h.target, len(removed)); err != nil {
+		if removed, _, err = h.to.removals(ctx, h.target); err != nil {
 			return atTarget(err)
 		}
 	}
 	if !quick && h.source.KeepLatest > 1 {
-		if displaces, err = h.from.hasRemovals(ctx, h.source, len(displaces)); err != nil {
+		if displacing, _, err = h.from.removals(ctx, h.source); err != nil {
 			return atSource(err)
 		}
 	}
@@ -91,7 +83,8 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 			continue
 		}
 		p := &heldPartition{holding: h, number: i, end: theirs.Ranges[i].End, has: offsets.Set{offsets.Range(has)}}
-		if compacted || removed[i] || displaces[i] {
+		some := func(digests []uint64) bool { return i < len(digests) && digests[i] != 0 }
+		if compacted || some(removed) || some(displacing) {
 			if err := p.scan(ours.reader(ctx, i, atTarget)); err != nil {
 				return err
 			}
@@ -103,29 +96,27 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	return nil
 }
 
-// hasRemovals reports for each partition whether single records were ever erased or removed there.
-func (c *Cluster) hasRemovals(ctx context.Context, st *adminv1.Stream, partitions int) (removed []bool, err error) {
-	now, _, err := c.removals(ctx, st, partitions)
-	for _, digest := range now {
-		removed = append(removed, digest != 0)
-	}
-	return removed, err
-}
-
-// removals returns SavePartitionResponse.removals of the first partitions, and what a work queue or an interest stream has consumed.
-func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream, partitions int) (digests []uint64, consumed offsets.Set, err error) {
-	s, err := c.saveConsumers(ctx, route{name: st.Name, source: st.Id, partitions: partitions})
-	if err != nil || partitions == 0 {
+// removals returns SavePartitionResponse.removals and deletions of each partition.
+func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) (removals, deletions []uint64, err error) {
+	s, err := c.saveConsumers(ctx, route{name: st.Name, source: st.Id, partitions: int(st.Partitions)})
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, p := range s.partitions {
 		if p.err != nil && !errors.Is(p.err, errWithheld) {
 			return nil, nil, errors.Unwrap(p.err) // without its side
 		}
-		digests = append(digests, p.removals)
+		removals, deletions = append(removals, p.removals), append(deletions, p.deletions)
 	}
-	err = consumed.UnmarshalText(s.partitions[0].consumed)
-	return digests, consumed, err
+	return removals, deletions, nil
+}
+
+// hasDeleted reports whether a stream has erased or removed records that no standby follows, since its promotion if it has had one.
+func (c *Cluster) hasDeleted(ctx context.Context, st *adminv1.Stream) (bool, error) {
+	_, now, err := c.removals(ctx, st)
+	then := make([]uint64, len(now)) // it may have more partitions now
+	copy(then, st.Fork.GetDeletions())
+	return !slices.Equal(now, then), err
 }
 
 // heldPartition is one partition of a holding.
@@ -158,20 +149,32 @@ func (n newest) offsets() offsets.Set {
 	return offsets.Of(all...)
 }
 
-// goesByItself reports whether a record is a tombstone, or its TTL is about over. Each cluster removes those at its own time.
-func goesByItself(r *wire.Record, stored time.Time) bool {
-	ttl := time.Duration(r.TTL()) * time.Millisecond
+// fate says what each cluster removes by itself, and at its own time, because of a record.
+type fate int
+
+const (
+	lasts   fate = iota
+	expires      // its TTL of NATS is about over
+	endsKey      // it is a tombstone, or its own TTL is about over: the older records of its key go with it
+)
+
+func fateOf(r *wire.Record, stored time.Time) fate {
+	ttl, end := time.Duration(r.TTL())*time.Millisecond, endsKey
 	for h := range r.Headers {
 		switch value := string(h.Value); string(h.Name) {
 		case wire.DeletedHeader:
-			return true
+			return endsKey
 		case "Nats-TTL":
+			end = expires
 			if ttl, _ = time.ParseDuration(value); ttl == 0 {
 				ttl, _ = time.ParseDuration(value + "s") // 0 for "never"
 			}
 		}
 	}
-	return ttl > 0 && time.Until(stored.Add(ttl)) < clockSlack
+	if ttl > 0 && time.Until(stored.Add(ttl)) < expirySlack {
+		return end
+	}
+	return lasts
 }
 
 // scan finds out at which offsets the target holds a record.
@@ -192,12 +195,6 @@ func (p *heldPartition) scan(read reader) (err error) {
 // compare looks for a record of the source where the target has none.
 func (p *heldPartition) compare(ctx context.Context, want Range, read reader) error {
 	gaps := offsets.Set{offsets.Range(want)}.Without(p.has)
-	if p.exceptConsumed { // after the scan, during which clients ack
-		_, consumed, err := p.to.removals(ctx, p.target, 1)
-		if gaps = gaps.Without(consumed); err != nil {
-			return atTarget(err)
-		}
-	}
 	if len(gaps) == 0 {
 		return nil
 	}
@@ -206,8 +203,8 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 		return err
 	}
 	if p.source.KeepLatest == 0 {
-		return eachLasting(gaps, read, func(offset uint64, _ *wire.Record, lasts bool) error {
-			if lasts {
+		return eachFate(gaps, read, func(offset uint64, _ *wire.Record, f fate) error {
+			if f == lasts {
 				return p.lacks(offset)
 			}
 			return nil
@@ -218,15 +215,19 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 		return atSource(err)
 	}
 	held := make(newest)
-	if err := eachLasting(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read, func(offset uint64, r *wire.Record, lasts bool) error {
-		if held.add(offset, r, p.source.KeepLatest); !lasts { // the older ones go with it
+	var expiring offsets.Set
+	if err := eachFate(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read, func(offset uint64, r *wire.Record, f fate) error {
+		switch held.add(offset, r, p.source.KeepLatest); f {
+		case expires:
+			expiring.Append(offsets.Range{Start: offset, End: offset + 1})
+		case endsKey:
 			delete(held, keyOf(r))
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	for offset := range held.offsets().All {
+	for offset := range held.offsets().Without(expiring).All {
 		if gaps.Has(offset) {
 			return p.lacks(offset)
 		}
@@ -241,8 +242,8 @@ func (p *heldPartition) lacks(offset uint64) error {
 	return &lackError{fmt.Sprintf("offset %d of partition %d", offset, p.number)}
 }
 
-// eachLasting is eachRecord, and also tells whether a record lasts; see goesByItself.
-func eachLasting(among offsets.Set, read reader, f func(offset uint64, r *wire.Record, lasts bool) error) error {
+// eachFate is eachRecord, and also tells the fate of each record.
+func eachFate(among offsets.Set, read reader, f func(uint64, *wire.Record, fate) error) error {
 	var runs []wire.Run // from that of the present record on
 	remembering := func(from, end uint64) (_ []wire.Run, next uint64, err error) {
 		runs, next, err = read(from, end)
@@ -252,7 +253,7 @@ func eachLasting(among offsets.Set, read reader, f func(offset uint64, r *wire.R
 		for len(runs) > 1 && runs[1].Base <= offset {
 			runs = runs[1:]
 		}
-		return f(offset, r, !goesByItself(r, time.UnixMilli(int64(runs[0].Time))))
+		return f(offset, r, fateOf(r, time.UnixMilli(int64(runs[0].Time))))
 	})
 }
 
@@ -268,7 +269,7 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 		kept = p.end - min(p.end, most)
 	}
 	if age := limits.GetMaxAge().AsDuration(); age > 0 {
-		got, err := p.from.Client.Fetch(ctx, p.source.Name, uint32(p.number), client.FromTime(time.Now().Add(clockSlack-age)), client.MaxBytes(1))
+		got, err := p.from.Client.Fetch(ctx, p.source.Name, uint32(p.number), client.FromTime(time.Now().Add(expirySlack-age)), client.MaxBytes(1))
 		if err != nil {
 			return 0, atSource(err)
 		}
@@ -320,6 +321,9 @@ func (s *Standby) checkFrozenHolds(ctx context.Context, p *Pair) error {
 	if _, err := s.Target.settle(ctx, p.Target); err != nil {
 		return atTarget(err)
 	}
+	if _, err := s.Source.settle(ctx, p.Source); err != nil { // again, for what has expired since
+		return atSource(err)
+	}
 	if err := s.holding(p).check(ctx, false); err != nil {
 		return err
 	}
@@ -330,18 +334,21 @@ func (s *Standby) checkFrozenHolds(ctx context.Context, p *Pair) error {
 func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 	ctx, cancel := context.WithTimeout(ctx, revivedTime)
 	defer cancel()
-	var unknown []string
+	var unsure []string
 	_ = forEach(pairs, func(p *Pair) error {
-		err := s.holding(p).reversed().check(ctx, false)
+		err := (&holding{s.Target, s.Source, p.Target, p.Source, s.note}).check(ctx, false)
+		hidden := false
+		if err == nil && p.Source.KeepLatest > 0 { // an erased value that had been replaced looks like a compacted one
+			hidden, err = s.Source.hasDeleted(ctx, p.Source)
+		}
 		if e, ok := errors.AsType[*lackError](err); ok {
 			s.Note(fmt.Sprintf("stream %s has records again that were purged, erased or deleted only at the source, such as %s", p.Name, e.record))
-		} else if err != nil {
-			s.update(func() { unknown = append(unknown, p.Name) })
+		} else if err != nil || hidden {
+			s.update(func() { unsure = append(unsure, p.Name) })
 		}
 		return nil
 	})
-	if slices.Sort(unknown); unknown != nil {
-		s.Note(fmt.Sprintf("it is not known whether %s has records again that were deleted only at the source: the check did not end within %s",
-			prose.SomeNames(unknown), prose.Span(revivedTime)))
+	if slices.Sort(unsure); unsure != nil {
+		s.Note("if records of " + prose.SomeNames(unsure) + " were purged, erased or deleted only at the source, they are back; the command could not tell")
 	}
 }

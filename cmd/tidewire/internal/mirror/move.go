@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -74,6 +75,7 @@ func frozen(st *adminv1.Stream) bool { return st.ReadOnly != nil && !st.ReadOnly
 // Move makes the source read-only, and promotes the standby when it has everything. It waits at most drain for consumers
 // to ack what they hold. It calls step with a sentence for each step, and returns the names of the promoted streams.
 func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(string)) (promoted []string, err error) {
+	defer s.remind(ctx, step)()
 	for { // clients can create streams until they have moved
 		v, err := s.surveyPatiently(ctx)
 		if err != nil {
@@ -93,6 +95,27 @@ func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(strin
 		if promoted = append(promoted, names...); err != nil {
 			return promoted, err
 		}
+	}
+}
+
+// remindEvery is how often a move says that it keeps clients waiting. A cluster that is cut off answers nothing for long.
+const remindEvery = 15 * time.Second
+
+// remind calls step now and then while the source refuses writes, until stop.
+func (s *Standby) remind(ctx context.Context, step func(string)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var reminding sync.WaitGroup
+	reminding.Go(func() {
+		for sleep(ctx, remindEvery); ctx.Err() == nil; sleep(ctx, remindEvery) {
+			if since := s.refusing.Load(); since != nil {
+				step("the move has not ended after " + prose.Span(time.Since(*since)) + ", and the source refuses writes; " +
+					"to call it off, press Ctrl-C and add --cancel, and --target-lost if the standby is down")
+			}
+		}
+	})
+	return func() {
+		cancel()
+		reminding.Wait()
 	}
 }
 
@@ -119,6 +142,7 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 	}); err != nil {
 		return err
 	}
+	s.refusing.CompareAndSwap(nil, new(time.Now()))
 	var stopped []*Pair
 	stop := func(draining bool) error {
 		return patiently(ctx, func() error {

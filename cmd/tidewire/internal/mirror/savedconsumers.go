@@ -54,6 +54,7 @@ type savedPartition struct {
 	number    uint32
 	consumers map[string][]byte
 	removals  uint64
+	deletions uint64
 	consumed  []byte // the records that a work queue or an interest stream has removed
 	err       error  // they are not saved, or not restored
 }
@@ -112,7 +113,7 @@ func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *admin
 		if page.GetConsumed() != nil {
 			p.consumed = page.Consumed
 		}
-		if p.removals = page.GetRemovals(); page.GetWithheld() {
+		if p.removals, p.deletions = page.GetRemovals(), page.GetDeletions(); page.GetWithheld() {
 			p.err = atSource(errWithheld)
 		}
 		if page != nil && page.NextPageToken == "" {

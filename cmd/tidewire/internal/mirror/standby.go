@@ -41,6 +41,7 @@ type Standby struct {
 	notes    notes
 	// finishing says that a move copies the streams which an interrupted one has not promoted, also those that the target lacks.
 	finishing bool
+	refusing  atomic.Pointer[time.Time] // when a move began to make the source read-only
 
 	mu        sync.Mutex // guards the fields below, and those of each follower
 	followers map[string]*follower
@@ -192,6 +193,9 @@ func (s *Standby) pass(ctx context.Context) error {
 func (s *Standby) advance(ctx context.Context, all bool) error {
 	s.update(func() { s.surveying = time.Now() })
 	v, err := s.survey(ctx)
+	if err != nil && s.allPromoted(ctx) {
+		return ErrPromoted
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.surveying, s.failure = (time.Time{}), err; err != nil {
@@ -232,6 +236,26 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 		}
 	}
 	return nil
+}
+
+// allPromoted reports whether the streams that were followed have taken over. It does not ask the source, which may be lost.
+func (s *Standby) allPromoted(ctx context.Context) bool {
+	var followed []*adminv1.Stream
+	s.update(func() {
+		for _, f := range s.followers {
+			if f.route.target != nil {
+				followed = append(followed, f.route.target)
+			}
+		}
+	})
+	if len(followed) == 0 || s.finishing {
+		return false
+	}
+	now, err := s.Target.list(ctx, s.chooses)
+	promoted := func(was *adminv1.Stream) bool {
+		return now.all[was.Name].GetId() == was.Id && now.all[was.Name].Mirror == nil
+	}
+	return err == nil && len(now.standbys()) == 0 && slices.ContainsFunc(followed, promoted)
 }
 
 var errOrphaned = errors.New("it is deleted at the source, and stays here until you delete it")
