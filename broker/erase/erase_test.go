@@ -96,15 +96,19 @@ func TestConsumedOutlastsItsErasure(t *testing.T) {
 			}
 		}
 	}
-	apply(Consume(offsets.Of(1))[0], Remove(offsets.Of(2), false)[0], Collect("id", 1), End("id"))
-	if got := string(Consume(offsets.Of(1))[0]); got != `{"remove":"AQE","consumed":true}` || !slices.Equal(s.Consumed(), offsets.Of(1)) {
+	apply(Drop(offsets.Of(1), true)[0], Remove(offsets.Of(2), false)[0], Collect("id", 1), End("id"))
+	if got := string(Drop(offsets.Of(1), true)[0]); got != `{"remove":"AQE","dropped":true,"consumed":true}` || !slices.Equal(s.Consumed(), offsets.Of(1)) {
 		t.Errorf("%s leaves %v", got, s.Consumed())
+	}
+	removals, deletions := s.Revision(), s.Deletions()
+	if apply(Drop(offsets.Of(0), false)...); s.Revision() == removals || s.Deletions() != deletions || deletions == 0 || s.Consumed().Has(0) {
+		t.Errorf("a dropped record leaves the revision %d, the deletions %d and %v; before: %d and %d", s.Revision(), s.Deletions(), s.Consumed(), removals, deletions)
 	}
 	var many offsets.Set
 	for i := range uint64(mostConsumed) {
 		many.Append(offsets.Range{Start: 3 + 2*i, End: 4 + 2*i})
 	}
-	if apply(Consume(many)...); !slices.Equal(s.Consumed(), many) {
+	if apply(Drop(many, true)...); !slices.Equal(s.Consumed(), many) {
 		t.Errorf("%d ranges from %v, want the newest", len(s.Consumed()), s.Consumed()[0])
 	}
 }

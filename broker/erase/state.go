@@ -31,7 +31,8 @@ type command struct {
 	Soon    bool        `json:"soon,omitempty"` // only with Remove
 	Collect *Erasure    `json:"collect,omitempty"`
 
-	Consumed bool `json:"consumed,omitempty"` // only with Remove
+	Dropped  bool `json:"dropped,omitempty"`  // only with Remove
+	Consumed bool `json:"consumed,omitempty"` // only with Dropped
 }
 
 // Begin returns the command that begins an erasure. If there is one with this ID, it changes nothing.
@@ -52,8 +53,11 @@ const mostRanges = 1 << 15
 // Remove returns the commands that remove records. With soon, the records also leave the disks without delay.
 func Remove(records offsets.Set, soon bool) [][]byte { return removing(records, command{Soon: soon}) }
 
-// Consume is Remove for records that State.Consumed will have. Older versions cannot read these commands.
-func Consume(records offsets.Set) [][]byte { return removing(records, command{Consumed: true}) }
+// Drop is Remove for records that the rules of the stream have dropped, and no client. With consumed, State.Consumed will
+// have them. Older versions cannot read these commands.
+func Drop(records offsets.Set, consumed bool) [][]byte {
+	return removing(records, command{Dropped: true, Consumed: consumed})
+}
 
 func removing(records offsets.Set, c command) (all [][]byte) {
 	for c.Remove = range slices.Chunk(records, mostRanges) {
@@ -96,25 +100,25 @@ type State struct {
 	soon     bool
 	consumed offsets.Set
 
-	deletions, consumptions uint64 // digests of the commands; see Removals
+	deletions, drops uint64 // digests of the commands; see Removals
 }
 
 // mostConsumed is how many ranges State.Consumed has. Each removal copies them.
 const mostConsumed = 1 << 14
 
-// Consumed returns the records that Consume has removed, also after their erasure. It forgets the oldest ranges if other
+// Consumed returns the records that Drop has removed as consumed, also after their erasure. It forgets the oldest ranges if other
 // records lie between too many.
 func (s *State) Consumed() offsets.Set { return s.consumed }
 
 // Removals returns a digest of all commands that have removed records by their offsets, and of the counted
 // erasures; 0 if there were none. A count would not do: after a recovery, other commands can reach the same one.
-func (s *State) Removals() uint64 { return s.deletions + s.consumptions }
+func (s *State) Removals() uint64 { return s.deletions + s.drops }
 
 // Revision is Removals, but has another value until the erasures have ended. Meanwhile, a replica that lags may still
 // serve their records, so a copy from that time may have them.
-func (s *State) Revision() uint64 { return s.Deletions() + s.consumptions }
+func (s *State) Revision() uint64 { return s.Deletions() + s.drops }
 
-// Deletions is Revision without the commands of Consume, which a standby follows.
+// Deletions is Revision without the commands of Drop. A standby drops those records too.
 func (s *State) Deletions() uint64 {
 	if slices.ContainsFunc(s.erasures, func(e Erasure) bool { return len(e.Offsets) == 0 }) {
 		return s.deletions + 1
@@ -192,7 +196,10 @@ func (s *State) Change(data []byte) (Change, error) {
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
 		if c.Consumed {
 			all := offsets.Union(s.consumed, c.Remove)
-			s.consumed, s.consumptions = all[max(len(all)-mostConsumed, 0):], chain(s.consumptions, data)
+			s.consumed = all[max(len(all)-mostConsumed, 0):]
+		}
+		if c.Dropped {
+			s.drops = chain(s.drops, data)
 		} else {
 			s.deletions = chain(s.deletions, data)
 		}
@@ -211,8 +218,8 @@ type snapshot struct {
 	Soon     bool        `json:"soon,omitempty"`
 	Consumed offsets.Set `json:"consumed,omitempty"`
 
-	Deletions    uint64 `json:"removals,omitempty"`
-	Consumptions uint64 `json:"consumptions,omitempty"`
+	Deletions uint64 `json:"removals,omitempty"`
+	Drops     uint64 `json:"drops,omitempty"`
 }
 
 // Snapshot returns the encoded state in one line, or nothing if there is nothing to say.
@@ -220,7 +227,7 @@ func (s *State) Snapshot() []byte {
 	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 && s.Removals() == 0 {
 		return nil
 	}
-	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.consumed, s.deletions, s.consumptions})
+	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.consumed, s.deletions, s.drops})
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat.
@@ -231,6 +238,6 @@ func (s *State) Restore(data []byte) error {
 			return err
 		}
 	}
-	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Consumed, next.Deletions, next.Consumptions}
+	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Consumed, next.Deletions, next.Drops}
 	return nil
 }

@@ -52,6 +52,11 @@ var remedies = []remedy{
 	{kind: "subject-uncaptured", form: "stream create --subject", about: "subject a.*", value: "a", plant: after()},
 	{kind: "stream-deleted", form: "stream undelete --id", about: "subject a.b", plant: after("stream create a", "stream rm a --yes")},
 	{kind: "stream-deleted", form: "stream purge --id", about: "subject a.b", plant: after("stream create a", "stream rm a --yes")},
+	{kind: "stream-read-only", form: "mirror --all --from --once --save", about: "a", value: "other", atOnce: true, plant: func(p *patient) {
+		other := clitest.StartNode(p.t, p.t.TempDir(), false).Addr().String()
+		sides := " --all --from " + p.env["TIDEWIRE_SERVER"] + " --to " + other
+		p.do("stream create a", "mirror --once"+sides, "mirror promote --yes"+sides, "context add other --server "+other)
+	}},
 	{kind: "stream-unlimited", form: "stream edit --max-age", about: "a", plant: after("stream create a", "pub a 1")},
 	{kind: "stream-over-limit", form: "stream purge --before", about: "a", value: "2",
 		plant: after("stream create a --max-records 1", "pub a 1", "pub a 2", "pub a 3")},

@@ -184,6 +184,24 @@ func TestStandbyHoldsWhatItsSourceHolds(t *testing.T) {
 	a.holds("log", "1 2 3")
 }
 
+// The source is lost already when the standby gets the erasures.
+func TestFailbackKeepsErasuresOfTheStandby(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, fromB := twoSites(t)
+	a.says("pub users ann --key ann")
+	a.says("pub users bob --key bob")
+	a.says("kv create config")
+	a.says("kv put config k secret")
+	a.says("kv rm config k")
+	b.says("mirror --once" + fromA)
+	b.says("stream purge users --key bob --yes")
+	b.says("stream purge config --key k --yes")
+	b.says("mirror promote --all --source-lost --yes")
+	const erased = ": no record is only at the target; it is deleted and copied again, because the source has erased"
+	a.says("mirror --once --yes"+fromB, "users"+erased, "config"+erased)
+	a.holds("users", "ann")
+}
+
 // Each standby needs a subject that the other one has.
 func TestStandbyFollowsSwappedSubjects(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -261,6 +262,25 @@ func TestFailbackOfWorkQueue(t *testing.T) {
 			s.to.says("mirror --all --once --yes --from "+s.from, want)
 			s.movesAll()
 			s.holds(1, 3, 4)
+		})
+	}
+}
+
+// Both clusters apply the limit for each subject by themselves.
+func TestFailbackAfterLimits(t *testing.T) {
+	for _, most := range []int64{3, 65} { // with and without compaction
+		t.Run(fmt.Sprint(most), func(t *testing.T) {
+			s := newNATSStandby(t, jetstream.StreamConfig{MaxMsgsPerSubject: most})
+			s.mirror()
+			for range 2 {
+				s.publish(strings.Repeat("a", int(most)+1))
+				if r := s.to.run(strings.Fields(s.move())...); r.code != 0 || strings.Contains(r.err, "only at the source") {
+					t.Fatalf("%+v", r)
+				}
+				s.swap()
+				s.publish("aa")
+				s.to.says("mirror --all --once --yes --from "+s.from, "without a full copy")
+			}
 		})
 	}
 }

@@ -220,7 +220,7 @@ func parseOffer(t *testing.T, line, value string) (args []string, form string) {
 	if err == nil {
 		err = cmp.Or(c.ParseFlags(rest), c.ValidateArgs(c.Flags().Args()))
 	}
-	if err != nil || c.HasSubCommands() && c.Name() != "explain" {
+	if err != nil || c.HasSubCommands() && c.Name() != "explain" && c.Name() != "mirror" {
 		t.Fatalf("%s is no command: %v", line, err)
 	}
 	if form = strings.TrimPrefix(c.CommandPath(), "tidewire "); form == "autopilot" {

@@ -164,8 +164,8 @@ func (s *Snapshot) examineMirrors(found *Findings, streams []*Stream) {
 			because("Publishers get an error, and consumers get no records. Clients have to use that cluster.").
 			do("If the move was interrupted, run the same `tidewire mirror promote` again. Add `--cancel` to call it off, "+
 				"which works until the other cluster takes writes.").
-			do("If that cluster has taken over, make this one its standby. That is also the first step of a failback:",
-				"mirror", "--all", "--from", "OTHER", "--save", "DIR")
+			do("If that cluster has taken over, make this one its standby. Then keep the command running, without `--once`:",
+				"mirror", "--all", "--from", "OTHER", "--save", "DIR", "--once")
 	}
 }
 

@@ -17,9 +17,9 @@ func (p *Partition) Remove(records offsets.Set, soon bool) error {
 	return p.remove(erase.Remove(records, soon), cluster.FormatRemovals)
 }
 
-// Consume is Remove for records that a standby has to remove too; see erase.State.Consumed. It needs format 21.
-func (p *Partition) Consume(records offsets.Set) error {
-	return p.remove(erase.Consume(records), cluster.FormatStandby)
+// Drop is Remove with the commands of erase.Drop. It needs format 21.
+func (p *Partition) Drop(records offsets.Set, consumed bool) error {
+	return p.remove(erase.Drop(records, consumed), cluster.FormatStandby)
 }
 
 func (p *Partition) remove(commands [][]byte, format int) error {

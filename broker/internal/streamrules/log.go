@@ -57,7 +57,7 @@ type Store interface {
 	FollowRemovals(tell func(offsets.Set)) (stop func())
 	// Removes reports whether Remove and MoveStart can work: the stream has no tiering, and all nodes know removals.
 	Removes() bool
-	// Remove takes records from all readers.
+	// Remove takes records that the rules have dropped from all readers.
 	Remove(records offsets.Set) error
 	// Consume is Remove, and has a standby of the stream remove the records too.
 	Consume(records offsets.Set) error

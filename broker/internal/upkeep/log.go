@@ -116,13 +116,15 @@ func (l Log) Removes() bool {
 	return !l.p.Tiered() && l.jobs.Catalog.State().AllRead(cluster.FormatRemovals) == nil
 }
 
-func (l Log) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
+func (l Log) Remove(records offsets.Set) error { return l.drop(records, false) }
 
-func (l Log) Consume(records offsets.Set) error {
+func (l Log) Consume(records offsets.Set) error { return l.drop(records, true) }
+
+func (l Log) drop(records offsets.Set, consumed bool) error {
 	if l.jobs.Catalog.State().AllRead(cluster.FormatStandby) != nil {
-		return l.Remove(records)
+		return l.p.Remove(records, false)
 	}
-	return l.p.Consume(records)
+	return l.p.Drop(records, consumed)
 }
 
 func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }

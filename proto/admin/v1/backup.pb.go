@@ -99,7 +99,7 @@ type SavePartitionResponse struct {
 	// In the first page of a NATS work queue or interest stream: the records that acks or limits have removed, in an encoding
 	// that MirrorConsumers accepts.
 	Consumed []byte `protobuf:"bytes,5,opt,name=consumed,proto3" json:"consumed,omitempty"`
-	// Like removals, but the records in consumed do not change it.
+	// Like removals, but acks, TTLs and limits do not change it.
 	Deletions     uint64 `protobuf:"varint,6,opt,name=deletions,proto3" json:"deletions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -134,14 +134,22 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 
 // otherRemovals says if one side has removed records that the other one holds. Only a full copy ends that difference.
 func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
-	if deleted, err := s.Source.hasDeleted(ctx, p.Source); err != nil {
-		return "", atSource(err)
-	} else if deleted {
-		return "the source has erased or removed records since its promotion", nil
+	const erased = "the source has erased or removed records that it may hold"
+	ever, since, err := s.Source.hasDeleted(ctx, p.Source)
+	if err != nil || since {
+		return erased, atSource(err)
 	}
-	err := s.holding(p).check(ctx, false)
-	if errors.Is(err, ErrDropped) {
+	if err = s.holding(p).check(ctx, false); errors.Is(err, ErrDropped) {
 		return "it has dropped records that the source holds", nil
+	} else if err != nil || !ever {
+		return "", err
+	}
+	// An erasure from its time as a standby may have reached both sides. In a compacted stream, no comparison shows that.
+	if p.Source.KeepLatest > 0 {
+		return erased, nil
+	}
+	if err = s.holding(p).reversed().check(ctx, false); errors.Is(err, ErrDropped) {
+		return erased, nil
 	}
 	return "", err
 }

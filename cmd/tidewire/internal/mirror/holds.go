@@ -38,6 +38,9 @@ func (s *Standby) holding(p *Pair) *holding {
 	return &holding{s.Source, s.Target, p.Source, p.Target, s.note}
 }
 
+// reversed compares in the other direction.
+func (h *holding) reversed() *holding { return &holding{h.to, h.from, h.target, h.source, h.note} }
+
 // lackError is ErrDropped, with one of the records.
 type lackError struct{ record string }
 
@@ -111,12 +114,13 @@ func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) (removals, d
 	return removals, deletions, nil
 }
 
-// hasDeleted reports whether a stream has erased or removed records that no standby follows, since its promotion if it has had one.
-func (c *Cluster) hasDeleted(ctx context.Context, st *adminv1.Stream) (bool, error) {
+// hasDeleted reports whether clients have erased or removed records of a stream: ever, and since its promotion if it has had one.
+func (c *Cluster) hasDeleted(ctx context.Context, st *adminv1.Stream) (ever, since bool, err error) {
 	_, now, err := c.removals(ctx, st)
 	then := make([]uint64, len(now)) // it may have more partitions now
+	ever = !slices.Equal(now, then)
 	copy(then, st.Fork.GetDeletions())
-	return !slices.Equal(now, then), err
+	return ever, !slices.Equal(now, then), err
 }
 
 // heldPartition is one partition of a holding.
@@ -336,10 +340,10 @@ func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 	defer cancel()
 	var unsure []string
 	_ = forEach(pairs, func(p *Pair) error {
-		err := (&holding{s.Target, s.Source, p.Target, p.Source, s.note}).check(ctx, false)
+		err := s.holding(p).reversed().check(ctx, false)
 		hidden := false
 		if err == nil && p.Source.KeepLatest > 0 { // an erased value that had been replaced looks like a compacted one
-			hidden, err = s.Source.hasDeleted(ctx, p.Source)
+			_, hidden, err = s.Source.hasDeleted(ctx, p.Source)
 		}
 		if e, ok := errors.AsType[*lackError](err); ok {
 			s.Note(fmt.Sprintf("stream %s has records again that were purged, erased or deleted only at the source, such as %s", p.Name, e.record))
