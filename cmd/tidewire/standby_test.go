@@ -202,6 +202,22 @@ func TestFailbackKeepsErasuresOfTheStandby(t *testing.T) {
 	a.holds("users", "ann")
 }
 
+// Newer values and tombstones replace the older values at the old primary too.
+func TestFailbackOfChangedBucket(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, fromB := twoSites(t)
+	a.says("kv create config")
+	a.says("kv put config a old")
+	a.says("kv put config b old")
+	b.says("mirror --once" + fromA)
+	b.says("mirror promote --yes" + fromA)
+	b.says("kv put config a new")
+	b.says("kv rm config b")
+	a.says("mirror --once --yes"+fromB, "it continues without a full copy")
+	a.says("kv get config a", "new")
+	a.refuses(1, "kv get config b")
+}
+
 // Each standby needs a subject that the other one has.
 func TestStandbyFollowsSwappedSubjects(t *testing.T) {
 	t.Parallel()

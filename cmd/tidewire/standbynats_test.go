@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 )
 
@@ -281,6 +282,58 @@ func TestFailbackAfterLimits(t *testing.T) {
 				s.publish("aa")
 				s.to.says("mirror --all --once --yes --from "+s.from, "without a full copy")
 			}
+		})
+	}
+}
+
+// The new primary has dropped message 1. The old one would do so only if the cause is still there.
+func TestFailbackRevivesNoDroppedMessage(t *testing.T) {
+	rollUp := func(s *natsStandby, subject string, options ...jetstream.PublishOpt) {
+		sure(s.js.PublishMsg(s.t.Context(), &nats.Msg{Subject: subject, Header: nats.Header{"Nats-Rollup": {"sub"}}}, options...))
+	}
+	raise := func(change func(*jetstream.StreamConfig)) func(*natsStandby) {
+		return func(s *natsStandby) {
+			s.publish("a")
+			config := s.stream.CachedInfo().Config
+			change(&config)
+			sure(s.js.UpdateStream(s.t.Context(), config))
+		}
+	}
+	age := func(c *jetstream.StreamConfig) { c.MaxAge *= 2 } // before that, the leader stores what the limits have dropped
+	const copied, continues = "it is deleted and copied again", "it continues without a full copy"
+	for name, c := range map[string]struct {
+		config jetstream.StreamConfig
+		drop   func(*natsStandby)
+		says   string
+		holds  []uint64
+	}{
+		"limit": {jetstream.StreamConfig{MaxMsgs: 3}, func(s *natsStandby) { s.publish("bb"); rollUp(s, "jobs.b") }, copied, []uint64{5}},
+		"purge": {jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy},
+			func(s *natsStandby) { s.check(s.stream.Purge(s.t.Context(), jetstream.WithPurgeSequence(2))) }, copied, []uint64{2}},
+		"max_msgs":         {jetstream.StreamConfig{MaxMsgs: 2, MaxAge: time.Hour}, raise(age), continues, []uint64{2, 3}},
+		"max_bytes":        {jetstream.StreamConfig{MaxBytes: 107, MaxAge: time.Hour}, raise(age), continues, []uint64{2, 3}},
+		"raised max_msgs":  {jetstream.StreamConfig{MaxMsgs: 2}, raise(func(c *jetstream.StreamConfig) { c.MaxMsgs++ }), copied, []uint64{2, 3}},
+		"raised max_bytes": {jetstream.StreamConfig{MaxBytes: 107}, raise(func(c *jetstream.StreamConfig) { c.MaxBytes++ }), copied, []uint64{2, 3}},
+		"raised history":   {jetstream.StreamConfig{MaxMsgsPerSubject: 1}, raise(func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject++ }), copied, []uint64{2, 3}},
+		"rollup":           {jetstream.StreamConfig{}, func(s *natsStandby) { rollUp(s, "jobs.a") }, continues, []uint64{2, 3}},
+		"expired rollup":   {jetstream.StreamConfig{}, func(s *natsStandby) { rollUp(s, "jobs.a", jetstream.WithMsgTTL(time.Second)) }, copied, []uint64{2}},
+		"expired purge of a key": {jetstream.StreamConfig{MaxMsgsPerSubject: 1},
+			func(s *natsStandby) { rollUp(s, "jobs.a", jetstream.WithMsgTTL(time.Second)) }, copied, []uint64{2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.config.AllowRollup, c.config.AllowMsgTTL = true, true
+			s := newNATSStandby(t, c.config)
+			s.publish("ab")
+			s.mirror()
+			s.movesAll()
+			s.swap()
+			c.drop(s)
+			waitFor(t, "the log to lose the messages", func() bool {
+				return strings.Count(s.source.ok("sub", "jobs.>", "--from", "first", "--no-follow", "--json"), "\n") == len(c.holds)
+			})
+			s.to.says("mirror --all --once --yes --from "+s.from, c.says)
+			s.movesAll()
+			s.holds(c.holds...)
 		})
 	}
 }

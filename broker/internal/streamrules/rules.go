@@ -134,15 +134,3 @@ func Raises(st *cluster.Stream, u *cluster.StreamUpdate) bool {
 	}
 	return u.Seal || u.Uncompact || u.KeepLatest != nil && *u.KeepLatest > st.KeepLatest
 }
-
-// Size returns how many bytes a message counts against the limits, as in the files of nats-server. headers is the sum of HeaderSize.
-func Size(subject, headers, value int) uint32 {
-	const fixed, headed = 30, 4 + len("NATS/1.0\r\n\r\n")
-	if headers > 0 {
-		headers += headed
-	}
-	return uint32(fixed + subject + headers + value)
-}
-
-// HeaderSize returns the size of the line of a header.
-func HeaderSize(name, value int) int { return name + len(": \r\n") + value }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/internal/natssize"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -336,7 +337,7 @@ func (s *Stream) add(r *Rules, rec *Record) {
 		s.due = true
 	} else {
 		had := x.Seen
-		s.expect(r, rec, x.Add(rec.Offset, rec.Subject, Size(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))), &h)
+		s.expect(r, rec, x.Add(rec.Offset, rec.Subject, natssize.Message(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))), &h)
 		s.due = s.due || r.Trims() && x.Seen == had
 		s.limit(r)
 	}
@@ -366,7 +367,7 @@ func headersOf(rec *Record) (all headers) {
 		return all
 	}
 	for h := range rec.Headers {
-		all.size += HeaderSize(len(h.Name), len(h.Value))
+		all.size += natssize.Header(len(h.Name), len(h.Value))
 		switch string(h.Name) {
 		case RollupHeader:
 			all.rollup = h.Value

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/natssize"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -113,9 +114,9 @@ func (s *Server) bounded() (context.Context, context.CancelFunc) {
 func (s *stream) admit(m *client.Message) (release func(), err error) {
 	headers, rollsUp := 0, false
 	for _, h := range m.Headers {
-		headers, rollsUp = headers+streamrules.HeaderSize(len(h.Name), len(h.Value)), rollsUp || h.Name == streamrules.RollupHeader
+		headers, rollsUp = headers+natssize.Header(len(h.Name), len(h.Value)), rollsUp || h.Name == streamrules.RollupHeader
 	}
-	release, err = s.held.Admit(m.Subject, streamrules.Size(len(m.Subject), headers, len(m.Value)), rollsUp)
+	release, err = s.held.Admit(m.Subject, natssize.Message(len(m.Subject), headers, len(m.Value)), rollsUp)
 	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) {
 		err = env.Concerning(jsapi.Refuse(503, 10077, "%v", err), wire.About{Detail: wire.DetailStreamFull})
 	} else if errors.Is(err, streamrules.ErrPerSubject) {

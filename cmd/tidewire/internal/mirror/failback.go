@@ -141,14 +141,19 @@ func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 	}
 	if err = s.holding(p).check(ctx, false); errors.Is(err, ErrDropped) {
 		return "it has dropped records that the source holds", nil
-	} else if err != nil || !ever {
+	} else if err != nil {
 		return "", err
 	}
-	// An erasure from its time as a standby may have reached both sides. In a compacted stream, no comparison shows that.
-	if p.Source.KeepLatest > 0 {
+	// An erasure from its time as a standby may have reached both sides. If not, it is not enough that the target will drop those records.
+	switch {
+	case ever && p.Source.KeepLatest > 0: // no comparison shows it
 		return erased, nil
+	case ever:
+		err = s.holding(p).reversed().check(ctx, false)
+	default:
+		err = s.holding(p).checkRevived(ctx)
 	}
-	if err = s.holding(p).reversed().check(ctx, false); errors.Is(err, ErrDropped) {
+	if errors.Is(err, ErrDropped) {
 		return erased, nil
 	}
 	return "", err

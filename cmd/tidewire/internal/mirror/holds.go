@@ -68,14 +68,14 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	if err != nil {
 		return atSource(err)
 	}
-	var removed, displacing []uint64
+	var removed, displacing []*savedPartition
 	if !quick {
-		if removed, _, err = h.to.removals(ctx, h.target); err != nil {
+		if removed, err = h.to.removals(ctx, h.target); err != nil {
 			return atTarget(err)
 		}
 	}
 	if !quick && h.source.KeepLatest > 1 {
-		if displacing, _, err = h.from.removals(ctx, h.source); err != nil {
+		if displacing, err = h.from.removals(ctx, h.source); err != nil {
 			return atSource(err)
 		}
 	}
@@ -86,7 +86,7 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 			continue
 		}
 		p := &heldPartition{holding: h, number: i, end: theirs.Ranges[i].End, has: offsets.Set{offsets.Range(has)}}
-		some := func(digests []uint64) bool { return i < len(digests) && digests[i] != 0 }
+		some := func(all []*savedPartition) bool { return i < len(all) && all[i].removals != 0 }
 		if compacted || some(removed) || some(displacing) {
 			if err := p.scan(ours.reader(ctx, i, atTarget)); err != nil {
 				return err
@@ -99,28 +99,29 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	return nil
 }
 
-// removals returns SavePartitionResponse.removals and deletions of each partition.
-func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) (removals, deletions []uint64, err error) {
+// removals asks what each partition has removed.
+func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) ([]*savedPartition, error) {
 	s, err := c.saveConsumers(ctx, route{name: st.Name, source: st.Id, partitions: int(st.Partitions)})
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	for _, p := range s.partitions {
 		if p.err != nil && !errors.Is(p.err, errWithheld) {
-			return nil, nil, errors.Unwrap(p.err) // without its side
+			return nil, errors.Unwrap(p.err) // without its side
 		}
-		removals, deletions = append(removals, p.removals), append(deletions, p.deletions)
 	}
-	return removals, deletions, nil
+	return s.partitions, nil
 }
 
 // hasDeleted reports whether clients have erased or removed records of a stream: ever, and since its promotion if it has had one.
 func (c *Cluster) hasDeleted(ctx context.Context, st *adminv1.Stream) (ever, since bool, err error) {
-	_, now, err := c.removals(ctx, st)
+	now, err := c.removals(ctx, st)
 	then := make([]uint64, len(now)) // it may have more partitions now
-	ever = !slices.Equal(now, then)
 	copy(then, st.Fork.GetDeletions())
-	return ever, !slices.Equal(now, then), err
+	for i, p := range now {
+		ever, since = ever || p.deletions != 0, since || p.deletions != then[i]
+	}
+	return ever, since, err
 }
 
 // heldPartition is one partition of a holding.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/tidewire/tidewire/internal/natssize"
 	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -15,10 +16,8 @@ import (
 type natsLimits struct {
 	PerSubject int64  `json:"max_msgs_per_subject"`
 	Discard    string `json:"discard"`
+	Rollups    bool   `json:"allow_rollup_hdrs"`
 }
-
-// mostOverhead is more than a node adds to a message, and to each of its headers, when it applies max_bytes.
-const mostOverhead = 48
 
 // checkRoom returns ErrDropped if a work queue or an interest stream could drop messages that its source holds, when its
 // limits begin to apply at its promotion. Limits drop the oldest messages first, so only those count that follow the oldest
@@ -53,10 +52,7 @@ func (h *holding) checkRoom(ctx context.Context) error {
 		if records++; !held.Has(offset) {
 			extra++
 		}
-		bytes += uint64(mostOverhead + len(r.Subject) + len(r.Key) + len(r.Value))
-		for header := range r.Headers {
-			bytes += uint64(mostOverhead + len(header.Name) + len(header.Value))
-		}
+		bytes += uint64(natssize.Record(r))
 		if limits.PerSubject > 1 {
 			perSubject[string(r.Subject)]++
 			full = full || perSubject[string(r.Subject)] > limits.PerSubject

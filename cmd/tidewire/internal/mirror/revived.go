@@ -1,0 +1,187 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+
+	"github.com/tidewire/tidewire/internal/natssize"
+	"github.com/tidewire/tidewire/internal/offsets"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// An old primary still has the records that the new one has dropped since the fork. As a standby, it drops them only for
+// a cause that it can copy: the settings that the new primary has now, the records that it holds now, and its acks. The
+// first cause may be gone, such as a rollup that has expired, or a limit that was raised again.
+
+// checkRevived returns a lackError if the target, when it has caught up as a standby, would keep a record that its source has dropped.
+func (h *holding) checkRevived(ctx context.Context) error {
+	old, err := h.to.history(ctx, h.target, h.note)
+	if err != nil {
+		return atTarget(err)
+	}
+	theirs, err := h.from.history(ctx, h.source, h.note)
+	if err != nil {
+		return atSource(err)
+	}
+	removed, err := h.from.removals(ctx, h.source)
+	if err != nil {
+		return atSource(err)
+	}
+	back := h.reversed()
+	back.source = h.source // the target gets these settings
+	for i, ours := range old.Ranges[:min(len(old.Ranges), len(theirs.Ranges), len(removed))] {
+		now := theirs.Ranges[i]
+		p := &heldPartition{holding: back, number: i, end: now.End, has: offsets.Set{offsets.Range(now)}}
+		hasGaps := removed[i].removals != 0 || h.source.KeepLatest > 0
+		if ours.Start >= ours.End || !hasGaps && now.Start <= ours.Start {
+			continue
+		}
+		if err := p.checkRevived(ctx, ours, hasGaps, old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRevived does that for a partition of the reversed holding. ours is the range of the old primary.
+func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bool, readOld, readNew reader) error {
+	kept, err := p.keptFrom(ctx)
+	if err != nil || !hasGaps && p.has[0].Start <= max(kept, ours.Start) {
+		return err
+	}
+	c, err := causesOf(p.source)
+	if err == nil && (hasGaps || countsMessages(p.source)) {
+		err = p.scanCauses(ctx, c, readNew)
+	}
+	if err != nil {
+		return err
+	}
+	var consumed offsets.Set
+	if p.source.RemovesFinished != "" { // after the scan, during which clients ack
+		removed, err := p.to.removals(ctx, p.target)
+		if err == nil {
+			err = consumed.UnmarshalText(removed[p.number].consumed)
+		}
+		if err != nil {
+			return atSource(err)
+		}
+	}
+	gaps := offsets.Set{offsets.Range(ours)}.Without(p.has).Without(consumed).Without(offsets.Set{{End: kept}})
+	type survivor struct{ offset, size uint64 }
+	left := make(map[[sha256.Size]byte]survivor) // the newest of each key, if the stream is compacted
+	if err := eachFate(gaps, readOld, func(offset uint64, r *wire.Record, f fate) error {
+		var key [sha256.Size]byte
+		if p.source.KeepLatest > 0 {
+			key = keyOf(r)
+		}
+		if f == lasts && !c.displace(offset, r) {
+			left[key] = survivor{offset, uint64(natssize.Record(r))}
+		} else if f == endsKey && p.source.KeepLatest > 0 {
+			delete(left, key)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	for _, last := range left { // limits drop the oldest first, so the newest one decides
+		if oldest := len(p.has) > 0 && last.offset < p.has[0].Start; !oldest || !c.leaveNoRoom(last.size) {
+			return p.lacks(last.offset)
+		}
+	}
+	return nil
+}
+
+// scanCauses reads the new primary, and then what its clients have published meanwhile: that may have dropped records.
+func (p *heldPartition) scanCauses(ctx context.Context, c *causes, read reader) error {
+	next := p.has[0]
+	p.has = nil
+	for pass := 0; pass < keysPasses && next.Start < next.End; pass++ {
+		if err := eachFate(offsets.Set{next}, read, func(offset uint64, r *wire.Record, f fate) error {
+			p.has.Append(offsets.Range{Start: offset, End: offset + 1})
+			c.add(offset, r, f)
+			return nil
+		}); err != nil {
+			return err
+		}
+		now, _, err := p.to.ranges(ctx, p.target)
+		if err != nil {
+			return atSource(err)
+		}
+		next = offsets.Range{Start: next.End, End: now[p.number].End}
+	}
+	return nil
+}
+
+// causes are the records of a partition, as far as they make a standby drop older ones.
+type causes struct {
+	perKey              uint32 // how many records of a key it keeps; 0: all
+	rollups, compacted  bool
+	maxRecords, maxSize uint64
+
+	newest        newest
+	keyEnds       map[[sha256.Size]byte]uint64 // the offset of the last tombstone or rollup of a key
+	allEnd        uint64                       // that of the last rollup of the stream
+	records, size uint64
+}
+
+func causesOf(st *adminv1.Stream) (*causes, error) {
+	c := &causes{perKey: st.KeepLatest, compacted: st.KeepLatest > 0, newest: make(newest), keyEnds: make(map[[sha256.Size]byte]uint64)}
+	if !countsMessages(st) {
+		return c, nil
+	}
+	var limits natsLimits
+	if err := json.Unmarshal([]byte(st.NatsSettings), &limits); err != nil {
+		return nil, atSource(err)
+	}
+	c.rollups = limits.Rollups
+	if st.RemovesFinished != "" { // its standby has no limits
+		c.perKey = 0
+		return c, nil
+	}
+	c.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
+	if !st.KeepsWhenFull && !st.Sealed {
+		c.maxRecords, c.maxSize = st.Retention.GetMaxRecords(), st.Retention.GetMaxBytes()
+	}
+	return c, nil
+}
+
+func (c *causes) add(offset uint64, r *wire.Record, f fate) {
+	if f == expires { // the standby may not get it
+		return
+	}
+	c.records, c.size = c.records+1, c.size+uint64(natssize.Record(r))
+	if c.perKey > 0 {
+		c.newest.add(offset, r, c.perKey)
+	}
+	switch rollup := c.rollupOf(r); {
+	case rollup == "all":
+		c.allEnd = offset
+	case rollup == "sub", f == endsKey && c.compacted:
+		c.keyEnds[keyOf(r)] = offset
+	}
+}
+
+func (c *causes) rollupOf(r *wire.Record) string {
+	for h := range r.Headers {
+		if c.rollups && string(h.Name) == "Nats-Rollup" {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
+// displace reports whether they drop a record by its key.
+func (c *causes) displace(offset uint64, r *wire.Record) bool {
+	key := keyOf(r)
+	newer := c.newest[key]
+	replaced := c.perKey > 0 && len(newer) == int(c.perKey) && offset < newer[0]
+	return replaced || offset < max(c.keyEnds[key], c.allEnd)
+}
+
+// leaveNoRoom reports whether the limits of the stream drop a message of that size before them.
+func (c *causes) leaveNoRoom(size uint64) bool {
+	return c.maxRecords > 0 && c.records >= c.maxRecords || c.maxSize > 0 && c.size+size > c.maxSize
+}
