@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -21,15 +19,6 @@ import (
 
 // afterGap is where a partition continues after a recovery.
 const afterGap = 1_000_000_000_000
-
-// clients connects to the node of the shell.
-func (c *shell) clients() mirror.Cluster {
-	address := c.env["TIDEWIRE_SERVER"]
-	conn := sure(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials())))
-	cl := sure(client.Connect(c.t.Context(), address))
-	c.t.Cleanup(func() { _, _ = conn.Close(), cl.Close() })
-	return mirror.Cluster{Admin: conn, Client: cl}
-}
 
 // streamWithGap restores a stream with an open loss. The records 1 to 3 come before it, and 4 after it; they are a day old.
 func (c *shell) streamWithGap(name string) {

@@ -8,10 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mirror"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -19,6 +23,15 @@ import (
 func twoSites(t *testing.T) (a, b *shell, fromA, fromB string) {
 	a, b = newCLI(t, clitest.StartNode(t, t.TempDir(), true)), newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	return a, b, " --all --from " + a.env["TIDEWIRE_SERVER"], " --all --from " + b.env["TIDEWIRE_SERVER"]
+}
+
+// clients connects to the node of the shell.
+func (c *shell) clients() mirror.Cluster {
+	address := c.env["TIDEWIRE_SERVER"]
+	conn := sure(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials())))
+	cl := sure(client.Connect(c.t.Context(), address))
+	c.t.Cleanup(func() { _, _ = conn.Close(), cl.Close() })
+	return mirror.Cluster{Admin: conn, Client: cl}
 }
 
 func (c *shell) refuses(code int, line string, words ...string) {
