@@ -144,7 +144,7 @@ func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
-	// An erasure from its time as a standby may have reached both sides. If not, it is not enough that the target will drop those records.
+	// An erasure from its time as a standby may have reached both sides. If not, the target would keep those records on its disks.
 	switch {
 	case ever && p.Source.KeepLatest > 0: // no comparison shows it
 		return erased, nil
