@@ -41,11 +41,16 @@ func TestMoveRepeatsNoAckedJobAfterManyGaps(t *testing.T) {
 	config.AckWait = time.Second
 	consumer = sure(stream.UpdateConsumer(ctx, config))
 	for got := make(map[uint64]bool); len(got) < gaps; {
-		m := sure(consumer.Next())
-		seq := sure(m.Metadata()).Sequence.Stream
-		if got[seq] = true; seq%2 == 0 {
-			t.Fatalf("the consumer gets the acked message %d again", seq)
+		empty := true
+		for m := range sure(consumer.Fetch(min(batch, gaps-len(got)))).Messages() { // each fetch leaves a timer behind, so not one at a time
+			seq := sure(m.Metadata()).Sequence.Stream
+			if got[seq], empty = true, false; seq%2 == 0 {
+				t.Fatalf("the consumer gets the acked message %d again", seq)
+			}
+			s.check(m.Ack())
 		}
-		s.check(m.Ack())
+		if empty {
+			t.Fatalf("the consumer gets %d of %d unacked messages", len(got), gaps)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"errors"
 	"slices"
 	"sync"
 
@@ -40,6 +41,7 @@ type leftCounter struct {
 	filters []string
 	budget  *int64 // how many more bytes it may read
 	bytes   uint64 // size of the records that were counted
+	closed  bool   // the partition is, so it tries no further range
 	deliver.Builder
 }
 
@@ -201,7 +203,7 @@ func (c *leftCounter) runs(r consumers.Range, chunk int, visit func(run replica.
 	if r.Start >= r.End {
 		return r.End
 	}
-	if *c.budget <= 0 {
+	if *c.budget <= 0 || c.closed {
 		return r.Start
 	}
 	reader := c.part.Survey(r.Start, false)
@@ -210,6 +212,7 @@ func (c *leftCounter) runs(r consumers.Range, chunk int, visit func(run replica.
 		from, scanned := reader.Position(), reader.Scanned()
 		got, err := reader.Next(r.End, int(min(int64(chunk), *c.budget)))
 		if err != nil {
+			c.closed = errors.Is(err, storage.ErrClosed)
 			break
 		}
 		if reader.Position() == from {
