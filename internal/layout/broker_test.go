@@ -22,7 +22,7 @@ var parts = []string{
 	"streamnotes", "streamrules", "scope", "api", "frontend/calls", "frontend/h2flow", "external",
 	"natscodec/protocol", "natscodec/jsapi", "coordinator",
 	"env", "disk", "access", "peer", "replica",
-	"consume/deliver", "consume/letters", "consume/refuse", "consume/settings", "consume",
+	"consume/deliver", "consume/scan", "consume/letters", "consume/refuse", "consume/settings", "consume",
 	"consume/legacy", "consume/define", "consume/kafkaoffsets", "consume/saving", "consume/redrive",
 	"upkeep", "placement", "engine", "port",
 	"frontend/native",

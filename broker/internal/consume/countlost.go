@@ -3,6 +3,7 @@ package consume
 import (
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/storage"
@@ -36,15 +37,15 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 			t.floor, t.passed, t.vague = s.Floor, 0, false
 		}
 		t.vague = t.vague || max(t.to, s.Floor) < uint64(from) // another node has deleted some
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget}
+		c := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: &budget}
 		for _, r := range s.left {
 			r.Start, r.End = max(r.Start, uint64(from), t.to), min(r.End, uint64(to))
 			if r.Start >= r.End {
 				continue
 			}
 			lost, until := p.Span(r.Start, r.End), r.End
-			if p.Hides() || !env.CoversAll(p.Stream(), c.filters) {
-				lost, until = c.count(r)
+			if p.Hides() || !env.CoversAll(p.Stream(), c.Filters) {
+				lost, until = c.Count(r)
 			}
 			p.Count.Lost.Add(lost)
 			t.wanted, t.passed, t.vague = t.wanted+lost, t.passed+lost, t.vague || until < r.End

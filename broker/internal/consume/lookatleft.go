@@ -5,9 +5,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -31,8 +30,8 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		}
 		granted := min(*budget, lookBytes)
 		left, together, seen := granted, make(map[any]int), 0
-		c := leftCounter{part: a.part, filters: s.Config.Filters, budget: &left}
-		c.each(s.left, func(subject string, rec *replica.Record) bool {
+		c := scan.Scanner{Part: a.part, Filters: s.Config.Filters, Budget: &left}
+		c.Each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			if seen++; seen == 1 {
 				s.OldestRecord = &api.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
@@ -68,46 +67,4 @@ func (s *State) addFailure(mayBeErased bool) {
 	if r := s.OldestRecord; r != nil && r.Offset >= f.Offset && r.Offset-f.Offset < f.Count {
 		r.Failures, r.LastError, r.Rejected = f.Deliveries, f.Reason, f.Rejected
 	}
-}
-
-// each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. rec is
-// only valid during the call.
-func (c *leftCounter) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
-	more := true
-	for _, r := range ranges {
-		until := c.runs(r, 1, func(run replica.Run, within consumers.Range) bool {
-			more = c.eachInRun(run, within, visit)
-			return more
-		})
-		if !more || until < r.End {
-			return
-		}
-	}
-}
-
-func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(subject string, rec *replica.Record) bool) (more bool) {
-	for baseOffset, rest := run.Base, run.Batches; len(rest) > 0 && baseOffset < r.End; {
-		b, err := wire.ParseBatch(rest)
-		if err != nil {
-			return false
-		}
-		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || env.Matches(c.filters, b.Subject)) {
-			raw, err := c.Open(&b)
-			if err != nil {
-				return false
-			}
-			it := b.Iterate(raw)
-			for rec := (wire.Record{}); it.Next(&rec); {
-				at, subject := baseOffset+uint64(rec.OffsetDelta), b.Subject
-				if b.Mixed() {
-					subject = rec.Subject
-				}
-				if at >= r.Start && at < r.End && env.Matches(c.filters, subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
-					return false
-				}
-			}
-		}
-		baseOffset, rest = baseOffset+uint64(b.Span), rest[len(b.Bytes):]
-	}
-	return true
 }

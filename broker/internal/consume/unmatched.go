@@ -3,6 +3,7 @@ package consume
 import (
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
@@ -22,8 +23,8 @@ func (a *Partition) sampleMatch(all []State, budget *int64) {
 	if last := a.pace.sampled.Swap(high); last >= high || high == all[0].Start {
 		return
 	}
-	c := leftCounter{part: a.part, filters: st.AllSubjects(), budget: budget}
-	c.each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
+	c := scan.Scanner{Part: a.part, Filters: st.AllSubjects(), Budget: budget}
+	c.Each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
 		f := diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Matched, Stream: st.ID}}
 		if !slices.ContainsFunc(all, func(s State) bool { return env.Matches(s.Config.Filters, []byte(subject)) }) {
 			f.Kind, f.Words, f.Filters = diagnose.Unmatched, subject, st.AllSubjects()
