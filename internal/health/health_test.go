@@ -65,6 +65,20 @@ func TestObserverLearnsALink(t *testing.T) {
 	}
 }
 
+// Silences of 750 ms are stalls on a fast link. On a narrow link that is full, they are shorter than a round trip.
+func TestObserverTellsAQueueFromStalls(t *testing.T) {
+	for roundTrip, stalls := range map[time.Duration]bool{200 * ms: true, 800 * ms: false} {
+		var o Observer
+		var b Beat
+		for step := range time.Duration(160) {
+			b, _ = o.Observe(Sample{Slept: 50 * ms, Links: map[uint64]LinkSample{2: {Up: true, Beats: true, Silence: step % 16 * 50 * ms, RoundTrip: roundTrip}}})
+		}
+		if lost := b.Links[2].Lost; (lost >= sickShare) != stalls {
+			t.Errorf("with a round trip of %v, the link has lost a share of %v", roundTrip, lost)
+		}
+	}
+}
+
 func TestObserverLearnsADisk(t *testing.T) {
 	for sync, want := range map[time.Duration]time.Duration{ms: time.Second, 300 * ms: 3 * time.Second} {
 		var o Observer

@@ -157,7 +157,8 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 
 	before := l.silence
 	l.silence = min(s.Silence, before+slept)
-	l.Lost = addLoss(l.Lost, max(loss(l.silence, minSilence)-loss(before, minSilence)-pause, 0), slept)
+	least := max(minSilence, 2*s.RoundTrip) // on a narrow link that is full, a beat waits behind the packets of other connections
+	l.Lost = addLoss(l.Lost, max(loss(l.silence, least)-loss(before, least)-pause, 0), slept)
 
 	limit := silentAfter + 2*s.RoundTrip + time.Duration(unusual*l.usual)
 	l.Silent = l.silence >= limit || l.Silent && l.silence > before
