@@ -43,6 +43,9 @@ const (
 	probeInterval = 2 * time.Second
 	// gossipInterval is how often a node passes on news.
 	gossipInterval = 200 * time.Millisecond
+	// syncInterval is how often a node compares all members with one other node, in case news got lost. Each time needs a TLS
+	// handshake, which can delay the catalog's heartbeats on a narrow link. Join compares them too, after each reconnect.
+	syncInterval = 5 * time.Minute
 	// leaveTime is the longest time for each of the two messages with which a node announces that it stops. It is long enough to
 	// send each message at least once.
 	leaveTime = gossipInterval + 20*time.Millisecond
@@ -95,7 +98,7 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 
 	m := c.MemberlistConfig
 	m.Transport, m.SecretKey, m.Logger = g.transport, key, g.logger
-	m.ProbeInterval, m.GossipInterval = probeInterval, gossipInterval
+	m.ProbeInterval, m.GossipInterval, m.PushPullInterval = probeInterval, gossipInterval, syncInterval
 	m.ProbeTimeout = probeInterval * 3 / 4 // then it opens a connection, whose handshake adds to the load of a narrow link
 	m.AwarenessMaxMultiplier = 1           // a probe takes one interval at most
 	m.EnableCompression = false            // there is little to compress
