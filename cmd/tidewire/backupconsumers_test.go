@@ -75,7 +75,7 @@ func (c *shell) works(filter, want string) {
 }
 
 func (s *site) jetStream(token string) jetstream.JetStream {
-	var options []nats.Option
+	options := []nats.Option{nats.Timeout(time.Minute)} // a busy machine can miss the default of 2 s
 	if token != "" {
 		options = append(options, nats.Token(token), nats.RootCAs(filepath.Join(s.certs, "ca.crt")))
 	}

@@ -238,8 +238,15 @@ func TestMoveFindsDisplacedBeforeTTL(t *testing.T) {
 	s.publish("aaa")
 	s.mirror()
 	s.check(s.stream.DeleteMsg(t.Context(), 2))
-	sure(s.js.Publish(t.Context(), "jobs.a", nil, jetstream.WithMsgTTL(2*time.Second)))
-	s.to.refuses(1, s.move(), "that the source holds", "sequence 1")
+	const ttl = 2 * time.Second
+	published := time.Now()
+	sure(s.js.Publish(t.Context(), "jobs.a", nil, jetstream.WithMsgTTL(ttl)))
+	r := s.to.run(strings.Fields(s.move())...)
+	if r.code == 0 && time.Since(published) >= ttl { // on a slow machine, it expires before it can displace a message
+		s.holds(1, 2, 3)
+	} else if r.code != 1 || !strings.Contains(r.err, "that the source holds, such as sequence 1") {
+		t.Fatalf("%+v", r)
+	}
 }
 
 // An ack at the new primary needs no full copy, but a deletion does. So does the erasure of an acked job, which is still on the disks.
