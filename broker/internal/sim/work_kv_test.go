@@ -64,6 +64,10 @@ func (h *kvHistory) saw(key, id string, revision uint64) {
 func (h *kvHistory) get(kv *client.KV, key string) (revision uint64, ok bool) {
 	known := h.newest[key]
 	e, err := kv.Get(h.ctx, key)
+	if errors.Is(err, client.ErrUnknownKey) { // each key has an acked value, and no client deletes one
+		h.fail("lost", "kv: key %s has no value", key)
+		return 0, false
+	}
 	if !h.ok(err, "kv get") {
 		return 0, false
 	}
