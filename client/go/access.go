@@ -2,29 +2,41 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net"
 
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func init() { link.AccessOf = func(c any) link.Access { return c.(*Client).access() } }
 
 // access returns what package admin needs.
 func (c *Client) access() link.Access {
-	a := link.Access{
+	return link.Access{
 		Name:    c.cfg.hello(),
 		Address: c.mainAddress,
 		Backoff: func(ctx context.Context, attempt int) error { return c.sleep(ctx, attempt, 0) },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			token, err := c.proof.token(ctx)
+			if err != nil {
+				return nil, err
+			}
 			ctx, cancel := context.WithTimeout(ctx, c.cfg.dialTimeout)
 			defer cancel()
-			return c.open(ctx, address, "h2")
+			return c.open(ctx, address, "h2", token)
+		},
+		Token: func(ctx context.Context) (string, func(error) bool, error) {
+			token, err := c.proof.token(ctx)
+			return token.Text, func(refusal error) bool {
+				e, ok := errors.AsType[*Error](refusal)
+				if ok = ok && e.Code == wire.CodeAuth; ok {
+					c.proof.tokenRefused(ctx, token, e)
+				}
+				return ok && e.Retriable
+			}, err
 		},
 	}
-	if c.proof.token != nil {
-		a.Token = c.proof.token.String()
-	}
-	return a
 }
 
 // mainAddress returns the address of the main connection. With other, it first tries to move that to another node.

@@ -32,6 +32,9 @@ func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 			k.frames = append(k.frames, f)
 			return nil
 		}
+		if e.Code == wire.CodeAuth && e.Bits&wire.ErrorEndsConnection != 0 && cn.c.proof.tokens.Renews() {
+			return fromWire(&e) // lost ends the call, which the client repeats with a new token
+		}
 		k.finish(cn, fromWire(&e), e.Leader)
 		if e.Bits&wire.ErrorEndsConnection != 0 {
 			return fromWire(&e)

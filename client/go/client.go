@@ -45,6 +45,7 @@ type Client struct {
 	takesLarge atomic.Bool   // that node has wire.FeatureLarge
 	turn       atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
 	refusal    atomic.Pointer[refusal]
+	unaccepted atomic.Pointer[error]     // why the client waits for another token; nil if it does not
 	diskFull   atomic.Pointer[time.Time] // see outwaits
 	moves      atomic.Uint64             // counts producers that ended because their stream was deleted
 	replaced   chan struct{}             // tells supervise that another connection is the main one
@@ -129,6 +130,7 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	cn, err := c.dialFirst(ctx)
 	if err != nil {
 		c.cancel()
+		c.proof.tokens.Close()
 		return nil, err
 	}
 	c.mu.Lock()
@@ -243,6 +245,7 @@ func (c *Client) Close() error {
 	c.budget.close()
 	c.callbacks.close()
 	c.wg.Wait()
+	c.proof.tokens.Close()
 	c.reportState(Closed, nil)
 	if err == nil {
 		err = c.failures.take()

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -37,6 +38,7 @@ type conn struct {
 	nc         net.Conn
 	address    string
 	welcome    wire.Welcome
+	token      bearer.Token // that the node has accepted last; while run reads frames, only renew uses it
 	out        outbox
 	reader     frameReader
 	bufferKept bool // the handler keeps the buffer of the last frame; only the reader goroutine uses this
@@ -70,9 +72,13 @@ type conn struct {
 
 // dial connects to address and performs the handshake.
 func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
+	token, err := c.proof.token(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
+	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.dialTimeout)
 	defer cancel()
-	nc, err := c.open(ctx, address, creds.ProtocolClient)
+	nc, err := c.open(ctx, address, creds.ProtocolClient, token)
 	if err != nil {
 		return nil, err
 	}
@@ -81,6 +87,7 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		c:       c,
 		nc:      nc,
 		address: address,
+		token:   token,
 		dead:    make(chan struct{}),
 		removed: make(chan struct{}),
 		table:   make(map[uint32]handler),
@@ -88,7 +95,7 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	cn.out.init(nc)
 	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
 	cn.began = time.Now()
-	if err = cn.handshake(); cn.welcome.Features&wire.FeatureLinks != 0 {
+	if err = cn.handshake(ctx); cn.welcome.Features&wire.FeatureLinks != 0 {
 		cn.shortest.Store(int64(time.Since(cn.began)))
 	}
 	if !stop() && err == nil {
@@ -119,12 +126,12 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 }
 
 // open returns a byte stream to a node. With TLS, it asks for an application protocol.
-func (c *Client) open(ctx context.Context, address, protocol string) (net.Conn, error) {
+func (c *Client) open(ctx context.Context, address, protocol string, token bearer.Token) (net.Conn, error) {
 	plain, err := c.cfg.dial(ctx, address)
 	if err != nil {
 		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
 	}
-	nc, err := c.encrypt(ctx, plain, address, protocol)
+	nc, err := c.encrypt(ctx, plain, address, protocol, token)
 	if err != nil {
 		plain.Close()
 		if ctx.Err() != nil {
@@ -135,7 +142,7 @@ func (c *Client) open(ctx context.Context, address, protocol string) (net.Conn, 
 	return nc, nil
 }
 
-func (cn *conn) handshake() error {
+func (cn *conn) handshake(ctx context.Context) error {
 	hello := wire.Hello{
 		MinVersion: wire.Version,
 		MaxVersion: wire.Version,
@@ -151,7 +158,7 @@ func (cn *conn) handshake() error {
 		Client:     cn.c.cfg.hello(),
 	}
 	proof := &cn.c.proof
-	proof.authenticate(&hello)
+	authenticate(&hello, cn.token)
 	if _, err := cn.nc.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil && !proof.encrypts() {
 		return err // with TLS, the node may have sent an alert that says why it has closed the connection
 	}
@@ -192,6 +199,7 @@ func (cn *conn) handshake() error {
 		if e.Code == wire.CodeAuth && !proof.encrypts() {
 			refusal.Err = errWantsTLS
 		}
+		proof.tokenRefused(ctx, cn.token, refusal)
 		return refusal
 	case wire.OpAuth:
 		return &Error{Code: wire.CodeAuth, Message: "the node asks for authentication, which this client does not support"}
@@ -208,6 +216,10 @@ func (cn *conn) run(ended func()) {
 		}
 	})
 	wg.Go(cn.keepAlive)
+	renewing, stopRenewing := context.WithCancel(context.Background())
+	if cn.renews() {
+		wg.Go(func() { cn.renew(renewing) })
+	}
 	if cn.welcome.Features&wire.FeatureHealth != 0 && cn.c.shared == nil { // a client inside a node freezes with it
 		cn.c.spawn(cn.watchSilence)
 	}
@@ -227,8 +239,12 @@ func (cn *conn) run(ended func()) {
 			break
 		}
 	}
+	stopRenewing()
 	wg.Wait()
 	cn.out.stop()
+	if errors.Is(cn.reason(), ErrAuth) {
+		_ = cn.c.proof.tokens.Refused(cn.token) // the next attempt to connect reports a failing source
+	}
 	ended()
 
 	cn.dispatching.Lock()

@@ -108,6 +108,10 @@
 // `tidewire cert client shop` makes the directory of certificates, and `tidewire token create` a token. Both also let the client recognise
 // the cluster. The client never sends a token without TLS. WithTLS takes any other configuration.
 //
+// If the cluster trusts an OIDC issuer, a JWT of that issuer works too. The client renews it without a disturbance:
+//
+//	c, err := client.Connect(ctx, "a.example.org", client.WithTokenFile("/var/run/secrets/tidewire/token"), client.WithCA("ca.crt"))
+//
 // If the application may not do something, the error is ErrDenied. If the nodes do not accept the certificate or the
 // token, it is ErrAuth. When a permission is withdrawn, publishing fails at once with one of these errors, and
 // subscriptions end with it.

@@ -30,6 +30,9 @@ func (c *Client) supervise() {
 		}
 		err := cn.reason()
 		c.cfg.logger.Warn("connection lost", "address", cn.address, "error", err)
+		if errors.Is(err, ErrAuth) && c.proof.tokens.Renews() {
+			c.unaccepted.Store(&err)
+		}
 		c.reportState(Disconnected, err)
 		if time.Since(began) > c.cfg.backoffMax {
 			soon = 0
@@ -92,6 +95,7 @@ func (c *Client) useLocked(cn *conn) {
 	c.limit.Store(int64(c.lastServer.BatchLimit))
 	c.takesLarge.Store(w.Features&wire.FeatureLarge != 0)
 	c.lastMain, c.goawayAddress = cn, ""
+	c.unaccepted.Store(nil)
 	if !cn.isRemoved && c.current == nil {
 		c.current, c.lockedOut = cn, nil
 		close(c.currentSet)
@@ -167,13 +171,18 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 				return cn
 			}
 			level := slog.LevelDebug
-			if refusal, ok := errors.AsType[*Error](err); ok && refusal.Retriable {
+			refusal, said := errors.AsType[*Error](err)
+			passes := said && refusal.Retriable
+			if passes {
 				notBefore[a] = time.Now().Add(refusal.RetryAfter)
-			} else if ok && !warned {
-				level, warned = slog.LevelWarn, true // this error will not go away by itself
+			}
+			if said && !warned && (!passes || refusal.Code == wire.CodeAuth) {
+				level, warned = slog.LevelWarn, true // this error may not go away by itself
 			}
 			c.cfg.logger.Log(c.ctx, level, "no connection", "address", a, "error", err)
-			if errors.Is(err, ErrAuth) || errors.Is(err, ErrDenied) {
+			if passes && refusal.Code == wire.CodeAuth {
+				c.unaccepted.Store(&err)
+			} else if errors.Is(err, ErrAuth) || errors.Is(err, ErrDenied) {
 				refused = err
 			}
 		}
@@ -239,7 +248,7 @@ func (c *Client) main(ctx context.Context) (*conn, error) {
 		select {
 		case <-found:
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+			return nil, c.withRefusal(context.Cause(ctx))
 		case <-c.ctx.Done():
 			return nil, ErrClosed
 		}

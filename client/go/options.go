@@ -58,8 +58,10 @@ type config struct {
 	maxBatchBytes   int
 	maxBatchRecords int
 	dial            DialFunc
-	certificates    *string     // WithCertificates
-	token           *string     // WithToken
+	certificates    *string // WithCertificates
+	ca              *string // WithCA
+	token           *string // WithToken
+	tokenSource     *func(context.Context) (string, error)
 	tls             *tls.Config // WithTLS
 	ownTLS          bool        // WithTLS was given
 	dialTimeout     time.Duration
@@ -149,7 +151,7 @@ func WithMaxBatchBytes(n int) Option { return func(c *config) { c.maxBatchBytes 
 func WithMaxBatchRecords(n int) Option { return func(c *config) { c.maxBatchRecords = n } }
 
 // WithDialer replaces the TCP dial, for example to use a tunnel. The context that dial receives carries the timeout. With
-// WithCertificates, WithToken or WithTLS, the client begins TLS on the connection that dial returns.
+// certificates, a CA, a token or WithTLS, the client begins TLS on the connection that dial returns.
 func WithDialer(dial DialFunc) Option { return func(c *config) { c.dial = dial } }
 
 // WithDialTimeout limits the time of one attempt to connect to one address, including the handshake. Default 5

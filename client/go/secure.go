@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,10 +24,10 @@ import (
 // application runs.
 func WithCertificates(dir string) Option { return func(c *config) { c.certificates = &dir } }
 
-// WithToken makes the client use TLS, and prove with a token who it is. `tidewire token create` prints the text of a token. The token
-// contains the fingerprint of the cluster's CA, so the client needs no certificates. It sends the token only to nodes of that cluster, and
-// never without TLS. Together with WithCertificates or WithTLS, those decide which nodes the client trusts.
-func WithToken(token string) Option { return func(c *config) { c.token = &token } }
+// WithCA makes the client use TLS, and trust the nodes whose certificates are from a CA in this PEM file, such as the
+// ca.crt of the cluster. Use it with a JWT, which names no CA. It replaces the ca.crt of WithCertificates. The client
+// reads the file again for each connection.
+func WithCA(file string) Option { return func(c *config) { c.ca = &file } }
 
 // WithTLS makes the client use TLS with a configuration of the application, for example for certificates that are not
 // in files. If t has no ServerName, the client sets it to the host of each node.
@@ -37,17 +38,21 @@ func WithTLS(t *tls.Config) Option {
 	}
 }
 
-// proof is how the client encrypts its connections, and proves who it is. Without certs, token and tls, connections are not encrypted.
+// proof is how the client encrypts its connections, and proves who it is. If all fields are nil, connections are not encrypted.
 type proof struct {
-	certs *creds.Dir
-	token *creds.Token
-	tls   *tls.Config
+	certs  *creds.Dir
+	ca     *creds.CA
+	tokens *bearer.Keeper
+	tls    *tls.Config
 }
 
 // proof reads the certificates and the token.
 func (c *config) proof() (p proof, err error) {
 	if c.certificates != nil && c.ownTLS {
 		return p, errors.New("tidewire: WithCertificates and WithTLS both say how to use TLS: give one of them")
+	}
+	if c.ca != nil && c.ownTLS {
+		return p, errors.New("tidewire: WithCA and WithTLS both say which nodes to trust: give one of them")
 	}
 	if c.ownTLS && c.tls == nil {
 		return p, errors.New("tidewire: WithTLS: nil")
@@ -58,25 +63,21 @@ func (c *config) proof() (p proof, err error) {
 			return p, fmt.Errorf("tidewire: WithCertificates: %w", err)
 		}
 	}
-	if c.token != nil {
-		token, err := creds.ParseToken(*c.token)
-		if err != nil {
-			return p, fmt.Errorf("tidewire: WithToken: %w", err)
+	if c.ca != nil {
+		if p.ca, err = creds.OpenCA(*c.ca); err != nil {
+			return p, fmt.Errorf("tidewire: WithCA: %w", err)
 		}
-		p.token = &token
 	}
-	return p, nil
+	p.tokens, err = c.tokens()
+	return p, err
 }
 
-func (p *proof) encrypts() bool { return p.certs != nil || p.token != nil || p.tls != nil }
+func (p *proof) encrypts() bool { return *p != proof{} }
 
-// configFor returns the TLS configuration for a connection to host.
-func (p *proof) configFor(host, protocol string) *tls.Config {
-	switch {
-	case p.certs != nil:
-		return p.certs.ClientConfig(host, protocol)
-	case p.tls == nil:
-		return p.token.ClientConfig(host, protocol)
+// configFor returns the TLS configuration for a connection to host that will carry the token.
+func (p *proof) configFor(host, protocol string, token bearer.Token) *tls.Config {
+	if p.tls == nil {
+		return token.ClientConfig(host, protocol, p.ca, p.certs)
 	}
 	t := p.tls.Clone()
 	if t.ServerName == "" {
@@ -89,7 +90,7 @@ func (p *proof) configFor(host, protocol string) *tls.Config {
 }
 
 // encrypt begins TLS on a connection to address.
-func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol string) (net.Conn, error) {
+func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol string, token bearer.Token) (net.Conn, error) {
 	p := &c.proof
 	if !p.encrypts() {
 		return nc, nil
@@ -99,12 +100,17 @@ func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol str
 			c.cfg.logger.Warn("the certificates cannot be read: the client uses those from before", "error", err)
 		}
 	}
+	if p.ca != nil {
+		if err := p.ca.Refresh(); err != nil {
+			c.cfg.logger.Warn("the CA cannot be read: the client uses the one from before", "error", err)
+		}
+	}
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		host = address // a custom dialer may have addresses of its own
 	}
 	below := &recordConn{Conn: nc, greeting: make([]byte, 0, greetingBytes)}
-	t := tls.Client(below, p.configFor(host, protocol))
+	t := tls.Client(below, p.configFor(host, protocol, token))
 	if err := t.HandshakeContext(ctx); err != nil {
 		return nil, p.explain(err, below.greeting)
 	}
@@ -140,6 +146,8 @@ func (p *proof) explain(err error, greeting []byte) error {
 		return ErrNoTLS
 	case len(greeting) == 0 && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
 		return errors.New("the connection was closed during the TLS handshake; does this port use TLS?")
+	case errors.As(err, &unknown) && p.ca == nil && p.certs == nil && p.tls == nil:
+		return fmt.Errorf("%w: %w; a JWT names no CA, so the client needs the ca.crt of the cluster", ErrUntrusted, err)
 	case errors.As(err, &invalid), errors.As(err, &unknown), errors.As(err, &host), errors.Is(err, creds.ErrOtherCA):
 		return fmt.Errorf("%w: %w", ErrUntrusted, err)
 	}
@@ -182,13 +190,6 @@ func (p *proof) refused(alert error) error {
 		}
 	}
 	return e
-}
-
-// authenticate adds the token to a HELLO.
-func (p *proof) authenticate(h *wire.Hello) {
-	if p.token != nil {
-		h.Mechanism, h.Credentials = wire.MechanismToken, []byte(p.token.Credentials())
-	}
 }
 
 // isTLS reports whether an answer begins with a record of TLS: an alert or a part of the handshake.

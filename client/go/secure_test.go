@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -370,7 +371,7 @@ func TestRecordsGathered(t *testing.T) {
 	counting := &writeCounter{Conn: ours}
 	received := async(func() (int64, error) { return io.Copy(io.Discard, theirs) })
 	c := &Client{cfg: defaults(), proof: proof{tls: &tls.Config{InsecureSkipVerify: true}}}
-	nc, err := c.encrypt(context.Background(), counting, "a:1", creds.ProtocolClient)
+	nc, err := c.encrypt(context.Background(), counting, "a:1", creds.ProtocolClient, bearer.Token{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,10 +50,10 @@ func (c *Client) Unreachable() error {
 	return nil
 }
 
-// cause returns why ctx has ended. After a deadline, it adds a leader that the client cannot reach.
+// cause returns why ctx has ended. After a deadline, it adds a refused token, or a leader that the client cannot reach.
 func (c *Client) cause(ctx context.Context) error {
-	err := context.Cause(ctx)
-	if errors.Is(err, context.DeadlineExceeded) {
+	err := c.withRefusal(context.Cause(ctx))
+	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrAuth) {
 		if why := c.Unreachable(); why != nil {
 			return fmt.Errorf("%w: %w", err, why)
 		}

@@ -14,8 +14,9 @@ type Access struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Backoff waits before an attempt is repeated. It fails if ctx ends or the client is closed.
 	Backoff func(ctx context.Context, attempt int) error
-	// Token is empty if the client has none. Otherwise Dial uses TLS.
-	Token string
+	// Token returns the token for one call, or "" if the client has none. With a token, Dial uses TLS. If the call fails,
+	// again takes its *client.Error, and reports whether a later token can help.
+	Token func(ctx context.Context) (token string, again func(error) bool, err error)
 	// Name is the name of the application.
 	Name string
 }

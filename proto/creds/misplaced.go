@@ -7,8 +7,9 @@ import (
 )
 
 // tokenText matches a token by its id and its secret, also if its first or last part is missing or mistyped. It is narrower than
-// secretPart, because the name of a client may be a long serial number.
-var tokenText = regexp.MustCompile(`(tw_)?[A-Z2-7]{8}_[A-Z2-7]{26}[A-Z2-7_]*`)
+// secretPart, because the name of a client may be a long serial number. It matches a JWT by its first two parts, which
+// begin with the base64 of an opening brace.
+var tokenText = regexp.MustCompile(`(tw_)?[A-Z2-7]{8}_[A-Z2-7]{26}[A-Z2-7_]*|e[wy][\w-]{14,}\.(eyJ|eyA|ewo|ew0)[\w-]*(\.[\w-]*)?`)
 
 var errMisplaced = errors.New("a token stands where a name belongs: give the name of its client, which `tidewire token ls` shows")
 

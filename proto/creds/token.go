@@ -80,7 +80,7 @@ var secretPart = regexp.MustCompile(`[A-Z2-7]{26}`)
 
 // HasSecret reports whether text may contain the secret of a token, even if ParseToken refuses it. An error must not repeat such a text,
 // for example as the name of a file that does not exist.
-func HasSecret(text string) bool { return secretPart.MatchString(text) }
+func HasSecret(text string) bool { return secretPart.MatchString(text) || tokenText.MatchString(text) }
 
 // Trim returns text without the spaces, the line ends and the byte-order mark around it.
 func Trim(text string) string {

@@ -34,6 +34,14 @@ const (
 	DetailRecordLimit    Detail = "RECORD_LIMIT"    // the record exceeds max_record_bytes of its stream
 	DetailLargeRecord    Detail = "LARGE_RECORD"    // the reader lacks FeatureLarge
 	DetailReadOnly       Detail = "READ_ONLY"       // the stream is a mirror, or moves to another cluster
+
+	DetailTokenAudience   Detail = "TOKEN_AUDIENCE"   // the JWT is for another service
+	DetailTokenIssuer     Detail = "TOKEN_ISSUER"     // the issuer of the JWT is not in the settings
+	DetailTokenEarly      Detail = "TOKEN_EARLY"      // the JWT is from the future, so a clock is wrong
+	DetailTokenEnded      Detail = "TOKEN_ENDED"      // the JWT has expired during a call of gRPC or HTTP: call again with a new one
+	DetailIssuerDown      Detail = "ISSUER_DOWN"      // the node lacks the key of the JWT, and cannot get it now
+	DetailShutOut         Detail = "SHUT_OUT"         // an ACL denies the holder of the JWT everything
+	DetailIdentityChanged Detail = "IDENTITY_CHANGED" // the new JWT has another name, or other groups
 )
 
 // The details that only nodes tell each other.

@@ -45,7 +45,7 @@ func TestDocumentTables(t *testing.T) {
 func TestDocumentLimits(t *testing.T) {
 	doc := readDocument(t)
 	for name, value := range map[string]int{
-		"MaxHelloFrame": MaxHelloFrame, "MaxBatch": MaxBatch, "MaxFilteredBatch": MaxFilteredBatch,
+		"MaxHelloFrame": MaxHelloFrame, "MaxTokenHello": MaxTokenHello, "MaxBatch": MaxBatch, "MaxFilteredBatch": MaxFilteredBatch,
 		"MinBatchLimit": MinBatchLimit, "MinFrameLimit": MinFrameLimit, "MaxFrameLimit": MaxFrameLimit,
 		"MaxInFlightBatches": MaxInFlightBatches, "MaxPartitions": MaxPartitions, "MaxStreamSubjects": MaxStreamSubjects,
 		"MaxReplicas": MaxReplicas, "MaxKeepLatest": MaxKeepLatest,

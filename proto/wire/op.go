@@ -9,7 +9,7 @@ type Op uint8
 const (
 	OpHello    Op = 1  // to node: versions, role, limits and credentials of the client
 	OpWelcome  Op = 2  // to client: the agreed version and limits
-	OpAuth     Op = 3  // both: a step of authentication between HELLO and WELCOME
+	OpAuth     Op = 3  // both: a step of authentication between HELLO and WELCOME; later a new JWT
 	OpPing     Op = 4  // both
 	OpPong     Op = 5  // both: answers PING
 	OpGoaway   Op = 6  // to client: finish and reconnect to another node

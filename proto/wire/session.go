@@ -87,10 +87,15 @@ const (
 	FeatureLarge Features = 268435456
 	// FeaturePages lets several RECORDS answer one FETCH, with version 5 of its body.
 	FeaturePages Features = 536870912
+	// FeatureRenew lets a client replace its JWT on an open connection, with AUTH.
+	FeatureRenew Features = 1073741824
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.
 const MechanismToken = "token"
+
+// MechanismJWT is the authentication mechanism for tokens of an OIDC issuer. The credentials are the JWT.
+const MechanismJWT = "jwt"
 
 // Hello is the body of HELLO, the first frame, which directly follows Magic.
 //
@@ -103,7 +108,7 @@ type Hello struct {
 	FrameLimit             uint32   // largest frame Length that the client accepts; MinFrameLimit..MaxFrameLimit
 	Cluster                [16]byte // the cluster that the client wants to reach; zero for any
 	Client                 string   // name and version of the software, for logs; at most MaxText bytes
-	Mechanism              string   // authentication mechanism: MechanismToken; empty for none, or for a TLS certificate
+	Mechanism              string   // authentication mechanism: MechanismToken or MechanismJWT; empty for none, or for a TLS certificate
 	Credentials            []byte   // first step of the mechanism
 }
 
@@ -210,7 +215,7 @@ func (w *Welcome) Decode(body []byte) error {
 	return d.done()
 }
 
-// Auth is the body of AUTH: a challenge from the node, or the client's answer.
+// Auth is the body of AUTH: a challenge from the node, or the client's answer. After WELCOME it is a new JWT (FeatureRenew).
 //
 //	Mechanism string | Data bytes
 type Auth struct {

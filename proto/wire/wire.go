@@ -36,6 +36,8 @@ const (
 
 	// MaxHelloFrame limits a frame before the handshake is done.
 	MaxHelloFrame = 4 << 10
+	// MaxTokenHello takes its place for a HELLO with MechanismJWT.
+	MaxTokenHello = MaxHelloFrame + 16<<10
 	// MaxBatch is the size of the largest batch that a producer may send, with its Length field, unless it is a large
 	// batch (see MaxLargeBatch). It is also the largest size of the decompressed records of a batch.
 	MaxBatch = 1 << 20

@@ -73,19 +73,21 @@ func (a *Admin) Close() (err error) {
 // call makes an idempotent call. It repeats it while it may succeed later, at another node if one is unavailable.
 func (a *Admin) call(ctx context.Context, method string, request, reply any) error {
 	ctx = metadata.NewOutgoingContext(ctx, metadata.Pairs(logv1.ClusterHeader, a.cluster))
-	if a.access.Token != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+a.access.Token)
-	}
 	var last error // that may go away
 	for attempt := 0; ; attempt++ {
 		address, err := a.access.Address(ctx, status.Code(last) == codes.Unavailable)
 		if err != nil {
 			return endedBy(err, last)
 		}
-		switch err = a.callAt(ctx, address, method, request, reply); {
+		token, again, err := a.access.Token(ctx)
+		noToken := err != nil
+		if !noToken {
+			err = a.callAt(withToken(ctx, token), address, method, request, reply)
+		}
+		switch {
 		case err == nil:
 			return nil
-		case retriable(err):
+		case noToken, retriable(err), again(clientError(err)):
 			last = err
 		case ctx.Err() == nil && status.Code(err) != codes.DeadlineExceeded: // the node's timer may fire first
 			return clientError(err)
@@ -94,6 +96,13 @@ func (a *Admin) call(ctx context.Context, method string, request, reply any) err
 			return endedBy(err, last)
 		}
 	}
+}
+
+func withToken(ctx context.Context, token string) context.Context {
+	if token == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
 
 // callAt makes one call to a node. It follows the node to the address of its admin API.

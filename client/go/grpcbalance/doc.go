@@ -21,5 +21,7 @@
 // are repeated if their node is partitioned from the others. Streams are not repeated: the application begins another
 // one.
 //
+// WithTokenFile and WithTokenSource send a token that changes, such as the JWT of a service account.
+//
 // The nodes must serve gRPC at the address that they tell to clients, so they must not have an admin address.
 package grpcbalance

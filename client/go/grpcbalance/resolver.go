@@ -12,7 +12,9 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/status"
 
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -91,11 +93,14 @@ const (
 // watch follows the node at an address until ctx ends.
 func (r *discovery) watch(ctx context.Context, address string, w *watched) {
 	for pause := firstRetry; ctx.Err() == nil; pause = min(2*pause, lastRetry) {
+		accepted := false
 		err := r.follow(ctx, address, func(said *logv1.WatchNodeResponse) {
-			pause = firstRetry
+			pause, accepted = firstRetry, true
 			r.heard(w, said, nil)
 		})
-		r.heard(w, nil, err)
+		if !accepted || status.Code(err) != codes.Unauthenticated { // otherwise the token has expired, and the node is still there
+			r.heard(w, nil, err)
+		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

@@ -119,7 +119,9 @@ func (x *Rule) GetRole() string {
 type ListRulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Return only the ACLs that concern this client or role, also those of its roles and of every client. Default: all ACLs.
-	Who           string `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
+	Who string `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
+	// Roles that the client has as the groups of its JWT, such as corp:group:web. They count only together with who.
+	Groups        []string `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +161,13 @@ func (x *ListRulesRequest) GetWho() string {
 		return x.Who
 	}
 	return ""
+}
+
+func (x *ListRulesRequest) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
 }
 
 type ListRulesResponse struct {
@@ -265,7 +274,9 @@ type AddRuleResponse struct {
 	// The ACL with its id.
 	Rule *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	// Whether the node that you ask decides by the ACLs. A node without certificates allows everything.
-	Enforced      bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
+	Enforced bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
+	// Why the ACL probably concerns nobody: its name looks like that of an issuer's user, but no token can have it. Otherwise empty.
+	Warning       string `protobuf:"bytes,3,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +323,13 @@ func (x *AddRuleResponse) GetEnforced() bool {
 		return x.Enforced
 	}
 	return false
+}
+
+func (x *AddRuleResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type RemoveRuleRequest struct {
@@ -411,7 +429,9 @@ type ExplainRequest struct {
 	// "publish", "read", "create" or "admin".
 	Right string `protobuf:"bytes,2,opt,name=right,proto3" json:"right,omitempty"`
 	// A subject, or a filter. A filter asks about everything that it matches.
-	Subject       string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Roles that the client has as the groups of its JWT, such as corp:group:web.
+	Groups        []string `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +485,13 @@ func (x *ExplainRequest) GetSubject() string {
 		return x.Subject
 	}
 	return ""
+}
+
+func (x *ExplainRequest) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
 }
 
 type ExplainResponse struct {
@@ -530,6 +557,150 @@ func (x *ExplainResponse) GetEnforced() bool {
 	return false
 }
 
+type WhoAmIRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WhoAmIRequest) Reset() {
+	*x = WhoAmIRequest{}
+	mi := &file_admin_v1_access_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WhoAmIRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WhoAmIRequest) ProtoMessage() {}
+
+func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
+func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{9}
+}
+
+type WhoAmIResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the caller in ACLs, quotas and the audit log. Empty at a node without certificates.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// How the node has verified it: "certificate", "token", "oidc" or "none".
+	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	// Id of the token, with the method "token".
+	TokenId string `protobuf:"bytes,3,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	// Roles that the issuer gives the caller, sorted.
+	Groups []string `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
+	// Roles that ACLs give the caller or its groups, at any depth, sorted.
+	Roles []string `protobuf:"bytes,5,rep,name=roles,proto3" json:"roles,omitempty"`
+	// When the certificate or token expires. Absent with the method "none".
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// The ACLs that concern the caller, its groups and roles, or every client, ordered by id.
+	Rules []*Rule `protobuf:"bytes,7,rep,name=rules,proto3" json:"rules,omitempty"`
+	// Whether the node that you ask decides by the ACLs. A node without certificates allows everything.
+	Enforced      bool `protobuf:"varint,8,opt,name=enforced,proto3" json:"enforced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WhoAmIResponse) Reset() {
+	*x = WhoAmIResponse{}
+	mi := &file_admin_v1_access_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WhoAmIResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WhoAmIResponse) ProtoMessage() {}
+
+func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
+func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *WhoAmIResponse) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetTokenId() string {
+	if x != nil {
+		return x.TokenId
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *WhoAmIResponse) GetRoles() []string {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+func (x *WhoAmIResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+func (x *WhoAmIResponse) GetRules() []*Rule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *WhoAmIResponse) GetEnforced() bool {
+	if x != nil {
+		return x.Enforced
+	}
+	return false
+}
+
 // Token describes a token, without its secret.
 type Token struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -549,7 +720,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_admin_v1_access_proto_msgTypes[9]
+	mi := &file_admin_v1_access_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +732,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[9]
+	mi := &file_admin_v1_access_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +745,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Token) GetId() string {
@@ -626,7 +797,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_admin_v1_access_proto_msgTypes[10]
+	mi := &file_admin_v1_access_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -638,7 +809,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[10]
+	mi := &file_admin_v1_access_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -651,7 +822,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CreateTokenRequest) GetWho() string {
@@ -687,7 +858,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_admin_v1_access_proto_msgTypes[11]
+	mi := &file_admin_v1_access_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +870,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[11]
+	mi := &file_admin_v1_access_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +883,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CreateTokenResponse) GetToken() *Token {
@@ -737,7 +908,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_admin_v1_access_proto_msgTypes[12]
+	mi := &file_admin_v1_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -749,7 +920,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[12]
+	mi := &file_admin_v1_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -762,7 +933,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{14}
 }
 
 type ListTokensResponse struct {
@@ -775,7 +946,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_admin_v1_access_proto_msgTypes[13]
+	mi := &file_admin_v1_access_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +958,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[13]
+	mi := &file_admin_v1_access_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +971,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -820,7 +991,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_admin_v1_access_proto_msgTypes[14]
+	mi := &file_admin_v1_access_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +1003,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[14]
+	mi := &file_admin_v1_access_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +1016,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RevokeTokenRequest) GetTokenId() string {
@@ -865,7 +1036,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_admin_v1_access_proto_msgTypes[15]
+	mi := &file_admin_v1_access_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +1048,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[15]
+	mi := &file_admin_v1_access_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +1061,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RevokeTokenResponse) GetToken() *Token {
@@ -919,7 +1090,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_admin_v1_access_proto_msgTypes[16]
+	mi := &file_admin_v1_access_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -931,7 +1102,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[16]
+	mi := &file_admin_v1_access_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -944,7 +1115,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Revocation) GetKeyId() string {
@@ -1000,7 +1171,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_admin_v1_access_proto_msgTypes[17]
+	mi := &file_admin_v1_access_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1012,7 +1183,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[17]
+	mi := &file_admin_v1_access_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1025,7 +1196,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RevokeCertificateRequest) GetKeyId() string {
@@ -1073,7 +1244,7 @@ type RevokeCertificateResponse struct {
 
 func (x *RevokeCertificateResponse) Reset() {
 	*x = RevokeCertificateResponse{}
-	mi := &file_admin_v1_access_proto_msgTypes[18]
+	mi := &file_admin_v1_access_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1256,7 @@ func (x *RevokeCertificateResponse) String() string {
 func (*RevokeCertificateResponse) ProtoMessage() {}
 
 func (x *RevokeCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[18]
+	mi := &file_admin_v1_access_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1269,7 @@ func (x *RevokeCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RevokeCertificateResponse) GetRevocation() *Revocation {
@@ -1116,7 +1287,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_admin_v1_access_proto_msgTypes[19]
+	mi := &file_admin_v1_access_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1299,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[19]
+	mi := &file_admin_v1_access_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1312,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{21}
 }
 
 type ListRevocationsResponse struct {
@@ -1154,7 +1325,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_admin_v1_access_proto_msgTypes[20]
+	mi := &file_admin_v1_access_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1166,7 +1337,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_access_proto_msgTypes[20]
+	mi := &file_admin_v1_access_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1179,7 +1350,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_access_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -1200,29 +1371,43 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"\x03who\x18\x03 \x01(\tR\x03who\x12\x16\n" +
 	"\x06rights\x18\x04 \x03(\tR\x06rights\x12\x18\n" +
 	"\asubject\x18\x05 \x01(\tR\asubject\x12\x12\n" +
-	"\x04role\x18\x06 \x01(\tR\x04role\"$\n" +
+	"\x04role\x18\x06 \x01(\tR\x04role\"<\n" +
 	"\x10ListRulesRequest\x12\x10\n" +
-	"\x03who\x18\x01 \x01(\tR\x03who\"^\n" +
+	"\x03who\x18\x01 \x01(\tR\x03who\x12\x16\n" +
+	"\x06groups\x18\x02 \x03(\tR\x06groups\"^\n" +
 	"\x11ListRulesResponse\x12-\n" +
 	"\x05rules\x18\x01 \x03(\v2\x17.tidewire.admin.v1.RuleR\x05rules\x12\x1a\n" +
 	"\benforced\x18\x02 \x01(\bR\benforced\"=\n" +
 	"\x0eAddRuleRequest\x12+\n" +
-	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\"Z\n" +
+	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\"t\n" +
 	"\x0fAddRuleResponse\x12+\n" +
 	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\x12\x1a\n" +
-	"\benforced\x18\x02 \x01(\bR\benforced\",\n" +
+	"\benforced\x18\x02 \x01(\bR\benforced\x12\x18\n" +
+	"\awarning\x18\x03 \x01(\tR\awarning\",\n" +
 	"\x11RemoveRuleRequest\x12\x17\n" +
 	"\arule_id\x18\x01 \x01(\x04R\x06ruleId\"A\n" +
 	"\x12RemoveRuleResponse\x12+\n" +
-	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\"R\n" +
+	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\"j\n" +
 	"\x0eExplainRequest\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12\x14\n" +
 	"\x05right\x18\x02 \x01(\tR\x05right\x12\x18\n" +
-	"\asubject\x18\x03 \x01(\tR\asubject\"t\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
+	"\x06groups\x18\x04 \x03(\tR\x06groups\"t\n" +
 	"\x0fExplainResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12+\n" +
 	"\x04rule\x18\x02 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\x12\x1a\n" +
-	"\benforced\x18\x03 \x01(\bR\benforced\"\xb7\x01\n" +
+	"\benforced\x18\x03 \x01(\bR\benforced\"\x0f\n" +
+	"\rWhoAmIRequest\"\x8d\x02\n" +
+	"\x0eWhoAmIResponse\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12\x19\n" +
+	"\btoken_id\x18\x03 \x01(\tR\atokenId\x12\x16\n" +
+	"\x06groups\x18\x04 \x03(\tR\x06groups\x12\x14\n" +
+	"\x05roles\x18\x05 \x03(\tR\x05roles\x12;\n" +
+	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\x12-\n" +
+	"\x05rules\x18\a \x03(\v2\x17.tidewire.admin.v1.RuleR\x05rules\x12\x1a\n" +
+	"\benforced\x18\b \x01(\bR\benforced\"\xb7\x01\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03who\x18\x02 \x01(\tR\x03who\x12\x12\n" +
@@ -1265,13 +1450,14 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"revocation\"\x18\n" +
 	"\x16ListRevocationsRequest\"Z\n" +
 	"\x17ListRevocationsResponse\x12?\n" +
-	"\vrevocations\x18\x01 \x03(\v2\x1d.tidewire.admin.v1.RevocationR\vrevocations2\xd7\x06\n" +
+	"\vrevocations\x18\x01 \x03(\v2\x1d.tidewire.admin.v1.RevocationR\vrevocations2\xa6\a\n" +
 	"\rAccessService\x12V\n" +
 	"\tListRules\x12#.tidewire.admin.v1.ListRulesRequest\x1a$.tidewire.admin.v1.ListRulesResponse\x12P\n" +
 	"\aAddRule\x12!.tidewire.admin.v1.AddRuleRequest\x1a\".tidewire.admin.v1.AddRuleResponse\x12Y\n" +
 	"\n" +
 	"RemoveRule\x12$.tidewire.admin.v1.RemoveRuleRequest\x1a%.tidewire.admin.v1.RemoveRuleResponse\x12P\n" +
-	"\aExplain\x12!.tidewire.admin.v1.ExplainRequest\x1a\".tidewire.admin.v1.ExplainResponse\x12\\\n" +
+	"\aExplain\x12!.tidewire.admin.v1.ExplainRequest\x1a\".tidewire.admin.v1.ExplainResponse\x12M\n" +
+	"\x06WhoAmI\x12 .tidewire.admin.v1.WhoAmIRequest\x1a!.tidewire.admin.v1.WhoAmIResponse\x12\\\n" +
 	"\vCreateToken\x12%.tidewire.admin.v1.CreateTokenRequest\x1a&.tidewire.admin.v1.CreateTokenResponse\x12Y\n" +
 	"\n" +
 	"ListTokens\x12$.tidewire.admin.v1.ListTokensRequest\x1a%.tidewire.admin.v1.ListTokensResponse\x12\\\n" +
@@ -1291,7 +1477,7 @@ func file_admin_v1_access_proto_rawDescGZIP() []byte {
 	return file_admin_v1_access_proto_rawDescData
 }
 
-var file_admin_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_admin_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_admin_v1_access_proto_goTypes = []any{
 	(*Rule)(nil),                      // 0: tidewire.admin.v1.Rule
 	(*ListRulesRequest)(nil),          // 1: tidewire.admin.v1.ListRulesRequest
@@ -1302,20 +1488,22 @@ var file_admin_v1_access_proto_goTypes = []any{
 	(*RemoveRuleResponse)(nil),        // 6: tidewire.admin.v1.RemoveRuleResponse
 	(*ExplainRequest)(nil),            // 7: tidewire.admin.v1.ExplainRequest
 	(*ExplainResponse)(nil),           // 8: tidewire.admin.v1.ExplainResponse
-	(*Token)(nil),                     // 9: tidewire.admin.v1.Token
-	(*CreateTokenRequest)(nil),        // 10: tidewire.admin.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 11: tidewire.admin.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),         // 12: tidewire.admin.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 13: tidewire.admin.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),        // 14: tidewire.admin.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 15: tidewire.admin.v1.RevokeTokenResponse
-	(*Revocation)(nil),                // 16: tidewire.admin.v1.Revocation
-	(*RevokeCertificateRequest)(nil),  // 17: tidewire.admin.v1.RevokeCertificateRequest
-	(*RevokeCertificateResponse)(nil), // 18: tidewire.admin.v1.RevokeCertificateResponse
-	(*ListRevocationsRequest)(nil),    // 19: tidewire.admin.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),   // 20: tidewire.admin.v1.ListRevocationsResponse
-	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 22: google.protobuf.Duration
+	(*WhoAmIRequest)(nil),             // 9: tidewire.admin.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),            // 10: tidewire.admin.v1.WhoAmIResponse
+	(*Token)(nil),                     // 11: tidewire.admin.v1.Token
+	(*CreateTokenRequest)(nil),        // 12: tidewire.admin.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 13: tidewire.admin.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),         // 14: tidewire.admin.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 15: tidewire.admin.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),        // 16: tidewire.admin.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 17: tidewire.admin.v1.RevokeTokenResponse
+	(*Revocation)(nil),                // 18: tidewire.admin.v1.Revocation
+	(*RevokeCertificateRequest)(nil),  // 19: tidewire.admin.v1.RevokeCertificateRequest
+	(*RevokeCertificateResponse)(nil), // 20: tidewire.admin.v1.RevokeCertificateResponse
+	(*ListRevocationsRequest)(nil),    // 21: tidewire.admin.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),   // 22: tidewire.admin.v1.ListRevocationsResponse
+	(*timestamppb.Timestamp)(nil),     // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 24: google.protobuf.Duration
 }
 var file_admin_v1_access_proto_depIdxs = []int32{
 	0,  // 0: tidewire.admin.v1.ListRulesResponse.rules:type_name -> tidewire.admin.v1.Rule
@@ -1323,38 +1511,42 @@ var file_admin_v1_access_proto_depIdxs = []int32{
 	0,  // 2: tidewire.admin.v1.AddRuleResponse.rule:type_name -> tidewire.admin.v1.Rule
 	0,  // 3: tidewire.admin.v1.RemoveRuleResponse.rule:type_name -> tidewire.admin.v1.Rule
 	0,  // 4: tidewire.admin.v1.ExplainResponse.rule:type_name -> tidewire.admin.v1.Rule
-	21, // 5: tidewire.admin.v1.Token.create_time:type_name -> google.protobuf.Timestamp
-	21, // 6: tidewire.admin.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
-	22, // 7: tidewire.admin.v1.CreateTokenRequest.lifetime:type_name -> google.protobuf.Duration
-	9,  // 8: tidewire.admin.v1.CreateTokenResponse.token:type_name -> tidewire.admin.v1.Token
-	9,  // 9: tidewire.admin.v1.ListTokensResponse.tokens:type_name -> tidewire.admin.v1.Token
-	9,  // 10: tidewire.admin.v1.RevokeTokenResponse.token:type_name -> tidewire.admin.v1.Token
-	21, // 11: tidewire.admin.v1.Revocation.revoke_time:type_name -> google.protobuf.Timestamp
-	16, // 12: tidewire.admin.v1.RevokeCertificateResponse.revocation:type_name -> tidewire.admin.v1.Revocation
-	16, // 13: tidewire.admin.v1.ListRevocationsResponse.revocations:type_name -> tidewire.admin.v1.Revocation
-	1,  // 14: tidewire.admin.v1.AccessService.ListRules:input_type -> tidewire.admin.v1.ListRulesRequest
-	3,  // 15: tidewire.admin.v1.AccessService.AddRule:input_type -> tidewire.admin.v1.AddRuleRequest
-	5,  // 16: tidewire.admin.v1.AccessService.RemoveRule:input_type -> tidewire.admin.v1.RemoveRuleRequest
-	7,  // 17: tidewire.admin.v1.AccessService.Explain:input_type -> tidewire.admin.v1.ExplainRequest
-	10, // 18: tidewire.admin.v1.AccessService.CreateToken:input_type -> tidewire.admin.v1.CreateTokenRequest
-	12, // 19: tidewire.admin.v1.AccessService.ListTokens:input_type -> tidewire.admin.v1.ListTokensRequest
-	14, // 20: tidewire.admin.v1.AccessService.RevokeToken:input_type -> tidewire.admin.v1.RevokeTokenRequest
-	17, // 21: tidewire.admin.v1.AccessService.RevokeCertificate:input_type -> tidewire.admin.v1.RevokeCertificateRequest
-	19, // 22: tidewire.admin.v1.AccessService.ListRevocations:input_type -> tidewire.admin.v1.ListRevocationsRequest
-	2,  // 23: tidewire.admin.v1.AccessService.ListRules:output_type -> tidewire.admin.v1.ListRulesResponse
-	4,  // 24: tidewire.admin.v1.AccessService.AddRule:output_type -> tidewire.admin.v1.AddRuleResponse
-	6,  // 25: tidewire.admin.v1.AccessService.RemoveRule:output_type -> tidewire.admin.v1.RemoveRuleResponse
-	8,  // 26: tidewire.admin.v1.AccessService.Explain:output_type -> tidewire.admin.v1.ExplainResponse
-	11, // 27: tidewire.admin.v1.AccessService.CreateToken:output_type -> tidewire.admin.v1.CreateTokenResponse
-	13, // 28: tidewire.admin.v1.AccessService.ListTokens:output_type -> tidewire.admin.v1.ListTokensResponse
-	15, // 29: tidewire.admin.v1.AccessService.RevokeToken:output_type -> tidewire.admin.v1.RevokeTokenResponse
-	18, // 30: tidewire.admin.v1.AccessService.RevokeCertificate:output_type -> tidewire.admin.v1.RevokeCertificateResponse
-	20, // 31: tidewire.admin.v1.AccessService.ListRevocations:output_type -> tidewire.admin.v1.ListRevocationsResponse
-	23, // [23:32] is the sub-list for method output_type
-	14, // [14:23] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	23, // 5: tidewire.admin.v1.WhoAmIResponse.expire_time:type_name -> google.protobuf.Timestamp
+	0,  // 6: tidewire.admin.v1.WhoAmIResponse.rules:type_name -> tidewire.admin.v1.Rule
+	23, // 7: tidewire.admin.v1.Token.create_time:type_name -> google.protobuf.Timestamp
+	23, // 8: tidewire.admin.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
+	24, // 9: tidewire.admin.v1.CreateTokenRequest.lifetime:type_name -> google.protobuf.Duration
+	11, // 10: tidewire.admin.v1.CreateTokenResponse.token:type_name -> tidewire.admin.v1.Token
+	11, // 11: tidewire.admin.v1.ListTokensResponse.tokens:type_name -> tidewire.admin.v1.Token
+	11, // 12: tidewire.admin.v1.RevokeTokenResponse.token:type_name -> tidewire.admin.v1.Token
+	23, // 13: tidewire.admin.v1.Revocation.revoke_time:type_name -> google.protobuf.Timestamp
+	18, // 14: tidewire.admin.v1.RevokeCertificateResponse.revocation:type_name -> tidewire.admin.v1.Revocation
+	18, // 15: tidewire.admin.v1.ListRevocationsResponse.revocations:type_name -> tidewire.admin.v1.Revocation
+	1,  // 16: tidewire.admin.v1.AccessService.ListRules:input_type -> tidewire.admin.v1.ListRulesRequest
+	3,  // 17: tidewire.admin.v1.AccessService.AddRule:input_type -> tidewire.admin.v1.AddRuleRequest
+	5,  // 18: tidewire.admin.v1.AccessService.RemoveRule:input_type -> tidewire.admin.v1.RemoveRuleRequest
+	7,  // 19: tidewire.admin.v1.AccessService.Explain:input_type -> tidewire.admin.v1.ExplainRequest
+	9,  // 20: tidewire.admin.v1.AccessService.WhoAmI:input_type -> tidewire.admin.v1.WhoAmIRequest
+	12, // 21: tidewire.admin.v1.AccessService.CreateToken:input_type -> tidewire.admin.v1.CreateTokenRequest
+	14, // 22: tidewire.admin.v1.AccessService.ListTokens:input_type -> tidewire.admin.v1.ListTokensRequest
+	16, // 23: tidewire.admin.v1.AccessService.RevokeToken:input_type -> tidewire.admin.v1.RevokeTokenRequest
+	19, // 24: tidewire.admin.v1.AccessService.RevokeCertificate:input_type -> tidewire.admin.v1.RevokeCertificateRequest
+	21, // 25: tidewire.admin.v1.AccessService.ListRevocations:input_type -> tidewire.admin.v1.ListRevocationsRequest
+	2,  // 26: tidewire.admin.v1.AccessService.ListRules:output_type -> tidewire.admin.v1.ListRulesResponse
+	4,  // 27: tidewire.admin.v1.AccessService.AddRule:output_type -> tidewire.admin.v1.AddRuleResponse
+	6,  // 28: tidewire.admin.v1.AccessService.RemoveRule:output_type -> tidewire.admin.v1.RemoveRuleResponse
+	8,  // 29: tidewire.admin.v1.AccessService.Explain:output_type -> tidewire.admin.v1.ExplainResponse
+	10, // 30: tidewire.admin.v1.AccessService.WhoAmI:output_type -> tidewire.admin.v1.WhoAmIResponse
+	13, // 31: tidewire.admin.v1.AccessService.CreateToken:output_type -> tidewire.admin.v1.CreateTokenResponse
+	15, // 32: tidewire.admin.v1.AccessService.ListTokens:output_type -> tidewire.admin.v1.ListTokensResponse
+	17, // 33: tidewire.admin.v1.AccessService.RevokeToken:output_type -> tidewire.admin.v1.RevokeTokenResponse
+	20, // 34: tidewire.admin.v1.AccessService.RevokeCertificate:output_type -> tidewire.admin.v1.RevokeCertificateResponse
+	22, // 35: tidewire.admin.v1.AccessService.ListRevocations:output_type -> tidewire.admin.v1.ListRevocationsResponse
+	26, // [26:36] is the sub-list for method output_type
+	16, // [16:26] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_access_proto_init() }
@@ -1368,7 +1560,7 @@ func file_admin_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_access_proto_rawDesc), len(file_admin_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

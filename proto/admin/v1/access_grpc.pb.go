@@ -23,6 +23,7 @@ const (
 	AccessService_AddRule_FullMethodName           = "/tidewire.admin.v1.AccessService/AddRule"
 	AccessService_RemoveRule_FullMethodName        = "/tidewire.admin.v1.AccessService/RemoveRule"
 	AccessService_Explain_FullMethodName           = "/tidewire.admin.v1.AccessService/Explain"
+	AccessService_WhoAmI_FullMethodName            = "/tidewire.admin.v1.AccessService/WhoAmI"
 	AccessService_CreateToken_FullMethodName       = "/tidewire.admin.v1.AccessService/CreateToken"
 	AccessService_ListTokens_FullMethodName        = "/tidewire.admin.v1.AccessService/ListTokens"
 	AccessService_RevokeToken_FullMethodName       = "/tidewire.admin.v1.AccessService/RevokeToken"
@@ -47,6 +48,8 @@ type AccessServiceClient interface {
 	RemoveRule(ctx context.Context, in *RemoveRuleRequest, opts ...grpc.CallOption) (*RemoveRuleResponse, error)
 	// Explain returns whether the ACLs allow something, and the ACL that decides.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
+	// WhoAmI returns who the node takes the caller for, and the ACLs that apply to it. It needs no permission.
+	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 	// CreateToken makes a token. Only this call returns the secret, because the cluster stores a hash of it.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
 	// ListTokens returns the tokens, ordered from the oldest to the newest, without their secrets.
@@ -102,6 +105,16 @@ func (c *accessServiceClient) Explain(ctx context.Context, in *ExplainRequest, o
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ExplainResponse)
 	err := c.cc.Invoke(ctx, AccessService_Explain_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WhoAmIResponse)
+	err := c.cc.Invoke(ctx, AccessService_WhoAmI_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -175,6 +188,8 @@ type AccessServiceServer interface {
 	RemoveRule(context.Context, *RemoveRuleRequest) (*RemoveRuleResponse, error)
 	// Explain returns whether the ACLs allow something, and the ACL that decides.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
+	// WhoAmI returns who the node takes the caller for, and the ACLs that apply to it. It needs no permission.
+	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	// CreateToken makes a token. Only this call returns the secret, because the cluster stores a hash of it.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)
 	// ListTokens returns the tokens, ordered from the oldest to the newest, without their secrets.
@@ -207,6 +222,9 @@ func (UnimplementedAccessServiceServer) RemoveRule(context.Context, *RemoveRuleR
 }
 func (UnimplementedAccessServiceServer) Explain(context.Context, *ExplainRequest) (*ExplainResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Explain not implemented")
+}
+func (UnimplementedAccessServiceServer) WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method WhoAmI not implemented")
 }
 func (UnimplementedAccessServiceServer) CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateToken not implemented")
@@ -312,6 +330,24 @@ func _AccessService_Explain_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AccessServiceServer).Explain(ctx, req.(*ExplainRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessService_WhoAmI_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WhoAmIRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).WhoAmI(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_WhoAmI_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).WhoAmI(ctx, req.(*WhoAmIRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -428,6 +464,10 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Explain",
 			Handler:    _AccessService_Explain_Handler,
+		},
+		{
+			MethodName: "WhoAmI",
+			Handler:    _AccessService_WhoAmI_Handler,
 		},
 		{
 			MethodName: "CreateToken",

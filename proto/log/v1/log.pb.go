@@ -1091,7 +1091,10 @@ type ConsumeStreamRequest struct {
 	PositionsInterval *durationpb.Duration `protobuf:"bytes,9,opt,name=positions_interval,json=positionsInterval,proto3" json:"positions_interval,omitempty"`
 	// Further filters of a consumer or a queue. All members must give the same filters, in any order. Only in the first request. A node before
 	// 0.2.0 ignores them.
-	MoreFilters   []string `protobuf:"bytes,10,rep,name=more_filters,json=moreFilters,proto3" json:"more_filters,omitempty"`
+	MoreFilters []string `protobuf:"bytes,10,rep,name=more_filters,json=moreFilters,proto3" json:"more_filters,omitempty"`
+	// A new JWT of an issuer, for the same name and groups. The call then lasts until this one expires. If the node refuses it, the call ends.
+	// Only in later requests.
+	Token         string `protobuf:"bytes,11,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1194,6 +1197,13 @@ func (x *ConsumeStreamRequest) GetMoreFilters() []string {
 		return x.MoreFilters
 	}
 	return nil
+}
+
+func (x *ConsumeStreamRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
 }
 
 // QueueSettings belong to a queue, and not to a client. An existing queue keeps the settings that are absent, 0 or empty here.
@@ -2544,7 +2554,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\bdelivery\x18\x05 \x01(\x04R\bdelivery\x129\n" +
 	"\n" +
 	"valid_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tvalidTime\x12H\n" +
-	"\x12stream_create_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x10streamCreateTime\"\xc6\x03\n" +
+	"\x12stream_create_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x10streamCreateTime\"\xdc\x03\n" +
 	"\x14ConsumeStreamRequest\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12,\n" +
 	"\x05start\x18\x02 \x01(\v2\x16.tidewire.log.v1.StartR\x05start\x127\n" +
@@ -2556,7 +2566,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\aanswers\x18\b \x03(\v2\x17.tidewire.log.v1.AnswerR\aanswers\x12H\n" +
 	"\x12positions_interval\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11positionsInterval\x12!\n" +
 	"\fmore_filters\x18\n" +
-	" \x03(\tR\vmoreFilters\"\xc2\x01\n" +
+	" \x03(\tR\vmoreFilters\x12\x14\n" +
+	"\x05token\x18\v \x01(\tR\x05token\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
