@@ -1,5 +1,8 @@
 // Package auth decides what clients may do. It does no I/O, because the node calls it for every publish and read.
 //
+// A principal is the name of a client, followed by the groups that its issuer gives it, with commas between them:
+// "corp:ann,corp:group:web". No name has a comma. A group is a role whose members the rules do not list.
+//
 // Each operation that shows or changes data calls an Authorizer once, with the identity of the session and the resource.
 package auth
 
@@ -14,14 +17,16 @@ import (
 // Identity identifies the client of a session. It stays the same for the whole session.
 type Identity struct {
 	Name   string // empty for an anonymous client
-	Method string // how the node verified the identity: "none", "certificate" or "token"
+	Method string // how the node verified the identity: "none", "certificate", "token" or MethodOIDC
 	Token  string // id of the token, if that is the method
 	Node   bool   // the certificate belongs to a node of the cluster, which may do nothing that clients do
-	// Expires is when the certificate expires, if that is the method. Then the node ends the connection.
+	// Expires is when the certificate or the JWT expires, if that is the method. Then the node ends the connection.
 	Expires time.Time
 	Remote  netip.AddrPort
 	// Key is the id of the key in the certificate that the client has shown (creds.KeyID), also beside a token. Revocations name it.
 	Key string `json:",omitempty"`
+	// WithGroups is the principal, if a JWT has groups. It is one string, so that identities stay comparable.
+	WithGroups string `json:",omitempty"`
 }
 
 // String returns the name, or the address of an anonymous client.

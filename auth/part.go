@@ -25,7 +25,7 @@ type part struct {
 // parts are the parts of a policy that are in use.
 type parts struct {
 	mu sync.Mutex
-	of map[string]*part // by the name of the client
+	of map[string]*part // by principal
 }
 
 // partModel is the model for Casbin. meets compares rights and subjects, as wildcards need more than its own functions. at is the place of a

@@ -6,7 +6,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Policy decides by rules. It never changes, and is safe for concurrent use.
+// Policy decides by rules. It never changes, and is safe for concurrent use. In its methods, who is a principal.
 type Policy struct {
 	Version uint64
 	all     []Rule

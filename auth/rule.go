@@ -58,6 +58,11 @@ func (r *Rule) String() string {
 	return fmt.Sprintf("%s %s %s %s", r.Effect, r.Who, JoinRights(r.Rights), r.Subject)
 }
 
+// DeniesAll reports whether the rule denies every right on every subject. That shuts out the holder of a JWT.
+func (r *Rule) DeniesAll() bool {
+	return r.Effect == Deny && r.Subject == ">" && slices.Contains(r.Rights, RightAdmin)
+}
+
 // JoinRights returns the rights with commas between them.
 func JoinRights(rights []Right) string {
 	names := make([]string, len(rights))
@@ -150,7 +155,7 @@ func checkSpelling(name string) error {
 	case strings.Contains(name, "*"):
 		return fmt.Errorf("%q cannot be a name: * stands for every client only if it is alone; to give a permission to several clients, give it to a role", name)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == ',' || r == 0x7f }):
-		return fmt.Errorf("%q cannot be a name: it has spaces, commas or control characters", name)
+		return fmt.Errorf("%q cannot be a name: it has spaces, commas or control characters%s", name, escapeAdvice(name))
 	}
 	return nil
 }
@@ -189,10 +194,13 @@ func rolesIn(rules []Rule) roles {
 	return all
 }
 
-// of returns who, Everyone and all roles of who, also the roles of its roles.
+// of returns the names in the principal who, Everyone and all their roles, also the roles of these roles.
 func (all roles) of(who string) []string {
-	names := []string{who}
-	seen := map[string]bool{who: true, Everyone: true}
+	names := strings.Split(who, betweenNames)
+	seen := map[string]bool{Everyone: true}
+	for _, name := range names {
+		seen[name] = true
+	}
 	for i := 0; i < len(names); i++ {
 		for _, role := range all[names[i]] {
 			if !seen[role] {
@@ -207,11 +215,12 @@ func (all roles) of(who string) []string {
 	return names
 }
 
-// Concerning returns the rules that concern a client or role, in their order: its own, those of its roles, and those for Everyone.
+// Concerning returns the rules that concern a principal or role, in their order: its own, those of its roles, and those for Everyone.
 func Concerning(rules []Rule, who string) (found []Rule) {
 	names := rolesIn(rules).of(who)
+	slices.Sort(names)
 	for _, r := range rules {
-		if slices.Contains(names, r.Who) {
+		if _, concerns := slices.BinarySearch(names, r.Who); concerns {
 			found = append(found, r)
 		}
 	}
@@ -233,7 +242,12 @@ func Administered(rules []Rule) bool {
 	return false
 }
 
-// Administers reports whether a client of that name may change the rules.
+// AdministeredLocally is Administered for the names that the cluster's own certificates and tokens can have.
+func AdministeredLocally(rules []Rule) bool {
+	return slices.ContainsFunc(Administrators(rules), func(name string) bool { return name == Everyone || creds.ValidName(name) == nil })
+}
+
+// Administers reports whether a principal may change the rules.
 func Administers(rules []Rule, who string) bool { return administrators(rules).has(who) }
 
 // Administrators returns the names with which a client may change the rules, sorted. Some may be roles, which are names like those of

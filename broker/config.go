@@ -2,11 +2,15 @@ package broker
 
 import (
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/node"
 )
 
 // Config sets up a node. A zero field means its default. For the fields, follow the link to env.Config.
 type Config env.Config
+
+// Issuer is an OIDC issuer in Config.Issuers.
+type Issuer = issuers.Config
 
 // WithDefaults returns c with its zero fields set to their defaults.
 func (c Config) WithDefaults() Config { return Config(env.Config(c).WithDefaults()) }

@@ -152,7 +152,10 @@ func (a *Access) lockout(cmd *command) error {
 		return &AccessError{with + " nobody could change the ACLs any more: " + why, ErrLockout}
 	case cmd.By != "" && !auth.Administers(a.Rules, cmd.By):
 		return &AccessError{fmt.Sprintf("%s you, %s, could not change the ACLs any more: let another administrator make the change, which proves that there is one",
-			with, cmd.By), ErrLockout}
+			with, auth.NameIn(cmd.By)), ErrLockout}
+	case cmd.ByIssuer && !auth.AdministeredLocally(a.Rules):
+		return &AccessError{with + " only the users of issuers could change the ACLs: keep an administrator for whom `tidewire cert client` " +
+			"can make a certificate, for the day on which the issuer is down", ErrLockout}
 	}
 	return nil
 }
@@ -212,6 +215,11 @@ func (a *Access) revokeToken(cmd *command) (r result, changed bool) {
 
 // By names the client that changes the rules. The change is refused if that client could not change the rules afterwards.
 func By(name string) Option { return func(c *command) { c.By = name } }
+
+// ByIssuer is By for the holder of a JWT. The change is also refused if it leaves no administrator who needs no issuer.
+func ByIssuer(principal string) Option {
+	return func(c *command) { c.By, c.ByIssuer = principal, true }
+}
 
 // AddRules adds rules, whose ids are ignored, and returns them with their new ids. A rule that already exists keeps its id, so the call
 // can be repeated. Either all rules are added or none.

@@ -82,6 +82,8 @@ const (
 	FormatLarge = FormatUpgrade // large batches, and Stream.RecordLimit
 
 	FormatStandby = FormatUpgrade // standby and read-only streams, forks, reports of mirrors, and fences in partitions
+
+	FormatIssuers = FormatUpgrade // identities with groups
 )
 
 // FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
@@ -138,6 +140,9 @@ func (c *command) format() int {
 	}
 	if c.Revoke != nil || slices.ContainsFunc(c.Rules, func(r auth.Rule) bool { return len(r.Filters()) > 1 }) {
 		format = max(format, FormatTeams)
+	}
+	if c.ByIssuer {
+		format = max(format, FormatIssuers)
 	}
 	if len(c.Down) > 0 {
 		format = max(format, formatDown)

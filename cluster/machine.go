@@ -99,10 +99,11 @@ type command struct {
 	Proposal string `json:"proposal,omitempty"` // lets the proposing node recognize its command
 
 	// Since format 5.
-	Rules    []auth.Rule `json:"rules,omitempty"`    // to add; those to remove have only an ID
-	Token    *Token      `json:"token,omitempty"`    // to add; the one to revoke has only an ID
-	Lifetime int64       `json:"lifetime,omitempty"` // of the token, in ms from Now
-	By       string      `json:"by,omitempty"`       // the client that changes rules, if it must be able to change them afterwards too
+	Rules    []auth.Rule `json:"rules,omitempty"`     // to add; those to remove have only an ID
+	Token    *Token      `json:"token,omitempty"`     // to add; the one to revoke has only an ID
+	Lifetime int64       `json:"lifetime,omitempty"`  // of the token, in ms from Now
+	By       string      `json:"by,omitempty"`        // the client that changes rules, if it must be able to change them afterwards too
+	ByIssuer bool        `json:"by_issuer,omitempty"` // By is the principal of a JWT
 
 	// Since format 7.
 	On     bool     `json:"on,omitempty"`

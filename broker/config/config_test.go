@@ -38,7 +38,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("%s would not be read: others use that name", s.Env())
 		}
 		flags[s.Flag()], envs[s.Env()] = s.Key, s.Key
-		if s.Doc == "" || s.Kind != Text && s.Kind != Bool && s.Kind != Ratio && s.Min >= s.Max {
+		if s.Doc == "" || s.Kind != Text && s.Kind != Bool && s.Kind != Ratio && s.Kind != List && s.Min >= s.Max {
 			t.Errorf("%s lacks its document or range", s.Key)
 		}
 		if p := s.set(new(Config), value{s.Example, "here"}); (s.Default == "") != (s.Example == "") || s.Example != "" && p != nil {
@@ -354,7 +354,11 @@ func TestRatioAndNone(t *testing.T) {
 	}
 	for i := range table {
 		s, c := &table[i], new(Config)
-		if p := s.set(c, value{"none", "here"}); s.None && (p != nil || s.Kind != Text && s.text(c) != "none" || s.Kind == Text && s.text(c) != "") {
+		want := "none"
+		if s.Kind == Text || s.Kind == List {
+			want = ""
+		}
+		if p := s.set(c, value{"none", "here"}); s.None && (p != nil || s.text(c) != want) {
 			t.Errorf("%s: none came to %q: %v", s.Key, s.text(c), p)
 		}
 	}
@@ -369,7 +373,9 @@ func TestSecretsAreNotShown(t *testing.T) {
 
 // Any bytes: no panic, and what is accepted is within its range.
 func FuzzFile(f *testing.F) {
-	for _, s := range []string{"", "dev: true\n", "limits:\n  max-requests: 5\n", "a: &x [*x]\n", "a: |\n  b\n", "? a\n: b\n", "%YAML 1.2\n---\n{}", "a: !!x\n", "{a: [}", "\t", "- - -", "<<: *a"} {
+	for _, s := range []string{"", "dev: true\n", "limits:\n  max-requests: 5\n", "a: &x [*x]\n", "a: |\n  b\n", "? a\n: b\n", "%YAML 1.2\n---\n{}", "a: !!x\n", "{a: [}", "\t", "- - -", "<<: *a",
+		twoIssuers, "auth.issuers: " + issuersExample, "auth.issuers: '" + issuersExample + "'", "auth: {issuers: {prefix: a}}",
+		`auth.issuers: [{ca: ~, scopes: [], audience: ["<\u2028\"", ~, [a]], *a: b}, x, ]`} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -378,10 +384,18 @@ func FuzzFile(f *testing.F) {
 			s := find(key)
 			var c Config
 			if p := s.set(&c, v); p != nil {
+				problems = append(problems, p...)
 				continue
 			}
-			if p := s.set(new(Config), value{s.text(&c), "again"}); p != nil {
+			if s.text(&c) == "" { // not set
+				continue
+			}
+			var again Config
+			if p := s.set(&again, value{s.text(&c), "again"}); p != nil {
 				t.Errorf("%s: %q is accepted, and what it came to is not: %v", key, v.Text, p)
+			}
+			if !reflect.DeepEqual(again.Issuers, c.Issuers) {
+				t.Errorf("%q came to %q, and then to %q", v.Text, c.Issuers, again.Issuers)
 			}
 		}
 		for _, p := range problems {

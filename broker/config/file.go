@@ -83,12 +83,16 @@ func parse(name string, b []byte) (_ map[string]value, problems Problems) {
 // reader collects the settings and problems of a document.
 type reader struct {
 	name     string
+	inline   bool // the document is one value, so name is the place of all its parts
 	values   map[string]value
 	problems Problems
 }
 
 func (r *reader) at(n ast.Node) string {
-	if t := n.GetToken(); t != nil && t.Position != nil {
+	if pairs, _ := pairsOf(n); len(pairs) > 0 && n.GetToken().Value == ":" { // a mapping without braces begins at its first key
+		n = pairs[0].Key
+	}
+	if t := n.GetToken(); t != nil && t.Position != nil && !r.inline {
 		return fmt.Sprintf("%s:%d:%d", r.name, t.Position.Line, t.Position.Column)
 	}
 	return r.name
@@ -96,15 +100,11 @@ func (r *reader) at(n ast.Node) string {
 
 // mapping reads the settings below prefix, which is "" or ends with a dot.
 func (r *reader) mapping(prefix string, n ast.Node) {
-	switch n := n.(type) {
-	case *ast.MappingNode:
-		for _, pair := range n.Values {
-			r.pair(prefix, pair)
-		}
-	case *ast.MappingValueNode:
-		r.pair(prefix, n)
-	case *ast.NullNode:
-	default:
+	pairs, ok := pairsOf(n)
+	for _, pair := range pairs {
+		r.pair(prefix, pair)
+	}
+	if _, null := n.(*ast.NullNode); !ok && !null {
 		what := "the file"
 		if prefix != "" {
 			what = strings.TrimSuffix(prefix, ".")
@@ -137,12 +137,14 @@ func (r *reader) pair(prefix string, pair *ast.MappingValueNode) {
 		r.problems.add(idUnknown, where, "%s", say)
 		return
 	}
-	text, ok := yamlfile.Scalar(pair.Value)
-	if n, null := pair.Value.(*ast.NullNode); null {
-		ok = true // null means not set
-		if s.Path && n.GetToken().Value == "~" {
-			text = "~" // YAML's null, but for a path the user means the home directory
+	text, ok := scalar(pair.Value, s.Path)
+	if !ok && s.Kind == List {
+		before := len(r.problems)
+		list := r.issuers(pair.Value)
+		if len(r.problems) > before {
+			return
 		}
+		text, ok = cmp.Or(issuersText(list), "[]"), true
 	}
 	if !ok {
 		r.problems.add(idType, r.at(pair.Value), "%s is %s, but must be a single value: %s", key, yamlfile.Describe(pair.Value), s.Kind)
@@ -153,6 +155,28 @@ func (r *reader) pair(prefix string, pair *ast.MappingValueNode) {
 		return
 	}
 	r.values[key] = value{text, where}
+}
+
+// pairsOf returns the pairs of n, and whether it is a mapping.
+func pairsOf(n ast.Node) ([]*ast.MappingValueNode, bool) {
+	switch n := n.(type) {
+	case *ast.MappingNode:
+		return n.Values, true
+	case *ast.MappingValueNode:
+		return []*ast.MappingValueNode{n}, true
+	}
+	return nil, false
+}
+
+// scalar returns the text of n, and whether it is a single value. The text of null is empty, which means not set.
+func scalar(n ast.Node, path bool) (string, bool) {
+	if _, null := n.(*ast.NullNode); !null {
+		return yamlfile.Scalar(n)
+	}
+	if path && n.GetToken().Value == "~" {
+		return "~", true // YAML's null, but for a path the user means the home directory
+	}
+	return "", true
 }
 
 // sectionOf reports whether key is a section, which means that some settings begin with it.

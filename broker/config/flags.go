@@ -22,7 +22,7 @@ func (g *given) Set(s string) error {
 }
 
 func (g *given) Type() string {
-	return map[Kind]string{Text: "TEXT", Bool: "bool", Count: "COUNT", Bytes: "BYTES", Duration: "DURATION", Ratio: "RATIO"}[g.setting.Kind]
+	return map[Kind]string{Text: "TEXT", Bool: "bool", Count: "COUNT", Bytes: "BYTES", Duration: "DURATION", Ratio: "RATIO", List: "LIST"}[g.setting.Kind]
 }
 
 // AddFlags adds a flag to fs for each setting, except those in except. Secrets have no flag, because every user of a machine can

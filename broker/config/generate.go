@@ -52,7 +52,15 @@ func Example() string {
 		if s.Kind == Text {
 			value = cmp.Or(value, `""`)
 		}
-		fmt.Fprintf(&b, "#%s# %s (%s)\n#%s%s: %s\n", indent, s.doc(), strings.Join(about, "; "), indent, name, value)
+		fmt.Fprintf(&b, "#%s# %s (%s)\n", indent, s.doc(), strings.Join(about, "; "))
+		if s.Kind == List {
+			value = "[]"
+			fmt.Fprintf(&b, "#%s# For example: %s\n", indent, issuersExample)
+			for _, k := range issuerKeys {
+				fmt.Fprintf(&b, "#%s#   %s: %s (%s)\n", indent, k.name, k.doc, k.defaultText("default "))
+			}
+		}
+		fmt.Fprintf(&b, "#%s%s: %s\n", indent, name, value)
 	}
 	return b.String()
 }
@@ -83,6 +91,8 @@ func Schema() string {
 			if s.None {
 				p["pattern"] = p["pattern"].(string) + "|^none$"
 			}
+		case List:
+			p["type"], p["items"], p["default"] = "array", issuerSchema(), []any{}
 		case Ratio:
 			p["type"], p["minimum"], p["maximum"] = "number", 0, 1
 			delete(p, "default")
@@ -164,6 +174,28 @@ Under systemd, use ` + "`Type=notify-reload`" + ` or ` + "`Type=notify`" + `: th
 |---|---|---|---|---|
 `
 
+const referenceIssuers = `
+## Issuers
+
+` + "`auth.issuers`" + ` is a list, also if it has one issuer:
+
+` + "```yaml" + `
+auth:
+  issuers:
+    - prefix: corp
+      url: https://login.example.org
+      audience: tidewire
+` + "```" + `
+
+The variable and the flag take the same list as one line of YAML or JSON. They replace the list of the file, and ` + "`[]`" + ` or ` + "`none`" + `
+clears it:
+
+    TIDEWIRE_AUTH_ISSUERS='` + issuersExample + `'
+
+| key | default | meaning |
+|---|---|---|
+`
+
 // Reference returns the text of docs/reference/configuration.md.
 func Reference() string {
 	var b strings.Builder
@@ -183,6 +215,10 @@ func Reference() string {
 			doc += " Never shown."
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", s.Key, what, def, s.appliedBy(), doc)
+	}
+	b.WriteString(referenceIssuers)
+	for _, k := range issuerKeys {
+		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", k.name, k.defaultText(""), k.doc)
 	}
 	return b.String()
 }

@@ -98,7 +98,7 @@ func Load(o Options) (*Loaded, error) {
 			if v, ok := values[s.Key]; ok {
 				scratch := c
 				if p := s.set(&scratch, v); p != nil {
-					problems = append(problems, p)
+					problems = append(problems, p...)
 					delete(values, s.Key)
 				}
 			}
@@ -113,7 +113,7 @@ func Load(o Options) (*Loaded, error) {
 		s := &table[i]
 		if v, ok := merged.Get(s.Key).(value); ok {
 			if p := s.set(&l.Config, v); p != nil {
-				problems = append(problems, p) // from o.Defaults, which the loop above does not check
+				problems = append(problems, p...) // from o.Defaults, which the loop above does not check
 			}
 			l.origins[s.Key] = v.Origin
 		}
@@ -225,7 +225,7 @@ func each(err error) []error {
 }
 
 // others matches variables that begin like settings but belong to clients, the command line or tests.
-var others = regexp.MustCompile(`^TIDEWIRE_(SERVER|CONTEXT|CONFIG|FIGURES|SEED|KEEP|KILLS|POWER_CUTS|RECORDS|FAULTS|NODES|PAIRS|PAUSE_SECONDS|TEST_.*|CLIENT_.*)$`)
+var others = regexp.MustCompile(`^TIDEWIRE_(SERVER|CONTEXT|CA|CONFIG|FIGURES|SEED|KEEP|KILLS|POWER_CUTS|RECORDS|FAULTS|NODES|PAIRS|PAUSE_SECONDS|TEST_.*|CLIENT_.*)$`)
 
 // service matches the variables that Kubernetes sets for a Service whose name begins with tidewire.
 var service = regexp.MustCompile(`^TIDEWIRE_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)

@@ -23,6 +23,7 @@ const (
 	Bytes    Kind = "bytes"
 	Duration Kind = "duration"
 	Ratio    Kind = "above 0 to 1"
+	List     Kind = "list" // of issuers
 )
 
 // Config is the whole configuration of a node's process.
@@ -42,7 +43,7 @@ type Setting struct {
 	OneOf []string
 	// Path marks a Text that names a file or directory on this machine.
 	Path bool
-	// None allows the word none. For a Count or Bytes it stands for -1, which means no limit; for a Text or Duration it is the zero value.
+	// None allows the word none. For a Count or Bytes it stands for -1, which means no limit; for other kinds it is the zero value.
 	None bool
 	// Doc describes the setting, without a final period. The first sentence is also the help of the flag.
 	Doc string
@@ -127,6 +128,9 @@ var table = finish([]Setting{
 	{Key: "cluster.max-format", Kind: Count, Max: 1 << 16, field: func(c *Config) any { return &c.MaxFormat },
 		Doc: "newest data format `N` that the cluster may use, 0 for no limit. It keeps a rollback possible after an upgrade: " +
 			"features that need a newer format are refused while any node has this setting"},
+
+	{Key: issuersKey, Kind: List, None: true, field: func(c *Config) any { return &c.Issuers },
+		Doc: "`LIST` of OIDC issuers whose tokens the node accepts, in YAML or JSON. They need certificates. " + sameEverywhere},
 
 	{Key: "probation.off", Kind: Bool, field: func(c *Config) any { return &c.ProbationOff },
 		Doc: "let a node that hangs or stalls keep leading. It then loses its partitions only when its connections or writes time out. Give all nodes the same value"},
@@ -271,7 +275,7 @@ func finish(settings []Setting) []Setting {
 		if name := s.brokerField(); name != "" {
 			s.Reloadable = broker.Reloadable(name)
 		}
-		if s.Kind == Text || s.Kind == Bool || s.Kind == Ratio {
+		if s.Kind == Text || s.Kind == Bool || s.Kind == Ratio || s.Kind == List {
 			continue
 		}
 		if s.Max == 0 {
@@ -344,6 +348,8 @@ func (s *Setting) text(c *Config) string {
 	switch p := s.field(c).(type) {
 	case *string:
 		return *p
+	case *[]broker.Issuer:
+		return issuersText(*p)
 	case *float64:
 		return strconv.FormatFloat(*p, 'g', -1, 64)
 	case *bool:
@@ -386,7 +392,7 @@ func (s *Setting) Range() string {
 	switch s.Kind {
 	case Text:
 		return strings.Join(s.OneOf, ", ")
-	case Bool, Ratio:
+	case Bool, Ratio, List:
 		return ""
 	}
 	if s.None {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/spelling"
 	"github.com/tidewire/tidewire/internal/units"
@@ -20,16 +21,16 @@ type value struct {
 }
 
 // set parses v and stores it in c. A problem names the value and says which values are allowed.
-func (s *Setting) set(c *Config, v value) *Problem {
+func (s *Setting) set(c *Config, v value) Problems {
 	shown := units.Quoted(v.Text)
 	if s.Secret {
 		shown = "its value"
 	}
-	bad := func(id explain.ID, format string, args ...any) *Problem {
-		return &Problem{ID: id, Where: v.Origin, What: s.Key + ": " + fmt.Sprintf(format, args...)}
+	bad := func(id explain.ID, format string, args ...any) Problems {
+		return Problems{{ID: id, Where: v.Origin, What: s.Key + ": " + fmt.Sprintf(format, args...)}}
 	}
 	// unread reports a value that cannot be parsed. todo says what to give instead, unless err has better advice.
-	unread := func(err error, todo string) *Problem {
+	unread := func(err error, todo string) Problems {
 		e, _ := errors.AsType[*ValueError](err) // units.go returns no other errors
 		if e.Todo != "" {
 			todo = e.Todo
@@ -61,6 +62,12 @@ func (s *Setting) set(c *Config, v value) *Problem {
 		}
 		*s.field(c).(*string) = text
 		return nil
+	case List:
+		list, problems := parseIssuers(v)
+		if problems == nil {
+			*s.field(c).(*[]broker.Issuer) = list
+		}
+		return problems
 	case Bool:
 		b, ok := ParseBool(v.Text)
 		if !ok {
@@ -107,11 +114,13 @@ func (s *Setting) set(c *Config, v value) *Problem {
 	return nil
 }
 
-// put sets a Count, Bytes or Duration to n. It sets a Text to the empty string, whatever n is.
+// put sets a Count, Bytes or Duration to n. It empties a Text or List, whatever n is.
 func (s *Setting) put(c *Config, n int64) {
 	switch p := s.field(c).(type) {
 	case *string:
 		*p = ""
+	case *[]broker.Issuer:
+		*p = nil
 	case *int:
 		*p = int(n)
 	case *int64:

@@ -62,11 +62,13 @@ func (c *Console) allCalls() map[string]call {
 // session tells the page who the user is, what the console may do, and which cluster this is.
 type session struct {
 	Who      string `json:"who"`    // empty in a node without certificates
-	Method   string `json:"method"` // none, certificate or token
+	Method   string `json:"method"` // none, certificate, token or oidc
 	Writable bool   `json:"writable"`
 	Server   string `json:"server"`
 	Node     uint64 `json:"node"`
 	Version  string `json:"version"`
+
+	Groups []string `json:"groups"` // that an issuer gives the user
 
 	Cluster       string            `json:"cluster"`
 	Mirrors       *diagnose.Mirrors `json:"mirrors"`       // nil: no stream is a mirror or read-only
@@ -80,7 +82,7 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	}
 	id, settings, mirrors := calls.Caller(ctx), c.node.Settings(), admin.Mirrors(ctx, c.admin)
 	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version,
-		Cluster: settings.Cluster, Mirrors: mirrors, MirrorTrouble: mirrors.Trouble(time.Now())}, nil
+		Groups: id.Groups(), Cluster: settings.Cluster, Mirrors: mirrors, MirrorTrouble: mirrors.Trouble(time.Now())}, nil
 }
 
 // mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing, so it is allowed.

@@ -6,6 +6,8 @@
 // Everybody may get the files, which are the same in every node. Each call goes through admin.Server.Intercept, so the node identifies,
 // authorizes and audits it like a call over gRPC. Before that, guard.go refuses the requests that other sites make a browser send.
 //
+// The page itself gets the tokens of an OIDC issuer, as a public client (ui/src/credentials.js). The node keeps no sessions.
+//
 // The calls belong to the page and change with it. Programs use gRPC.
 //
 // The sources of the page are in ui. `make console` builds dist from them, which is committed, so that Go alone builds the binary.
@@ -42,6 +44,9 @@ type Settings struct {
 	Hosts    []string // names under which a node without certificates serves it, in addition to IP addresses and localhost
 	Server   string   // address of the node for clients, for the command lines that the console shows
 	Cluster  string   // name of the cluster, for people
+
+	// TokenEndpoints are the URLs at which the page may ask OIDC issuers for tokens.
+	TokenEndpoints []string
 }
 
 // Console implements web.Console.
@@ -59,17 +64,12 @@ func NewInside(node fullNode, api *admin.Server, log *logapi.Service) *Console {
 	return c
 }
 
-// policy lets the page load only from its own node, run no inline script, and turn no string into HTML.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
-
 // Serve implements web.Console.
 func (c *Console) Serve(conn net.Conn, w http.ResponseWriter, r *http.Request) {
-	h := w.Header()
-	h.Set("Content-Security-Policy", policy)
+	h, settings := w.Header(), c.node.Settings()
+	h.Set("Content-Security-Policy", policy(settings.TokenEndpoints))
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
-	settings := c.node.Settings()
 	path := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, web.ConsolePath), "/")
 	name, isCall := strings.CutPrefix(path, "api/")
 	switch {

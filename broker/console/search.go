@@ -2,11 +2,13 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -40,7 +42,7 @@ func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) 
 	q.Patience = searchPatience
 	q.PastLosses = !q.Whole && !q.Newest // after a loss, an older value could pass for the newest of its key
 	got, err := c.log.Search(ctx, q)
-	if err != nil {
+	if err = cmp.Or(err, calls.Of(ctx).Outlived()); err != nil {
 		return nil, err
 	}
 	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses}

@@ -38,7 +38,7 @@ func (a *adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failur
 	return a.memory, new(roster.Roster), new(quota.Book), new(failures.Book)
 }
 
-func (a *adapter) As(id auth.Identity) nats.Caller                                 { return caller{a.Node, a.Rights(id)} }
+func (a *adapter) As(id auth.Identity) nats.Caller                                 { return caller{a.Node, a.Rights(id), id} }
 func (a *adapter) LastingRights(id auth.Identity) nats.Rights                      { return a.Rights(id) }
 func (*adapter) Announced() (cluster, inside, outside string)                      { return "", "", "" }
 func (*adapter) Outside(net.Addr) bool                                             { return false }
@@ -92,8 +92,10 @@ func (a *adapter) Log(stream uint64, partition uint32) (nats.Log, error) {
 type caller struct {
 	Node
 	may nats.Rights
+	id  auth.Identity
 }
 
+func (c caller) ToStore() auth.Identity                                    { return c.id }
 func (caller) Acted(auth.Action, string, string, error)                    {}
 func (caller) Reserve(context.Context, auth.Limit, string) (func(), error) { return func() {}, nil }
 func (caller) Remove(uint64, string, string, offsets.Set, bool) error      { return jsapi.ErrNoDelete }

@@ -1,4 +1,5 @@
-// Package web serves a node's HTTP/1: metrics, health, version, the monitoring pages of nats-server, and profiles if they are enabled.
+// Package web serves a node's HTTP/1: metrics, health, version, where to sign in, the monitoring pages of nats-server, and profiles if they
+// are enabled.
 //
 // For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console,
 // and those for /v1 to the HTTP door.
@@ -22,6 +23,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // Config says what a Server serves. Gatherer and Logger are required.
@@ -39,6 +42,8 @@ type Config struct {
 	JetStream func(c net.Conn, r *http.Request) ([]byte, error)
 	// NATS is JetStream for /varz, /connz, /subsz and /routez. If it is set, /healthz has the result of Ready as JSON.
 	NATS func(c net.Conn, r *http.Request) ([]byte, error)
+	// SignIn returns what /sign-in serves as JSON: to all clients, and on the client port too. nil: there is no such page.
+	SignIn func() any
 	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no console.
 	Console Console
 	// API gets all requests for /v1 and below, and decides by itself who may make them. nil: there is no such API.
@@ -62,6 +67,9 @@ const ConsolePath = "/console"
 // apiPath is where the HTTP door is.
 const apiPath = "/v1"
 
+// signInPath is where a client without credentials learns how to get them.
+const signInPath = "/sign-in"
+
 const (
 	// scrapes is how many requests for /metrics are answered at a time.
 	scrapes = 4
@@ -69,6 +77,8 @@ const (
 	scrapeTimeout = 10 * time.Second
 	// writeTimeout is how long a client may take to read an answer.
 	writeTimeout = 20 * time.Second
+	// maxHeaderBytes has room for the largest JWT, and for the cookies that an OAuth proxy passes on.
+	maxHeaderBytes = creds.MaxJWT + 16<<10
 )
 
 // Server serves HTTP/1. New makes one, Serve runs it, Stop ends it.
@@ -119,6 +129,9 @@ func New(cfg Config) *Server {
 			s.paths[path] = page{"", natsPage(cfg.NATS)}
 		}
 	}
+	if cfg.SignIn != nil {
+		s.paths[signInPath] = page{"the OIDC issuers at which people sign in, as JSON", func(w http.ResponseWriter, _ *http.Request) { serveJSON(w, cfg.SignIn()) }}
+	}
 	if cfg.Console != nil {
 		s.paths[ConsolePath] = page{"the console, for a browser", func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) }}
 	}
@@ -144,7 +157,7 @@ func New(cfg Config) *Server {
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      writeTimeout, // pprof extends it for a profile that takes longer
 		IdleTimeout:       2 * time.Minute,
-		MaxHeaderBytes:    16 << 10,
+		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          zap.NewStdLog(cfg.Logger),
 		ConnState: func(c net.Conn, state http.ConnState) {
 			if c, ok := c.(interface{ SetIdle(bool) }); ok {
@@ -210,7 +223,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	seen := &watched{ResponseWriter: w, code: http.StatusOK}
 	defer func() { s.cfg.Observe(path, seen.code) }()
-	if c, ok := connOf(r).(interface{ AdminElsewhere() string }); ok && c.AdminElsewhere() != "" && path != apiPath {
+	forClients := path == apiPath || path == signInPath
+	if c, ok := connOf(r).(interface{ AdminElsewhere() string }); ok && c.AdminElsewhere() != "" && !forClients {
 		misdirected(seen, c.AdminElsewhere())
 		return
 	}
@@ -218,7 +232,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		p.serve(seen, r)
 		return
 	}
-	if s.cfg.Authorize != nil {
+	if s.cfg.Authorize != nil && path != signInPath {
 		if status, why := s.cfg.Authorize(connOf(r), r, path); status != 0 {
 			refuse(seen, status, why)
 			return
@@ -296,7 +310,9 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-func (s *Server) version(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) version(w http.ResponseWriter, _ *http.Request) { serveJSON(w, s.cfg.Version) }
+
+func serveJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(s.cfg.Version)
+	_ = json.NewEncoder(w).Encode(v)
 }

@@ -82,9 +82,10 @@ func TestFullSpeedIfNobodyIsHarmed(t *testing.T) {
 	}
 }
 
-// Writes are late from seven steps on.
+// Writes are late from seven steps on. No step ends at the instant at which a write begins, or the scheduler would decide
+// how many steps that write sees.
 func TestWindowFollowsTheDelay(t *testing.T) {
-	l := &load{stepTime: 2 * ms, smallTime: delayedBy(ms / 2)}
+	l := &load{stepTime: 2*ms + time.Nanosecond, smallTime: delayedBy(ms / 2)}
 	if most, done := l.run(t); most > 8 || done < 4*500 {
 		t.Errorf("up to %d steps at once, and %d in all", most, done)
 	}

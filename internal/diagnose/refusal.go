@@ -86,9 +86,9 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 		case found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
 		case concerns && t.continues() && s.explainFull(&all, t):
 		case concerns && (t.continues() || t.mayLose() && t.Ago < 2*time.Minute):
-			explainRefusal(&all, levelWarning, t)
+			s.explainRefusal(&all, levelWarning, t)
 		case t.continues(), concerns && (unexplained || t.within(FailureWindow) >= manyRefusals):
-			explainRefusal(&all, levelNote, t)
+			s.explainRefusal(&all, levelNote, t)
 		}
 	}
 	if all = all.sorted(""); len(all) > mostRefused {
@@ -102,6 +102,12 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 func (s *Snapshot) explains(found Findings, t *tally) bool {
 	if slices.ContainsFunc(found, func(f Finding) bool { return f.quotes(t) && f.patience == 0 }) {
 		return true
+	}
+	switch t.About.Detail {
+	case wire.DetailIssuerDown:
+		return found.has("issuer-unreachable")
+	case wire.DetailTokenEarly:
+		return found.has("issuer-clock-differs")
 	}
 	switch t.Reason {
 	case wire.CodeOverloaded.String():
@@ -151,7 +157,7 @@ func (t *tally) who() string {
 	return who
 }
 
-func explainRefusal(found *Findings, level string, t *tally) {
+func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
 	who := t.who()
 	if t.Topic != "" {
 		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.", who, t.where(), t.Topic, prose.Roughly(t.Ago)).
@@ -167,6 +173,10 @@ func explainRefusal(found *Findings, level string, t *tally) {
 	}
 	f := found.add(level, "client-refused", "cluster", "The %s was refused with %s by %s: %s %s.", who, code, t.where(),
 		prose.Plural(t.within(FailureWindow), "time"), t.period()).because("%s", t.Words)
+	if advice := s.adviceOnJWT(t); advice != "" {
+		f.do(advice)
+		return
+	}
 	switch t.Reason {
 	case ReasonTLS:
 		if t.About.Detail == wire.DetailDistrusted {

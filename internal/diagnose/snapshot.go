@@ -74,6 +74,7 @@ type NodeFacts struct {
 	Restarts     []Restart    // the newest first
 	Hosts        []netip.Addr // of its clients, at most MostHosts
 	Credentials  []Credential
+	Issuers      []Issuer
 	KafkaGroups  []KafkaGroup // only the coordinator has them
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out

@@ -49,6 +49,7 @@ func (s *Snapshot) examine(t Target) *Report {
 	s.examineQuotas(found, t)
 	s.examineBackground(found)
 	s.examineCredentials(found, t)
+	s.examineIssuers(found, t)
 	s.examineRefusals(found, t)
 	r.Checked = append(r.Checked, "failures: refused clients, expiring tokens, redeliveries, dropped records, rebalances, restarts and background tasks")
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, corrupt records and object storage")

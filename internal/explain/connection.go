@@ -17,6 +17,8 @@ const (
 	NoTLS          ID = 5013
 	Untrusted      ID = 5014
 	BadProof       ID = 5015
+	LoginFailed    ID = 5016
+	LoginEnded     ID = 5017
 )
 
 var connectionEntries = []Entry{
@@ -38,7 +40,7 @@ var connectionEntries = []Entry{
 		"Check the port. A node listens on 7420, unless --listen names another. Behind a proxy, check that a node is ready."},
 	{TLSOnPlain, "the port requires TLS",
 		"The port requires TLS, and the command connected without it.",
-		"Give the directory with your certificates with --certs or TIDEWIRE_CERTS, or a token with --token-file or TIDEWIRE_TOKEN. " +
+		"Give the directory with your certificates with --certs or TIDEWIRE_CERTS, or a token with --token-file or TIDEWIRE_TOKEN, or run `tidewire login`. " +
 			"`tidewire context add` remembers them together with the address."},
 	{VersionGap, "no common protocol version",
 		"There is no version of the protocol that both the node and this binary support.",
@@ -69,9 +71,15 @@ var connectionEntries = []Entry{
 	{Untrusted, "the node's certificate is not accepted",
 		"The node's certificate is from another CA than the certificates or the token of the command, or it has expired. " +
 			"The node may belong to another cluster, or something else may answer in its place.",
-		"Check the address, and use the certificates or a token of that cluster. " +
+		"Check the address, and use the certificates or a token of that cluster. With a JWT or a login, give the cluster's ca.crt with --ca. " +
 			"`tidewire cert ls` shows which CA a directory has, and when certificates expire."},
 	{BadProof, "the certificates or the token cannot be used",
 		"The directory of certificates or the token that the command was given is missing, corrupt or expired. The message says what is wrong.",
 		"Make a certificate with `tidewire cert client NAME`, renew it with `tidewire cert renew`, or make a token with `tidewire token create NAME`."},
+	{LoginFailed, "the sign-in failed",
+		"`tidewire login` got no token from the issuer that the nodes can use. The message says why.",
+		"Run `tidewire login` again, and confirm the code in time. If the issuer refuses the client, let the operator check client-id, scopes and resource in auth.issuers."},
+	{LoginEnded, "the sign-in cannot be renewed",
+		"The token of `tidewire login` has expired, and the issuer gives no new one: the session there has ended, or the issuer is down.",
+		"If the issuer is down, try again when it answers. Otherwise run `tidewire login` again. Commands that are still running then continue."},
 }

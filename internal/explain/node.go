@@ -19,6 +19,7 @@ const (
 	Certificates   ID = 3022
 	CertsForgotten ID = 3023
 	NodeRemoved    ID = 3024
+	Issuers        ID = 3025
 
 	RecoveryRefused ID = 3030
 
@@ -85,6 +86,9 @@ var nodeEntries = []Entry{
 		"The nodes of a cluster recognize each other by a shared secret. This node has none, or another one.",
 		"If the cluster has certificates, the secret is beside them: name their directory with --certs. " +
 			"Otherwise give every node the same cluster.secret of at least 16 characters, in its configuration file or in TIDEWIRE_CLUSTER_SECRET."},
+	{Issuers, "a file of an issuer cannot be used",
+		"The file in keys, ca or token-file of the setting auth.issuers is missing, or does not have what the node expects. The message says which.",
+		"Correct the path or the file. keys needs a JSON Web Key Set, ca certificates in PEM format, and token-file a JWT."},
 	{Certificates, "the node's certificates cannot be used",
 		"A file in the node's directory of certificates is missing or corrupt, has expired, or belongs to another CA or to a client. " +
 			"Or the node has a token to get certificates, and the cluster does not accept the token. The message says which.",

@@ -35,8 +35,8 @@ var rooms = map[string][]string{
 	"consumers":             {"proto/wire"},
 	"forecast":              {},
 	"broker":                {"internal/definitions", "internal/errorinfo", "objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved", "internal/kafkatopic", "internal/natssize"},
-	"client/go":             {"proto/wire", "proto/creds"},
-	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
+	"client/go":             {"proto/wire", "proto/creds", "internal/bearer"},
+	"client/go/grpcbalance": {"proto/wire", "proto/log/v1", "internal/bearer"},
 	"client/go/admin":       {"internal/errorinfo", "client/go", "proto/wire", "proto/admin/v1", "proto/log/v1", "internal/streamsettings"},
 	"client/go/oteltrace":   {"client/go"},
 	"cmd":                   {"*"},
@@ -46,6 +46,8 @@ var rooms = map[string][]string{
 	"deploy":                {}, // the files that `tidewire generate` writes
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},
+	"internal/issuertest":   {},
+	"internal/bearer":       {"proto/creds"},
 	"internal/problem":      {},
 	"internal/units":        {},
 	"internal/errorinfo":    {"proto/wire"},
@@ -182,7 +184,7 @@ func TestClientDependencies(t *testing.T) {
 		if p.Module == nil || !slices.Contains(allowed, p.Module.Path) {
 			t.Errorf("the client adds %s to the programs that import it", p.ImportPath)
 		}
-		if room, ours := roomOf(p.ImportPath); ours && !slices.Contains([]string{"client/go", "proto/wire", "proto/creds", "internal"}, room) {
+		if room, ours := roomOf(p.ImportPath); ours && !slices.Contains([]string{"client/go", "proto/wire", "proto/creds", "internal", "internal/bearer"}, room) {
 			t.Errorf("the client adds %s to the programs that import it", p.ImportPath)
 		}
 	}

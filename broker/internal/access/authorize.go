@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -28,7 +29,9 @@ type Guard struct {
 	current      atomic.Bool // the catalog has been up to date since the node started
 	watched      watched
 	used         used
+	shut         atomic.Pointer[shutNames]
 	Audit        *Audit
+	Issuers      issuers.Set
 }
 
 // New returns the Guard of a node. It starts nothing.
@@ -135,7 +138,7 @@ func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, r
 		if rules == nil {
 			return errNoRules
 		}
-		known.renew(rules, id.Name)
+		known.renew(rules, id.Principal())
 		return known.decide(id, action, resource, subjects)
 	}
 	if action != auth.Publish && action != auth.Read {
@@ -247,8 +250,8 @@ func Identified(id *auth.Identity) error {
 
 // Answers remembers what the rules have said about one client, as Casbin takes microseconds for each rule. It belongs to one goroutine.
 type Answers struct {
-	by       *Rules // the rules that gave the answers; nil: there are no answers
-	who      string
+	by       *Rules                   // the rules that gave the answers; nil: there are no answers
+	who      string                   // a principal
 	Filters  []string                 // the subjects of the rules that concern the client
 	known    map[string]auth.Decision // by question
 	question []byte                   // for reuse

@@ -394,6 +394,7 @@ var grpcMatrix = map[string][]call{
 		Effect: "allow", Who: "nobody-else", Rights: []string{"read"}, Subject: "nothing"}})}},
 	"tidewire.admin.v1.AccessService/RemoveRule":        {{"", Admins, static(&adminv1.RemoveRuleRequest{})}},
 	"tidewire.admin.v1.AccessService/Explain":           {{"", Admins, static(&adminv1.ExplainRequest{Who: "admin", Right: "read", Subject: "x"})}},
+	"tidewire.admin.v1.AccessService/WhoAmI":            {{"", Clients, static(&adminv1.WhoAmIRequest{})}},
 	"tidewire.admin.v1.AccessService/CreateToken":       {{"", Admins, static(&adminv1.CreateTokenRequest{Who: "nobody-else"})}},
 	"tidewire.admin.v1.AccessService/ListTokens":        {{"", Admins, static(&adminv1.ListTokensRequest{})}},
 	"tidewire.admin.v1.AccessService/RevokeToken":       {{"", Admins, static(&adminv1.RevokeTokenRequest{})}},
@@ -501,7 +502,7 @@ func TestMatrixOfCalls(t *testing.T) {
 var pages = map[string][]Role{
 	"/": Clients, "/metrics": Clients, "/jsz": Clients, "/version": Clients, "/livez": Everybody, "/readyz": Everybody, "/debug/pprof/": Admins,
 	"/varz": Clients, "/connz": Clients, "/subsz": Clients, "/routez": Clients, "/healthz": Clients,
-	"/debug/pprof/cmdline": Admins, "/debug/pprof/heap": Admins, "/nothing": Clients,
+	"/debug/pprof/cmdline": Admins, "/debug/pprof/heap": Admins, "/nothing": Clients, "/sign-in": Everybody,
 	"/console": Everybody, "/console/console.js": Everybody, // TestMatrixOfConsole has the calls
 	"/v1": Everybody, "/v1/openapi.json": Everybody, // packages doors and httpapi have the other routes
 }

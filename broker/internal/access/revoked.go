@@ -44,6 +44,10 @@ func (gd *Guard) Known(id *auth.Identity) error {
 	if err := Identified(id); err != nil {
 		return err
 	}
+	if id.Method == "certificate" && gd.Issuers.Owns(id.Name) { // otherwise the issuer could name this client
+		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf(
+			"the name %s in the certificate begins with the prefix of an issuer in auth.issuers: give the issuer another prefix", id.Name)}
+	}
 	return gd.Revoked(id)
 }
 

@@ -2,15 +2,14 @@ package access
 
 import (
 	"cmp"
-	"context"
 	"crypto/x509"
 	"fmt"
 	"net"
 	"net/netip"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -58,15 +57,20 @@ func errExpired(t *cluster.Token) error {
 var errTokenWithoutTLS = &wire.Error{Code: wire.CodeAuth,
 	Message: "this node has no TLS, so others may have read the token: revoke it, and connect without a token or give the node certificates"}
 
-// Identify makes id that of the token's holder. A client that also has a certificate acts as the holder of the token.
-func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
-	if gd.Certs == nil {
+// mayShowToken returns an error if no token can change the identity of this connection.
+func (gd *Guard) mayShowToken(id *auth.Identity) error {
+	switch {
+	case gd.Certs == nil:
 		return errTokenWithoutTLS
-	}
-	if id.Node {
+	case id.Node:
 		return Identified(id)
 	}
-	if err := gd.Revoked(id); err != nil {
+	return gd.Revoked(id)
+}
+
+// Identify makes id that of the token's holder. A client that also has a certificate acts as the holder of the token.
+func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
+	if err := gd.mayShowToken(id); err != nil {
 		return err
 	}
 	t := gd.proven(credentials)
@@ -79,55 +83,22 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 	if _, err := usable(t, false); err != nil {
 		return err
 	}
-	id.Name, id.Method, id.Token, id.Expires = t.Name, "token", t.ID, time.Time{}
+	*id = auth.Identity{Name: t.Name, Method: "token", Token: t.ID, Remote: id.Remote, Key: id.Key}
 	return nil
 }
 
-// Bearer makes id that of the holder of the token in an Authorization header. Other headers do not matter, and a node without certificates
-// looks at none.
-// It audits a refusal.
-func (gd *Guard) Bearer(ctx context.Context, id *auth.Identity, header string) error {
-	return gd.Unknown(id, gd.bearer(ctx, id, header))
-}
-
-// Unknown audits that the node does not accept who a client says it is, unless err is nil. It returns err.
-func (gd *Guard) Unknown(id *auth.Identity, err error) error {
-	if err != nil {
-		gd.Audit.Refused(id, actionConnect, "", err)
-	}
-	return err
-}
-
-func (gd *Guard) bearer(ctx context.Context, id *auth.Identity, header string) error {
-	scheme, text, _ := strings.Cut(header, " ")
-	if gd.Certs == nil || !strings.EqualFold(scheme, "bearer") {
-		return nil
-	}
-	t, err := creds.ParseToken(text)
-	if err != nil {
-		return ErrToken
-	}
-	err = gd.Identify(id, t.Credentials())
-	if err == ErrToken && gd.Clustered { // another node may have made it a moment ago
-		if err := gd.Catalog.Confirm(ctx); err != nil {
-			return ErrUnchecked
-		}
-		err = gd.Identify(id, t.Credentials())
-	}
-	return err
-}
-
-// ErrUnchecked is the answer to a token that this node does not know, while it cannot ask whether the other nodes do.
-var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "this node cannot check the token right now, as most other nodes do not answer: connect to another node, or again in a moment"}
-
-// Valid returns an error if the client's token or certificate was revoked or has expired. It asks the catalog, as
-// Identify does: Rules follows a moment later, and may lack a new token. It returns nil while there are no Rules.
+// Valid returns an error if the client's token or certificate was revoked or has expired, or if it is shut out. It asks
+// the catalog, as Identify does: Rules follows a moment later, and may lack a new token. While there are no Rules, only
+// a JWT can be invalid.
 func (gd *Guard) Valid(id *auth.Identity, now time.Time) error {
-	if gd.Rules() == nil {
-		return nil
+	if err := issuers.Expired(id); err != nil || gd.Rules() == nil {
+		return err
 	}
-	return validIn(gd.Catalog.State().CurrentAccess(), id, now)
+	a := gd.Catalog.State().CurrentAccess()
+	if id.Method == auth.MethodOIDC {
+		return cmp.Or(revoked(a, id), gd.shutOut(a, id))
+	}
+	return validIn(a, id, now)
 }
 
 func validIn(a *cluster.Access, id *auth.Identity, now time.Time) error {

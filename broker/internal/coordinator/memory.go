@@ -55,7 +55,7 @@ func (c *Coordinator) account(m *member, r *JoinRequest, restored bool) error {
 	if m.uncount != nil && m.request.Owner.Name == r.Owner.Name {
 		return m.charge.set(&c.memory, r.Owner.Name, r.bytes())
 	}
-	uncount, err := c.Count(r.Owner.Name, restored)
+	uncount, err := c.Count(r.Owner.Principal(), restored)
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string
 			r, state := t.records[name], en.Catalog.State()
 			theirs := r.readWith(state, topics, c.id.Name)
 			locksOut = joins && en.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
-				id := auth.Identity{Name: owner}
+				id := auth.Identity{Name: owner, WithGroups: r.Principals[owner]}
 				return owner != c.id.Name && en.lacks(id, topics...) && !en.lacks(id, theirs...)
 			})
 			return en.readsTopics(may, slices.Values(theirs))
@@ -121,6 +121,20 @@ func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string
 		return deniedGroup(name, err)
 	}
 	return c.groupTaken(name, "has the offsets of another client, which may not read all topics of this one")
+}
+
+// notePrincipal keeps the groups of an owner of offsets, so that mayUseOffsets knows its permissions while it is away.
+func (c *Caller) notePrincipal(t *tenure, name string) {
+	r := t.records[name]
+	if c.id.Method != auth.MethodOIDC || r == nil || !r.hasOwner(c.id.Name) {
+		return
+	}
+	if now := c.engine.guard.ToStore(c.id).WithGroups; r.Principals[c.id.Name] != now {
+		if t.changed(name); r.Principals == nil {
+			r.Principals = make(map[string]string)
+		}
+		r.Principals[c.id.Name] = now
+	}
 }
 
 // MayShareGroup is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name

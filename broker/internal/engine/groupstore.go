@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -22,6 +24,9 @@ type groupRecord struct {
 	// first member that committed, or "" if none has.
 	Streams map[uint64]string `json:",omitempty"`
 
+	// Principals has the groups of those identities in Streams that came with a JWT, as of their last commit.
+	Principals map[string]string `json:",omitempty"`
+
 	// Until is a time after which the name had no member and no commit, in Unix ms. It is 0 while there are members.
 	Until int64 `json:",omitempty"`
 
@@ -32,6 +37,20 @@ type groupRecord struct {
 	Groups []coordinator.Saved `json:",omitempty"` // only in the catalog
 
 	pinned time.Time // until then, a commit may be on its way to one of Streams
+}
+
+func (r *groupRecord) hasOwner(owner string) bool {
+	return slices.Contains(slices.Collect(maps.Values(r.Streams)), owner)
+}
+
+// trimMembers replaces the identities of the members in a copy. r may be nil.
+func (r *groupRecord) trimMembers(trim func(auth.Identity) auth.Identity) {
+	for i := 0; r != nil && i < len(r.Groups); i++ {
+		for j := range r.Groups[i].Members {
+			m := &r.Groups[i].Members[j]
+			m.Owner = trim(m.Owner)
+		}
+	}
 }
 
 // storeTime bounds the wait for one write.
@@ -146,7 +165,8 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 		case r.Until == 0:
 			r.Until = clock.UnixMilli()
 		}
-		copies[name] = &groupRecord{ID: r.ID, Streams: maps.Clone(r.Streams), Until: r.Until, Wide: r.Wide, Groups: saved}
+		maps.DeleteFunc(r.Principals, func(owner, _ string) bool { return !r.hasOwner(owner) })
+		copies[name] = &groupRecord{ID: r.ID, Streams: maps.Clone(r.Streams), Principals: maps.Clone(r.Principals), Until: r.Until, Wide: r.Wide, Groups: saved}
 	}
 	return copies
 }
@@ -156,6 +176,9 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 	state := en.Catalog.State()
 	if state.AllRead(cluster.FormatKafka) != nil {
 		return nil
+	}
+	for _, r := range records {
+		r.trimMembers(en.guard.ToStore)
 	}
 	ctx, cancel := context.WithTimeout(en.Ctx, storeTime)
 	defer cancel()

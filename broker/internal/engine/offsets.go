@@ -172,6 +172,7 @@ func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 			t.noteStream(name, o.Stream.ID, "")
 		}
 	}
+	c.notePrincipal(t, name)
 	t.noteClient(name, r.Group)
 	t.records[name].pinned = now.Add(replica.ConfirmTime)
 }

@@ -18,6 +18,8 @@ import (
 type usageRequest struct {
 	Who   string `json:"who,omitempty"`   // of the one quota; empty: all
 	Names bool   `json:"names,omitempty"` // the answer has the consumers, and what is being made
+
+	Seen quota.Seen `json:"seen,omitempty"` // the groups of users who have a quota
 }
 
 // usageReport is what a node knows of one quota.
@@ -37,6 +39,7 @@ type led struct {
 
 // usageHere answers a usageRequest, by the names of the quotas.
 func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usageReport, error) {
+	en.Usage.Learn(r.Seen)
 	reports := make(map[string]usageReport)
 	for _, t := range en.Usage.Tabs() {
 		if r.Who != "" && r.Who != t.Who {
@@ -59,7 +62,7 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 
 // consumersOf returns the names of the consumers that a client of a quota may use in each replica of this node, and the groups that the node leads.
 func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, leads []uint64) {
-	may, names := en.guard.AnyOf(terms.Holders), make(map[uint64][]string)
+	may, names := en.guard.AnyOf(terms.Principals), make(map[uint64][]string)
 	for _, p := range en.replicas.Partitions.All() {
 		if p.Gone.Load() {
 			continue
@@ -81,7 +84,7 @@ func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, le
 
 // streamsOf returns the names of the streams that a client of a quota has the right to create.
 func (en *Engine) streamsOf(terms *quota.Terms) (names []string) {
-	may := en.guard.AnyOf(terms.Holders)
+	may := en.guard.AnyOf(terms.Principals)
 	for _, st := range en.Catalog.State().Living() {
 		if may(auth.CreateStream, st.AllSubjects()) {
 			names = append(names, st.Name)
@@ -105,7 +108,7 @@ func (en *Engine) writableBy(t *quota.Tab) map[uint64]bool {
 	}
 	streams := make(map[uint64]bool)
 	for id, st := range state.Streams {
-		if en.guard.Rules().AnyPublishes(terms.Holders, st.AllSubjects()) {
+		if en.guard.Rules().AnyPublishes(terms.Principals, st.AllSubjects()) {
 			streams[id] = true
 		}
 	}
@@ -127,6 +130,7 @@ func (en *Engine) storedOf(t *quota.Tab) map[uint64]led {
 func (en *Engine) askUsage(ctx context.Context, r usageRequest, within time.Duration) map[uint64]map[string]usageReport {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
+	r.Seen = en.Usage.Seen()
 	all := make(map[uint64]map[string]usageReport)
 	all[en.Identity.Node], _ = en.usageHere(ctx, r)
 	for a := range peer.AskAll[map[string]usageReport](ctx, en.peers, en.peers.LinkedServers(), peer.AskUsage, r) {
@@ -273,7 +277,7 @@ func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[st
 		return en.streamsOf(t.Terms())
 	}
 	names = consumersIn(reports, t.Who)
-	state, may := en.Catalog.State(), en.guard.AnyOf(t.Terms().Holders)
+	state, may := en.Catalog.State(), en.guard.AnyOf(t.Terms().Principals)
 	if state.Consumers == nil || t.Terms().Limits[auth.Consumers] == 0 {
 		return names
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // Meter returns what holds the client to its quotas.
-func (c *Caller) Meter() *quota.Meter { return c.engine.Usage.Meter(c.id.Name) }
+func (c *Caller) Meter() *quota.Meter { return c.engine.Usage.Meter(c.id.Principal()) }
 
 // Reserve returns an error unless the client's quotas have room for a stream or a consumer with this name. The caller calls made when that exists, or
 // never will. Until then, other clients of the quota wait at this node, and other nodes count the name. So no race takes a quota past its limit.

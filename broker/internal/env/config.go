@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/objects"
@@ -128,6 +129,8 @@ type Config struct {
 	// Token lets a node without certificates join a cluster with TLS. It is the token itself, or the name of a file that holds it. The
 	// node gets its certificate from the cluster, and keeps it in DataDir/certs. Without Join it does nothing. Default: none.
 	Token string
+	// Issuers are the OIDC issuers whose JWTs the node accepts. They need certificates. Give all nodes the same ones. Default: none.
+	Issuers []issuers.Config
 	// Replace is the number of a node whose disk was lost. A node with an empty directory joins in its place.
 	Replace int
 
@@ -365,6 +368,12 @@ func (c Config) Validate() error {
 		}
 	}
 	c.validateExternal(bad)
+	for _, err := range issuers.Validate(c.Issuers) {
+		bad("Issuers", "%v", err)
+	}
+	if len(c.Issuers) > 0 && !c.secure() {
+		bad("Issuers", "issuers need TLS, and this node has no certificates: make some with `tidewire cert init`, and name their directory with --certs")
+	}
 	if n := c.NATSMaxPayload; n != 0 && (n < DefaultNATSPayload || n > wire.MaxRecord) {
 		bad("NATSMaxPayload", "max_payload %d is not %d to %d", n, DefaultNATSPayload, wire.MaxRecord)
 	}

@@ -225,3 +225,11 @@ func CatalogMayLag(code wire.Code) bool {
 	}
 	return false
 }
+
+// Retriable returns the error of a check that the node cannot make at present. For any other error, it returns nil.
+func Retriable(err error) *wire.Error {
+	if we, is := errors.AsType[*wire.Error](err); is && we.Retriable() {
+		return we
+	}
+	return nil
+}

@@ -23,6 +23,9 @@ var refusals = func() map[string]bool {
 
 // isCounted reports whether a refusal counts. A Kafka reader waits at a loss in silence, while others are told of it.
 func isCounted(c *diagnose.Cause) bool {
+	if c.About.Detail == wire.DetailTokenEnded || c.About.Detail == wire.DetailIdentityChanged { // the client continues with its next JWT
+		return false
+	}
 	return refusals[c.Reason] || c.Protocol == "kafka" && c.Reason == wire.CodeDataLoss.String()
 }
 

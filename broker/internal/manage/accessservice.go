@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -46,6 +47,16 @@ func noToken(who string) error {
 	return nil
 }
 
+// principal returns the principal of a client that has these groups.
+func principal(who string, groups []string) (string, error) {
+	for _, group := range groups {
+		if err := (&auth.Rule{Effect: auth.Member, Who: who, Role: group}).Check(); err != nil {
+			return "", err
+		}
+	}
+	return strings.Join(append([]string{who}, groups...), ","), nil
+}
+
 // ListRules implements adminv1.AccessServiceServer.
 func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest) (*adminv1.ListRulesResponse, error) {
 	if err := noToken(r.Who); err != nil {
@@ -53,7 +64,11 @@ func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest
 	}
 	rules := a.manager.Catalog.State().CurrentAccess().Rules
 	if r.Who != "" {
-		rules = auth.Concerning(rules, r.Who)
+		who, err := principal(r.Who, r.Groups)
+		if err != nil {
+			return nil, err
+		}
+		rules = auth.Concerning(rules, who)
 	}
 	out := &adminv1.ListRulesResponse{Enforced: a.manager.guard.ByRules()}
 	for i := range rules {
@@ -73,7 +88,8 @@ func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) 
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.manager.guard.ByRules()}, nil
+	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.manager.guard.ByRules(),
+		Warning: a.manager.guard.Issuers.Doubt(rule.Who)}, nil
 }
 
 // RemoveRule implements adminv1.AccessServiceServer.
@@ -91,6 +107,9 @@ func (a *accessService) by(ctx context.Context) []cluster.Option {
 	if !a.manager.guard.ByRules() {
 		return nil
 	}
+	if id := calls.Caller(ctx); id.Method == auth.MethodOIDC {
+		return []cluster.Option{cluster.ByIssuer(id.Principal())}
+	}
 	return []cluster.Option{cluster.By(calls.Caller(ctx).Name)}
 }
 
@@ -100,16 +119,42 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 	if err := asked.Check(); err != nil {
 		return nil, err
 	}
-	now := a.manager.Catalog.State().CurrentAccess()
-	policy, err := auth.NewPolicy(now.Version, auth.Concerning(now.Rules, r.Who))
+	who, err := principal(r.Who, r.Groups)
 	if err != nil {
 		return nil, err
 	}
-	d := policy.Explain(r.Who, asked.Rights[0], r.Subject)
+	now := a.manager.Catalog.State().CurrentAccess()
+	policy, err := auth.NewPolicy(now.Version, auth.Concerning(now.Rules, who))
+	if err != nil {
+		return nil, err
+	}
+	d := policy.Explain(who, asked.Rights[0], r.Subject)
 	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: a.manager.guard.ByRules()}
 	if d.Rule != nil {
 		out.Rule = ruleToProto(d.Rule)
 	}
+	return out, nil
+}
+
+// WhoAmI implements adminv1.AccessServiceServer.
+func (a *accessService) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv1.WhoAmIResponse, error) {
+	id, now := calls.Caller(ctx), a.manager.Catalog.State().CurrentAccess()
+	out := &adminv1.WhoAmIResponse{Name: id.Name, Method: cmp.Or(id.Method, "none"), TokenId: id.Token, Groups: id.Groups(), Enforced: a.manager.guard.ByRules()}
+	if i := slices.IndexFunc(now.Tokens, func(t cluster.Token) bool { return t.ID == id.Token }); i >= 0 {
+		out.ExpireTime = tokenToProto(&now.Tokens[i]).ExpireTime
+	} else if !id.Expires.IsZero() {
+		out.ExpireTime = timestamppb.New(id.Expires)
+	}
+	if !out.Enforced {
+		return out, nil
+	}
+	for _, r := range auth.Concerning(now.Rules, id.Principal()) {
+		if out.Rules = append(out.Rules, ruleToProto(&r)); r.Effect == auth.Member {
+			out.Roles = append(out.Roles, r.Role)
+		}
+	}
+	slices.Sort(out.Roles)
+	out.Roles = slices.Compact(out.Roles)
 	return out, nil
 }
 

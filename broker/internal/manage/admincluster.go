@@ -75,7 +75,7 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 		s.Load.Holder, s.Load.Held = mg.Clients.MostConnected()
 	}
 	if mg.Certs != nil {
-		s.Credentials = mg.guard.InUse()
+		s.Credentials, s.Issuers = mg.guard.InUse(), mg.guard.Issuers.Status()
 	}
 }
 

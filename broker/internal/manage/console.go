@@ -37,8 +37,13 @@ func (c consoleNode) Transit(conn net.Conn, authorization []string) *memory.Acco
 // Settings implements console.Node.
 func (c consoleNode) Settings() console.Settings {
 	cfg := c.manager.Config()
+	var endpoints []string
+	for _, issuer := range c.manager.guard.Issuers.SignIn() {
+		endpoints = append(endpoints, issuer.Endpoints.Token)
+	}
 	return console.Settings{Off: cfg.ConsoleMode == env.ConsoleOff, Writable: cfg.ConsoleMode == env.ConsoleWrite, TLS: c.manager.Certs != nil,
-		Hosts: c.manager.Hosts(), Server: c.manager.Address, Cluster: cmp.Or(cfg.ClusterName, c.manager.Identity.ClusterHex[:8])}
+		Hosts: c.manager.Hosts(), Server: c.manager.Address, Cluster: cmp.Or(cfg.ClusterName, c.manager.Identity.ClusterHex[:8]),
+		TokenEndpoints: endpoints}
 }
 
 // Memory implements memory.Node.

@@ -23,6 +23,9 @@ func (mg *Manager) identify(c net.Conn, r *http.Request) (id auth.Identity, err 
 	return id, err
 }
 
+// signIn returns the page /sign-in (web.Config.SignIn).
+func (mg *Manager) signIn() any { return map[string]any{"issuers": mg.guard.Issuers.SignIn()} }
+
 // natsPage returns a monitoring page of nats-server, with what the client may know (web.Config.JetStream and NATS).
 func (mg *Manager) natsPage(c net.Conn, r *http.Request) ([]byte, error) {
 	id, err := mg.identify(c, r)

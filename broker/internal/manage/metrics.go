@@ -81,6 +81,7 @@ func (mg *Manager) webConfig(door *httpapi.Door) web.Config {
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
 		Console: console.NewInside(consoleNode{manager: mg}, mg.Admin, mg.LogAPI),
 		API:     door,
+		SignIn:  mg.signIn,
 		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.natsPage, NATS: mg.natsPage,
 	}
 	if mg.Certs != nil {

@@ -60,7 +60,7 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	}
 	for _, q := range now.Quotas {
 		holders := auth.Holders(now.Rules, q.Who)
-		if (r.Who == "" || slices.Contains(holders, r.Who)) && (seesAll || slices.Contains(holders, caller.Name)) {
+		if (r.Who == "" || auth.Holds(holders, r.Who)) && (seesAll || auth.Holds(holders, caller.Principal())) {
 			one := quotaToProto(&q)
 			if u, known := uses[q.Who]; known {
 				one.Used = amountsToProto(u.Used)

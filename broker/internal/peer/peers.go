@@ -109,6 +109,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
 	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
 	Handle(ps, askLastWords, ps.hearLastWords)
+	Handle(ps, askIssuerKeys, ps.keysHere)
 	Handle(ps, askDiskFull, ps.full.hear)
 	Handle(ps, askReady, ps.answerReady)
 	Handle(ps, askDiskLost, ps.answerDiskLost)

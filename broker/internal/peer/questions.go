@@ -83,6 +83,9 @@ const (
 // AskUncompact has the id of a stream whose compaction has ended. Its answer is nothing, when the node has opened its replica again.
 const AskUncompact Question = 85
 
+// askIssuerKeys has the prefix of an issuer. Its answer is an issuers.Known, or null.
+const askIssuerKeys Question = 100
+
 // AskRestoreAhead has an api.Restore with After, as Raw: see engine.encodeAhead. Its answer is that of AskRestore.
 const AskRestoreAhead Question = 95
 

@@ -42,6 +42,7 @@ type NodeStatus struct {
 	Restarts     []diagnose.Restart     `json:"restarts,omitempty"`
 	Hosts        []netip.Addr           `json:"hosts,omitempty"`
 	Credentials  []diagnose.Credential  `json:"credentials,omitempty"`
+	Issuers      []diagnose.Issuer      `json:"issuers,omitempty"`
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 

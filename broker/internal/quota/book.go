@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,9 +15,12 @@ import (
 type Book struct {
 	MaxConnections func() int // of the node; nil: no limit
 
-	mu     sync.Mutex        // guards meters, open and Meter.open, and is held while tabs change
-	meters map[string]*Meter // by the name of the client
+	mu     sync.Mutex        // guards the fields up to tabs, and those of a Meter from open on, and is held while tabs change
+	meters map[string]*Meter // by principal; it has at most spareMeters that are not in opened, or as many as are
+	opened map[*Meter]bool   // those with a connection or a subscription
 	open   auth.Amounts      // of all meters
+	rules  []auth.Rule
+	seen   Seen
 	tabs   atomic.Pointer[[]*Tab]
 }
 
@@ -32,6 +36,7 @@ func (b *Book) Tabs() []*Tab {
 func (b *Book) Set(quotas []auth.Quota, rules []auth.Rule, nodes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.rules = rules
 	old, tabs := b.Tabs(), make([]*Tab, len(quotas))
 	for i, q := range quotas {
 		if at := slices.IndexFunc(old, func(t *Tab) bool { return t.Who == q.Who }); at >= 0 {
@@ -39,46 +44,44 @@ func (b *Book) Set(quotas []auth.Quota, rules []auth.Rule, nodes int) {
 		} else {
 			tabs[i] = &Tab{Who: q.Who, Turn: make(chan struct{}, 1)}
 		}
-		tabs[i].set(q.Limits, auth.Holders(rules, q.Who), nodes)
+		tabs[i].set(b.termsLocked(q.Limits, auth.Holders(rules, q.Who)), nodes)
 	}
 	b.tabs.Store(&tabs)
-	for _, m := range b.meters {
-		b.bindLocked(m)
-	}
+	maps.DeleteFunc(b.seen, func(principal string, _ int64) bool { return !b.holdsLocked(principal) })
 }
 
-// Meter returns the meter that all connections of a client share. An anonymous client has the nil Meter.
-func (b *Book) Meter(name string) *Meter {
-	if name == "" {
+// spareMeters bounds the meters of clients that have gone. An issuer can have any number of users.
+const spareMeters = 1024
+
+// Meter returns the meter that all connections of a principal share. An anonymous client has the nil Meter.
+func (b *Book) Meter(principal string) *Meter {
+	if principal == "" {
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	m := b.meters[name]
+	m := b.meters[principal]
 	if m == nil {
 		if b.meters == nil {
-			b.meters = make(map[string]*Meter)
+			b.meters, b.opened = make(map[string]*Meter), make(map[*Meter]bool)
 		}
-		m = &Meter{book: b, name: name}
+		if len(b.meters) >= len(b.opened)+max(spareMeters, len(b.opened)) {
+			maps.DeleteFunc(b.meters, func(_ string, m *Meter) bool { return !b.opened[m] })
+		}
+		m = &Meter{book: b, principal: principal}
 		for f := range m.turns {
 			m.turns[f] = make(chan struct{}, 1)
 		}
-		b.meters[name] = m
-		b.bindLocked(m)
+		b.meters[principal] = m
 	}
+	b.noteLocked(m)
 	return m
-}
-
-// bindLocked gives a meter the tabs of the quotas that hold for its client.
-func (b *Book) bindLocked(m *Meter) {
-	tabs := slices.DeleteFunc(slices.Clone(b.Tabs()), func(t *Tab) bool { return !slices.Contains(t.Terms().Holders, m.name) })
-	m.tabs.Store(&tabs)
 }
 
 // openLocked returns how many connections or subscriptions the clients of a quota have at this node.
 func (b *Book) openLocked(t *Tab, l auth.Limit) (count uint64) {
-	for _, name := range t.Terms().Holders {
-		if m := b.meters[name]; m != nil {
+	for m := range b.opened {
+		if slices.Contains(m.Tabs(), t) {
 			count += m.open[l]
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,11 +16,19 @@ import (
 // Meter charges the quotas of one client. The nil Meter has none. Its methods are safe for concurrent use, and without a quota they take no lock
 // for a record.
 type Meter struct {
-	book  *Book
-	name  string
-	turns [Read + 1]chan struct{} // see Await
-	tabs  atomic.Pointer[[]*Tab]
-	open  auth.Amounts // connections and subscriptions, also without a quota: one may come later
+	book      *Book
+	principal string
+	turns     [Read + 1]chan struct{} // see Await
+	bound     atomic.Pointer[binding]
+	open      auth.Amounts // connections and subscriptions, also without a quota: one may come later
+	noted     string       // the principal for Seen; empty if it does not belong there
+	notedBy   *[]*Tab      // the tabs by which noted was chosen
+}
+
+// binding has the tabs of a meter, out of all tabs that the book had at one time.
+type binding struct {
+	all *[]*Tab
+	own []*Tab
 }
 
 // Tabs returns the tabs of the client's quotas, sorted by name. The caller must not change the slice.
@@ -27,7 +36,15 @@ func (m *Meter) Tabs() []*Tab {
 	if m == nil {
 		return nil
 	}
-	return *m.tabs.Load()
+	all, bound := m.book.tabs.Load(), m.bound.Load()
+	if all == nil {
+		return nil
+	}
+	if bound == nil || bound.all != all {
+		bound = &binding{all, slices.DeleteFunc(slices.Clone(*all), func(t *Tab) bool { return !auth.Holds(t.Terms().Holders, m.principal) })}
+		m.bound.Store(bound)
+	}
+	return bound.own
 }
 
 // Flow is a kind of traffic.
@@ -164,11 +181,15 @@ func (m *Meter) countLocked(l auth.Limit) (end func()) {
 	b := m.book
 	m.open[l]++
 	b.open[l]++
+	b.opened[m] = true
 	return sync.OnceFunc(func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		m.open[l]--
 		b.open[l]--
+		if m.open == (auth.Amounts{}) {
+			delete(b.opened, m)
+		}
 	})
 }
 

@@ -33,6 +33,8 @@ type Tab struct {
 type Terms struct {
 	Limits  auth.Amounts
 	Holders []string
+	// Principals are the holders, also with the groups that they have shown. Their permissions say what the quota counts.
+	Principals []string
 }
 
 // Making is a stream or a consumer that is being made.
@@ -48,11 +50,11 @@ const rates = auth.ReadRecords + 1
 func (t *Tab) Terms() *Terms { return t.terms.Load() }
 
 // set changes the terms. Until the next settlement, the node has an equal share of a new rate, and stores nothing under a new limit.
-func (t *Tab) set(limits auth.Amounts, holders []string, nodes int) {
+func (t *Tab) set(terms *Terms, nodes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var before auth.Amounts
-	if old := t.terms.Swap(&Terms{limits, holders}); old != nil {
+	limits, before := terms.Limits, auth.Amounts{}
+	if old := t.terms.Swap(terms); old != nil {
 		before = old.Limits
 	}
 	for l := range limits {

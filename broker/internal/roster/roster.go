@@ -43,6 +43,7 @@ func NodeOf(id string) (node uint64, ok bool) {
 // any goroutine, and it must not block.
 func (r *Roster) Add(door string, id auth.Identity, name string, disconnect func()) *Client {
 	now := time.Now()
+	id.WithGroups = "" // lists do not show them, and they can have 32 KiB
 	c := &Client{roster: r, key: strings.ToLower(rand.Text()[:keyLength]), door: door, identity: id, since: now, active: now, disconnect: disconnect,
 		name: shortened(name, mostName)}
 	for i := range c.samples {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
@@ -49,6 +50,10 @@ type world struct {
 	configure func(*machine, *env.Config) // changes the settings of each start; may be nil
 	upgraded  bool                        // an older version has begun the cluster
 	shape
+
+	// With certificates, these give the credentials of admin, and of connect if it has no options. They may be nil.
+	clientProof func() []client.Option
+	adminProof  func(*machine) credentials.TransportCredentials
 }
 
 // newWorld returns a world without machines.
@@ -190,6 +195,9 @@ func (w *world) newHost() *Host {
 
 // connect returns a Go client that knows all nodes, on its own host.
 func (w *world) connect(options ...client.Option) *client.Client {
+	if w.clientProof != nil && len(options) == 0 {
+		options = w.clientProof()
+	}
 	options = append(options, client.WithDialer(w.newHost().DialContext))
 	c := must(client.Connect(w.ctx, w.addresses(clientPort, nil), options...))
 	w.t.Cleanup(func() { go c.Close() })
@@ -198,7 +206,11 @@ func (w *world) connect(options ...client.Option) *client.Client {
 
 // admin calls the admin API of a node.
 func (w *world) admin(m *machine, call func(context.Context, *grpc.ClientConn) error) error {
-	conn := must(grpc.NewClient("passthrough:///"+m.address(), grpcOptions(w.clients[0])...))
+	options := grpcOptions(w.clients[0])
+	if w.adminProof != nil {
+		options = append(options, grpc.WithTransportCredentials(w.adminProof(m)))
+	}
+	conn := must(grpc.NewClient("passthrough:///"+m.address(), options...))
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 	defer cancel()

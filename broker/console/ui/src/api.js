@@ -1,11 +1,6 @@
 // The calls to the node (calls.go). Numbers of 64 bits arrive as strings, bytes in base64, and durations like "1.5s".
 import { fromText, toBase64 } from './bytes.js'
-
-const tokenKey = 'tidewire.token'
-
-// The token stays in this tab. It is no cookie, so the browser never sends it by itself.
-export const hasToken = () => sessionStorage.getItem(tokenKey) !== null
-export const setToken = (token) => (token ? sessionStorage.setItem(tokenKey, token) : sessionStorage.removeItem(tokenKey))
+import { currentToken } from './credentials.js'
 
 // CallError is a refusal by the node. Its status is 0 if the node did not answer. It has the fields of failure in answer.go.
 export class CallError extends Error {
@@ -34,7 +29,8 @@ export async function upload(message, value) {
 }
 
 async function post(name, headers, sent, signal) {
-  if (hasToken()) headers.Authorization = `Bearer ${sessionStorage.getItem(tokenKey)}`
+  const token = await currentToken()
+  if (token) headers.Authorization = `Bearer ${token}`
   let response, text
   try {
     response = await fetch(`/console/api/${name}`, { method: 'POST', headers, body: sent, signal })

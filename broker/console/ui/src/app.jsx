@@ -1,6 +1,7 @@
 // The frame around all pages: who the user is, the navigation, and the data that several pages show.
 import { useEffect, useState } from 'preact/hooks'
-import { call, hasToken, setToken } from './api.js'
+import { call } from './api.js'
+import { hasToken, setToken, whyUnknown } from './credentials.js'
 import { remember } from './history.js'
 import { Client, Clients } from './pages/clients.jsx'
 import { Consumer } from './pages/consumer.jsx'
@@ -14,6 +15,7 @@ import { Store, Stores } from './pages/stores.jsx'
 import { Stream } from './pages/stream.jsx'
 import { EditStream, NewStream } from './pages/streamform.jsx'
 import { Streams } from './pages/streams.jsx'
+import { Groups, signedInAs } from './parts/identity.jsx'
 import { Keys } from './parts/keys.jsx'
 import { Role } from './parts/mirrors.jsx'
 import { Failure, Page } from './parts/page.jsx'
@@ -46,9 +48,9 @@ export function App() {
   const session = usePoll((signal) => call('Session', {}, signal), attempt, refusal ? 0 : 5000)
   useEffect(() => {
     const unknown = (event) => {
-      const hadToken = hasToken()
+      const error = whyUnknown(event.detail)
       setToken('')
-      setRefusal((first) => first ?? { error: event.detail, hadToken })
+      setRefusal((first) => first ?? { error })
     }
     addEventListener('unknown-user', unknown)
     return () => removeEventListener('unknown-user', unknown)
@@ -81,17 +83,18 @@ export function App() {
             <option value="light">Light</option>
             <option value="dark">Dark</option>
           </select>
-          {user?.method === 'token' && <button onClick={() => become('')}>Sign out</button>}
+          {user && (user.method === 'token' || hasToken()) && <button onClick={() => become('')}>Sign out</button>}
         </div>
         {user && <Role {...user} />}
       </header>
       <main>
-        {refusal && <SignIn error={refusal.hadToken && refusal.error} onToken={become} />}
+        {refusal && <SignIn error={refusal.error} onToken={become} />}
         {!refusal && !user && <Page title="Connecting"><Failure error={session.error} /></Page>}
         {user && <Paused.Provider value={paused}><Live route={route} View={shown?.View ?? Missing} /></Paused.Provider>}
       </main>
       <footer>
-        {user && <span>Node {user.node} · version {user.version} · {user.who ? `signed in as ${user.who}, with a ${user.method}` : 'no access control'}</span>}
+        {user && <span>Node {user.node} · version {user.version} · {signedInAs(user)}</span>}
+        {user && <Groups {...user} />}
         {user && <Keys sections={sections} />}
         <a href="/console/licences.txt">Licences</a>
       </footer>

@@ -46,5 +46,5 @@ export function clock(time) {
   return new Date(at - at.getTimezoneOffset() * 60_000).toISOString().replace('T', ' ').replace('Z', '')
 }
 
-// sentence makes a sentence of a message of the node.
-export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? '' : '.')
+// sentence makes a sentence of a message of the node. A name such as corp:ann at its start keeps its case.
+export const sentence = (text) => (/^[\w-]+:\S/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1)) + (/[.?]$/.test(text) ? '' : '.')

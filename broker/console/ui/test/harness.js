@@ -55,16 +55,18 @@ export async function dev(t, ...flags) {
   }
 }
 
-// open returns a page that shows a place in the console. The test fails if the page throws an error, violates its policy, or asks another host.
+// open returns a page that shows a place in the console. The test fails if the page throws an error, violates its policy, or asks another host
+// than the node and its issuer.
 export async function open(t, node, place = '', options = {}) {
   const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ignoreHTTPSErrors: true, timezoneId: 'Europe/Berlin', ...options })
   context.setDefaultTimeout(patience)
   const page = await context.newPage()
   const faults = []
+  const allowed = [node.url, new URL('/sign-in', node.url).href, ...(node.issuer ? [`${node.issuer.url}/`] : [])]
   page.on('pageerror', (error) => faults.push(error.stack))
   page.on('dialog', (dialog) => faults.push(`a script has opened a window: ${dialog.message()}`))
   page.on('console', (m) => m.type() === 'error' && !m.text().startsWith('Failed to load resource') && faults.push(m.text()))
-  page.on('request', (r) => r.url().startsWith(node.url) || faults.push(`a request for ${r.url()}`))
+  page.on('request', (r) => allowed.some((url) => r.url().startsWith(url)) || faults.push(`a request for ${r.url()}`))
   t.after(async () => {
     await page.unrouteAll({ behavior: 'ignoreErrors' })
     await context.close()

@@ -124,9 +124,10 @@ test('10,000 streams scroll', async (t) => {
   node.sh('tidewire pub model.new 1')
   const page = await open(t, node)
   const name = (i) => `stream-${String(i).padStart(5, '0')}`
+  let model // from the first call only: the page still polls when the node stops
   await page.route('**/api/ListStreams', async (route) => {
     const { pageSize, pageToken = 0 } = route.request().postDataJSON()
-    const [model] = (await (await route.fetch({ postData: { showPartitions: true } })).json()).streams
+    model ??= (await (await route.fetch({ postData: { showPartitions: true } })).json()).streams[0]
     const first = Number(pageToken)
     const streams = Array.from({ length: pageSize }, (_, i) => ({ ...model, id: String(first + i), name: name(first + i) }))
     await route.fulfill({ json: { streams, nextPageToken: first + pageSize < 10_000 ? String(first + pageSize) : '' } })

@@ -92,6 +92,7 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.AccessService/AddRule":     auth.ChangeAccess,
 	"/tidewire.admin.v1.AccessService/RemoveRule":  auth.ChangeAccess,
 	"/tidewire.admin.v1.AccessService/Explain":     auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/WhoAmI":      auth.DescribeNode,
 	"/tidewire.admin.v1.AccessService/CreateToken": auth.ChangeAccess,
 	"/tidewire.admin.v1.AccessService/ListTokens":  auth.DescribeAccess,
 	"/tidewire.admin.v1.AccessService/RevokeToken": auth.ChangeAccess,

@@ -33,6 +33,10 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 		Reached:     only(n.Reached, v.seesQuota),
 		KafkaGroups: only(n.KafkaGroups, v.seesKafkaGroup),
 	}
+	for _, is := range n.Issuers {
+		is.Problem = v.storeError(is.Problem)
+		out.Issuers = append(out.Issuers, is)
+	}
 	if v.clients {
 		out.Load, out.Publishers = n.Load, n.Publishers
 	}
@@ -68,7 +72,7 @@ func (v *viewer) seesAllStreams() bool {
 }
 
 func (v *viewer) seesQuota(r diagnose.Reached) bool {
-	return v.clients || slices.Contains(auth.Holders(v.catalog.CurrentAccess().Rules, r.Who), v.user)
+	return v.clients || auth.Holds(auth.Holders(v.catalog.CurrentAccess().Rules, r.Who), v.user)
 }
 
 func (v *viewer) seesKafkaGroup(g diagnose.KafkaGroup) bool {

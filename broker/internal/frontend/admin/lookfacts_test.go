@@ -103,6 +103,7 @@ func TestGuestSeesNoNames(t *testing.T) {
 	v.clients, v.user, v.lists, v.sees = false, "guest", v.reads, func(*cluster.Stream) bool { return false }
 	facts := *filled[diagnose.NodeFacts]()   // with a failure of a kind that only a later version knows
 	facts.DialError, facts.Budgets = "", nil // these are about the node alone
+	facts.Issuers[0].Prefix, facts.Issuers[0].URL = "", ""
 	got := fmt.Sprintf("%+v %v", v.facts(facts), v.activity([]*adminv1.NodeActivity{filled[adminv1.NodeActivity]()}))
 	if strings.Contains(got, "private") || !strings.Contains(got, "Unread:only a user who may see all streams") {
 		t.Error(got)

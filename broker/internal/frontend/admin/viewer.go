@@ -18,7 +18,7 @@ type viewer struct {
 	lists   func(filters []string) bool // it may see a consumer with these filters
 	reads   func(filters []string) bool // and what its records contain
 	clients bool                        // it may see the clients of all users
-	user    string                      // it may see the refusals and credentials of this user in any case
+	user    string                      // it may see the refusals and credentials of this principal in any case
 
 	load   func() []api.ConsumerState // asks all nodes for their consumers
 	listed map[api.ConsumerIn]bool    // the verdicts of listable; nil: not loaded
@@ -34,7 +34,7 @@ func (s *Server) viewerOf(ctx context.Context) *viewer {
 		return read.consumers
 	}
 	if id != nil {
-		v.user = id.Name
+		v.user = id.Principal()
 	}
 	return v
 }
@@ -47,7 +47,9 @@ func nodeViewer(catalog *cluster.State) *viewer {
 
 func (v *viewer) seesStream(st *cluster.Stream) bool { return st != nil && v.sees(st) }
 func (v *viewer) hides(stream string) bool           { return !v.seesStream(v.catalog.Stream(stream)) }
-func (v *viewer) seesUser(user string) bool          { return v.clients || v.user != "" && v.user == user }
+func (v *viewer) seesUser(user string) bool {
+	return v.clients || v.user != "" && auth.NameIn(v.user) == user
+}
 
 // mayList implements scope.Rights. It audits nothing: a list is no attempt to use what it leaves out.
 func (v *viewer) mayList(_ auth.Action, _ string, filters ...string) error {

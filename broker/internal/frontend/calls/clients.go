@@ -65,7 +65,7 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 	if conn.ended {
 		return nil, context.Canceled
 	}
-	at := slices.IndexFunc(conn.clients, func(one client) bool { return one.token == id.Token })
+	at := slices.IndexFunc(conn.clients, func(one client) bool { return one.token == id.Token && one.name == id.Name })
 	if at < 0 {
 		uncount := func() {}
 		if !slices.ContainsFunc(conn.clients, func(one client) bool { return one.name == id.Name }) { // a new token is no new connection

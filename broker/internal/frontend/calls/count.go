@@ -52,6 +52,9 @@ func (c *Call) read(ctx context.Context, records, bytes int) error {
 	if err := c.AwaitReadQuota(ctx); err != nil {
 		return err
 	}
+	if err := c.Outlived(); err != nil { // the call may have waited for the records
+		return err
+	}
 	c.meter.Charge(quota.Read, records, bytes)
 	c.client.Read(records, bytes)
 	return nil

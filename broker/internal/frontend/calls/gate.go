@@ -3,6 +3,7 @@
 package calls
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"runtime/debug"
@@ -28,8 +29,8 @@ type Node interface {
 	Sealed
 	// Identify makes id that of the holder of the token in the header, if there is one. id is what the connection says.
 	Identify(ctx context.Context, id *auth.Identity, header string) error
-	// Claimed returns the name that a call proves, or "". needed says that the node serves only callers with a name.
-	Claimed(id auth.Identity, header string) (name string, needed bool)
+	// Claimed returns the principal that a call proves, or "". needed says that the node serves only callers with a name.
+	Claimed(id auth.Identity, header string) (principal string, needed bool)
 	// Authorize returns an error if a client may not do something. stream is a name, or "".
 	Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error
 	WireError(err error) *wire.Error // logs internal errors in full
@@ -102,6 +103,7 @@ type Call struct {
 	Transit   *memory.Account // has the request and the answer; may be nil
 
 	id     *auth.Identity
+	lease  *lease         // nil unless the call lasts
 	client *roster.Client // nil unless the call is about records
 	meter  *quota.Meter   // pays for the records that are sent
 }
@@ -142,14 +144,20 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	}
 	ctx, end := context.WithCancelCause(context.WithValue(ctx, callKey{}, c))
 	defer end(nil)
+	if c.Lasts {
+		c.lease = &lease{gate: g}
+	}
 	defer g.checkLater(ctx, c, end).Stop()
 	if c.id, err = g.allow(ctx, c); err != nil {
 		return err
 	}
 	if c.Lasts {
 		defer context.AfterFunc(g.ending, func() { end(errEnding) })()
+		if c.id.Method == auth.MethodOIDC {
+			defer c.endAtExpiry(end)()
+		}
 	}
-	if c.meter = g.quotas.Meter(c.id.Name); !AboutRecords(c.Method) || c.Conn.Door == "" {
+	if c.meter = g.quotas.Meter(c.id.Principal()); !AboutRecords(c.Method) || c.Conn.Door == "" {
 		return serve(ctx)
 	}
 	connected, err := g.enroll(c)
@@ -181,7 +189,7 @@ func (g *Gate) allow(ctx context.Context, c *Call) (*auth.Identity, error) {
 // Identify returns who the caller is, without a look at its permissions.
 func (g *Gate) Identify(ctx context.Context, c *Call) (*auth.Identity, error) {
 	id := c.Conn.identity()
-	for _, header := range c.Authorization {
+	for _, header := range c.credential() {
 		if err := g.node.Identify(ctx, &id, header); err != nil {
 			return nil, err
 		}
@@ -200,7 +208,9 @@ func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseF
 		case g.CutOff.Load() && AboutRecords(c.Method) && c.Method != logv1.LogService_WatchNode_FullMethodName:
 			err = errCutOff
 		case c.Lasts:
-			_, err = g.allow(ctx, c)
+			if _, err = g.allow(ctx, c); err != nil {
+				err = cmp.Or(c.Outlived(), err)
+			}
 		}
 		if err != nil {
 			end(err)
@@ -213,8 +223,13 @@ func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseF
 // Claimed returns the name that a call proves, or "". known is false if the node needs a name and the call proves none.
 // It does not wait.
 func (g *Gate) Claimed(c *Call) (name string, known bool) {
-	name, needed := g.node.Claimed(c.Conn.identity(), strings.Join(c.Authorization, ","))
-	return name, name != "" || !needed
+	principal, known := g.principalOf(c)
+	return auth.NameIn(principal), known
+}
+
+func (g *Gate) principalOf(c *Call) (principal string, known bool) {
+	principal, needed := g.node.Claimed(c.Conn.identity(), strings.Join(c.Authorization, ","))
+	return principal, principal != "" || !needed
 }
 
 // Authenticate refuses a call whose sender the node does not know, so that its request need not be read. With turn, the

@@ -38,9 +38,9 @@ func newLane() Lane {
 // strangers is the key of the lane for callers without an identity. No quota has this name.
 const strangers = auth.Everyone
 
-func (g *Gate) laneOf(name string, known bool) Lane {
+func (g *Gate) laneOf(principal string, known bool) Lane {
 	key := strangers
-	if tabs := g.quotas.Meter(name).Tabs(); len(tabs) > 0 {
+	if tabs := g.quotas.Meter(principal).Tabs(); len(tabs) > 0 {
 		key = tabs[0].Who
 	} else if known {
 		return g.Lane
@@ -54,8 +54,8 @@ func (g *Gate) laneOf(name string, known bool) Lane {
 
 // Turn waits until a call may begin, and returns the name that it proves. It refuses a call that would wait too long.
 func (g *Gate) Turn(c *Call) (name string, err error) {
-	name, known := g.Claimed(c)
-	lane := g.laneOf(name, known)
+	principal, known := g.principalOf(c)
+	name, lane := auth.NameIn(principal), g.laneOf(principal, known)
 	limiter, limit := lane.Calls, uint64(callRate)
 	if AboutRecords(c.Method) || c.Method == adminv1.StreamService_RestoreRecords_FullMethodName {
 		limiter, limit = lane.Records, recordRate

@@ -3,6 +3,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -16,7 +17,7 @@ func (c *cell) clients() []*adminv1.Client {
 	var got *adminv1.ListClientsResponse
 	Eventually(c.t, "all nodes answer", func() bool {
 		var err error
-		if got, err = c.admin.ListClients(c.ctx, &adminv1.ListClientsRequest{User: c.name}); err != nil {
+		if got, err = c.admin.ListClients(c.ctx, &adminv1.ListClientsRequest{User: cmp.Or(c.user.name, c.name)}); err != nil {
 			c.t.Fatal(err)
 		}
 		return len(got.Unlisted) == 0

@@ -42,7 +42,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they describe, and return no record": "GetStream ListStreams ListErasures ListConsumers GetConsumer WatchNode",
 			"they concern nodes": "GetNode GetForecast GetClusterForecast GetCluster GetActivity Examine CanStop TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
 				"Rebalance ListMoves GetConfig ReloadConfig",
-			"they concern rules and tokens":                  "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
+			"they concern rules and tokens":                  "ListRules AddRule RemoveRule Explain WhoAmI CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern the autopilot":                     "GetAutopilot SetAutopilot",
 			"they concern backups":                           "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",
 			"they concern standby clusters":                  "SaveConsumers MirrorConsumers ReportMirrors SettleStream",
@@ -174,13 +174,13 @@ func dialGRPC(u *user) *rpc {
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
 func (u *user) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	if u.token == nil {
+	if u.token == "" {
 		return nil, nil
 	}
-	return map[string]string{"authorization": "Bearer " + u.token.String()}, nil
+	return map[string]string{"authorization": "Bearer " + u.token}, nil
 }
 
-func (u *user) RequireTransportSecurity() bool { return u.token != nil }
+func (u *user) RequireTransportSecurity() bool { return u.token != "" }
 
 func messageOf(m client.Message) *logv1.Message {
 	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value}

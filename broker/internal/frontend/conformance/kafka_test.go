@@ -19,10 +19,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -117,8 +119,10 @@ func dialKafka(u *user) *kafkaClient {
 		dial = (&tls.Dialer{Config: u.tls("")}).DialContext
 	}
 	var login []sasl.Mechanism
-	if u.token != nil {
-		login = append(login, plain.Auth{User: "token", Pass: u.token.String()}.AsMechanism())
+	if creds.IsJWT(u.token) {
+		login = append(login, oauth.Auth{Token: u.token}.AsMechanism())
+	} else if u.token != "" {
+		login = append(login, plain.Auth{User: "token", Pass: u.token}.AsMechanism())
 	}
 	var err error
 	k.Client, err = kgo.NewClient(kgo.SeedBrokers(u.node.Addr().String()), kgo.ClientID(k.id), kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(Patience),

@@ -100,8 +100,8 @@ type native struct{ *client.Client }
 
 func dialNative(u *user) *native {
 	options := []client.Option{client.WithCloseTimeout(time.Millisecond), client.WithDialTimeout(Patience)}
-	if u.token != nil {
-		options = append(options, client.WithToken(u.token.String()))
+	if u.token != "" {
+		options = append(options, client.WithToken(u.token), client.WithTLS(u.tls(creds.ProtocolClient)))
 	} else if u.certs != "" {
 		options = append(options, client.WithCertificates(u.certs))
 	}
@@ -189,12 +189,7 @@ var framesDoor = &adapter[*WireClient]{
 		if u.certs == "" {
 			return Connect(u.t, u.node)
 		}
-		p, hello := Dial(u.t, u.node), Hello()
-		p.Conn = tls.Client(p.Conn, u.tls(creds.ProtocolClient))
-		if u.token != nil {
-			hello.Mechanism, hello.Credentials = wire.MechanismToken, []byte(u.token.Credentials())
-		}
-		p.Send(hello.AppendTo([]byte(wire.Magic), 0))
+		p := greet(u)
 		p.Recv(wire.OpWelcome)
 		return p
 	},
@@ -216,6 +211,19 @@ var framesDoor = &adapter[*WireClient]{
 		}
 		return nil, nil
 	}}},
+}
+
+// greet sends HELLO over TLS.
+func greet(u *user) *WireClient {
+	p, hello := Dial(u.t, u.node), Hello()
+	p.Conn = tls.Client(p.Conn, u.tls(creds.ProtocolClient))
+	if own, err := creds.ParseToken(u.token); err == nil {
+		hello.Mechanism, hello.Credentials = wire.MechanismToken, []byte(own.Credentials())
+	} else if u.token != "" {
+		hello.Mechanism, hello.Credentials = wire.MechanismJWT, []byte(u.token)
+	}
+	p.Send(hello.AppendTo([]byte(wire.Magic), 0))
+	return p
 }
 
 func batchOf(t *testing.T, m client.Message) []byte {

@@ -116,7 +116,7 @@ func dialNATS(u *user) *natsConn {
 		secure = func(c net.Conn) net.Conn { return tls.Client(c, u.tls("")) }
 	}
 	options := ""
-	if u.token != nil {
+	if u.token != "" {
 		options = fmt.Sprintf(`,"auth_token":%q`, u.token)
 	}
 	c := ConnectNATS(u.t, u.node, options, secure)

@@ -128,13 +128,13 @@ func replacesToken(c *cell) {
 	c.replaces(func(u *user) {
 		c.must(c.persist(func(c *cell) ([]string, error) {
 			made, err := c.admin.CreateToken(c.ctx, &adminv1.CreateTokenRequest{Who: c.name})
-			if u.token = new(creds.Token); err == nil {
-				*u.token, err = creds.ParseToken(made.Secret)
-			}
+			u.token = made.GetSecret()
 			return nil, err
 		}))
 	}, func(c *cell) ([]string, error) {
-		return failure(c.admin.RevokeToken(c.ctx, &adminv1.RevokeTokenRequest{TokenId: c.user.token.ID}))
+		token, err := creds.ParseToken(c.user.token)
+		c.must(nil, err)
+		return failure(c.admin.RevokeToken(c.ctx, &adminv1.RevokeTokenRequest{TokenId: token.ID}))
 	})
 }
 

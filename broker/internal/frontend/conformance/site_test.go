@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/internal/issuertest"
 	"github.com/tidewire/tidewire/internal/nodeswitch"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -27,8 +28,9 @@ import (
 // site is a cluster that several behaviours share.
 type site struct {
 	nodes  []*node.Node
-	ca     *TestCA // nil: the nodes are open
-	admin  string  // directory with the certificate of the administrator
+	ca     *TestCA            // nil: the nodes are open
+	admin  string             // directory with the certificate of the administrator
+	issuer *issuertest.Issuer // only with ca
 	cables *nodeswitch.Switch
 	full   atomic.Bool // the disks are full
 	names  atomic.Int64
@@ -36,9 +38,9 @@ type site struct {
 
 var sites = map[string]func(*testing.T) *site{
 	"secure": func(t *testing.T) *site {
-		s := &site{ca: NewCA(t)}
+		s := &site{ca: NewCA(t), issuer: issuertest.New(t)}
 		s.admin = s.ca.Client(string(Administrator))
-		s.nodes = StartSecureCluster(t, s.ca, 3, openDoors, func(c *env.Config) { c.AuditLog = filepath.Join(t.TempDir(), "audit") })
+		s.nodes = StartSecureCluster(t, s.ca, 3, openDoors, Trusts(s.issuer), func(c *env.Config) { c.AuditLog = filepath.Join(t.TempDir(), "audit") })
 		return s
 	},
 	"cold": func(t *testing.T) *site { // its readers meet the disk
@@ -101,9 +103,10 @@ func (s *site) audited(t *testing.T, who string) (entries []access.AuditEntry) {
 type user struct {
 	t      *testing.T
 	node   *node.Node
-	certs  string       // directory; empty in an open cluster
-	token  *creds.Token // if not nil, the user sends it instead of the certificate
-	pinned bool         // it reaches no other node
+	certs  string // directory; empty in an open cluster
+	token  string // if not empty, the user sends it instead of the certificate
+	name   string // in a JWT; empty for other users, who have the name of their cell
+	pinned bool   // it reaches no other node
 }
 
 // tls configures a connection. Clients of NATS and Kafka name no protocol.
@@ -113,7 +116,7 @@ func (u *user) tls(protocol string) *tls.Config {
 		u.t.Fatal(err)
 	}
 	config := dir.ClientConfig("127.0.0.1", protocol)
-	if u.token != nil {
+	if u.token != "" {
 		config.GetClientCertificate = nil
 	}
 	if protocol == "" {
@@ -124,8 +127,8 @@ func (u *user) tls(protocol string) *tls.Config {
 
 // authorize adds the user's token to a request, and returns the request.
 func (u *user) authorize(r *http.Request) *http.Request {
-	if u.token != nil {
-		r.Header.Set("Authorization", "Bearer "+u.token.String())
+	if u.token != "" {
+		r.Header.Set("Authorization", "Bearer "+u.token)
 	}
 	return r
 }

@@ -3,6 +3,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -48,6 +49,7 @@ const (
 	storesNothing  = "it stores no record"
 	usesNoConsumer = "it uses no stored consumer"
 	sharesNothing  = "it uses no client inside the node"
+	sameIdentity   = "it gets its identity as the other operations of its protocol do"
 	oldDelay       = "the cluster that first stored the record has admitted its delay"
 	ownRecord      = "the door makes the record, with the subject of the store and without headers of the client"
 )
@@ -159,6 +161,22 @@ var table = []behaviour{
 		on(replacesToken, reads, writes),
 		not(sharesNothing, removals, changes),
 	}},
+	{"JWT with 200 groups", "secure", []row{
+		on(succeedsByGroup, only(publish, read, consume, createStream, erase)),
+		not(sameIdentity, only(put, restore, get, newest, updateStream, deleteStream, purge, seekConsumer, removeConsumer)),
+	}},
+	{"JWT whose group is denied", "secure", []row{
+		on(isDeniedByGroup, only(publish)),
+		not(sameIdentity, reads, only(put, restore), removals, changes),
+	}},
+	{"JWT that expires", "secure", []row{
+		on(replacesJWT, only(publish, read, consume)),
+		not(sameIdentity, only(put, restore, get, newest), removals, changes),
+	}},
+	{"JWT that is shut out", "secure", []row{
+		on(shutsOut, only(publish, read, consume)),
+		not(sameIdentity, only(put, restore, get, newest), removals, changes),
+	}},
 	{"client beside a refused one", "secure", []row{
 		on(publishesBesideDenied, only(publish)),
 		on(succeedsBesideDenied, reads, only(put, restore)),
@@ -192,6 +210,9 @@ func TestBehaviours(t *testing.T) {
 				if b.site == name {
 					t.Run(b.name, func(t *testing.T) { b.run(t, s, turns) })
 				}
+			}
+			if s.issuer != nil {
+				t.Run("bad JWT", s.refusesBadJWTs)
 			}
 		}
 		all.Go(func() { t.Run(name, test) })
@@ -260,7 +281,7 @@ func leavesNoLine(c *cell) {
 func (c *cell) audits(want ...string) {
 	c.t.Helper()
 	var got []string
-	entries := c.site.audited(c.t, c.name)
+	entries := c.site.audited(c.t, cmp.Or(c.user.name, c.name))
 	excused := c.repeats // an attempt that met an election has a line of its own
 	for _, e := range entries {
 		if e.Outcome == "failed" && excused > 0 {

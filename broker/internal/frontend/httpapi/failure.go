@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -80,6 +81,7 @@ func (x *exchange) failureOf(err error) *failure {
 }
 
 func (x *exchange) fail(f *failure) {
+	f.Message = creds.HideTokens(f.Message) // it may repeat a parameter
 	x.gate.Refused(&x.from, f.Reason, f.Message, f.about)
 	h := x.w.Header()
 	if f.retryAfter > 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/link"
@@ -100,6 +101,7 @@ func (p *Pool) Acquire(ctx context.Context, id auth.Identity, use Use) (*Client,
 }
 
 func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
+	id = issuers.Relayed(id)
 	k, host := key{id, use}, id.Remote.Addr()
 	if k.id.Remote, k.id.Expires = (netip.AddrPort{}), id.Expires.UTC(); p.PerHost {
 		k.id.Remote = netip.AddrPortFrom(host, 0)

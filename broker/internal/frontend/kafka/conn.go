@@ -56,6 +56,7 @@ type conn struct {
 	leave    func()          // takes the client off the roster and its quotas
 	held     *memory.Account // the memory of the present request
 	sasl     saslStep
+	bearer   bool // the mechanism is OAUTHBEARER
 	turn     int  // of the partition with which the next Fetch begins
 	last     bool // the connection ends after the present answer
 

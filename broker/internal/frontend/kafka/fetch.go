@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -157,6 +158,10 @@ func (f *fetching) behind() bool {
 
 // round reads what the partitions have. The first record comes whatever its size is, so the partitions take turns to be first.
 func (f *fetching) round() {
+	if issuers.Expired(&f.id) != nil { // clients renew their token between requests, and would show an error to the application
+		f.found = true
+		return
+	}
 	allowed := f.meter.Delay(quota.Read) == 0
 	invalid := f.valid()
 	for i, first := 0, f.turn; i < len(f.sources); i++ {
@@ -254,7 +259,7 @@ func (f *fetching) read(s *source, high uint64) error {
 				return nil
 			}
 			err := cmp.Or(f.awaitLarge(large), f.mayRead(s.part))
-			if _, crowded := errors.AsType[*memory.FullError](err); crowded { // the client gets no record, and asks again
+			if _, crowded := errors.AsType[*memory.FullError](err); crowded || issuers.Expired(&f.id) != nil { // the client gets no record, and asks again
 				return nil
 			} else if err != nil {
 				return err

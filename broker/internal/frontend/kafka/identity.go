@@ -17,7 +17,7 @@ func (c *conn) admit(key kmsg.Key) error {
 	switch {
 	case c.sasl == saslBegun && key != kmsg.SASLAuthenticate:
 		return refused(kerr.IllegalSaslState, "The client began SASL, and sent %s before its password.", key.Name())
-	case opens && c.door.Certs != nil && c.id.Name == "":
+	case opens && c.door.Certs != nil && (c.id.Name == "" || c.renews()):
 		return nil
 	}
 	err := c.valid()
@@ -36,7 +36,7 @@ func (c *conn) loginError(err error) error {
 	told := c.door.WireError(err)
 	if told.Retriable() {
 		c.hangUp()
-		return refused(kerr.BrokerNotAvailable, "%s", told.Message)
+		return env.Concerning(refused(kerr.BrokerNotAvailable, "%s", told.Message), told.About)
 	}
 	return env.Concerning(refused(kerr.SaslAuthenticationFailed, "%s", told.Message), told.About)
 }

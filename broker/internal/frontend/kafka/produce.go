@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
@@ -164,6 +165,9 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 func (p *producing) store(s *storing, topic string, number int32, packed []byte, room int) error {
 	if p.door.Stalled.Load() { // the node cannot learn that it was deposed
 		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
+	}
+	if issuers.Expired(&p.id) != nil { // the batch has waited for a quota, or has arrived slowly. Clients renew, and retry
+		return refused(kerr.RequestTimedOut, "The token has expired during the request. Nothing of this batch was stored.")
 	}
 	st, err := p.stream(topic)
 	if err != nil {

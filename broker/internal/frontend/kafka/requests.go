@@ -66,7 +66,7 @@ const (
 	mostProduce = 100 << 20
 	// mostRequest is the size of any other request at most. Except for SyncGroup, it is less with little memory.
 	mostRequest = 1 << 20
-	// smallRequest is the size up to which a request needs no room to be decoded. An unknown client may send no larger one.
+	// smallRequest is the size up to which a request needs no room to be decoded. An unknown client may send no larger one, but for its token.
 	smallRequest = 4 << 10
 	// growth is how many bytes kmsg may allocate for each byte of a request: it makes each list as long as the rest of the request allows.
 	growth = 256
@@ -109,6 +109,9 @@ func (c *conn) next() (answer, error) {
 	if f.tags(); key == kmsg.Produce {
 		return c.produce(f, correlation, version)
 	}
+	if key == kmsg.SASLAuthenticate && f.left > mostSASL && f.left <= mostRequest {
+		return c.largeToken(f, correlation, req.ResponseKind().(*kmsg.SASLAuthenticateResponse))
+	}
 	if err := c.decode(f, req); err != nil {
 		return answer{}, err
 	}
@@ -129,7 +132,9 @@ func (c *conn) decode(f *frame, req kmsg.Request) error {
 	if sync, is := req.(*kmsg.SyncGroupRequest); is {
 		factor, read = 1, func(body []byte) error { return readSyncGroup(sync, body) }
 	}
-	if c.client != nil {
+	if _, is := req.(*kmsg.SASLAuthenticateRequest); is {
+		most, factor = mostSASL, growth/8 // it has no lists, only tags
+	} else if c.client != nil {
 		most = int(min(mostRequest, c.door.Memory.Transit.Limit()/2/int64(factor)))
 	}
 	size := f.left

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/frames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -128,19 +129,19 @@ func (s *session) step(b []byte) (n int, err error) {
 	if s.need = 1; s.missing > 0 {
 		return s.receive(b)
 	}
-	if frameSize(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
+	if frames.Size(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
 		if n, err := s.beginUpload(b); n > 0 || err != nil {
 			return n, err
 		}
 	}
-	limit := wire.MaxHelloFrame
-	if s.state != stateHello {
-		limit = wire.DefaultFrameLimit
+	limit := wire.DefaultFrameLimit
+	if s.state == stateHello {
+		limit = s.server.guard.HelloLimit()
 	}
 	f, n, err := wire.Decode(b, limit)
 	if err != nil {
 		if errors.Is(err, wire.ErrShort) {
-			s.need = frameSize(b)
+			s.need = frames.Size(b)
 		}
 		return 0, err
 	}
@@ -148,14 +149,6 @@ func (s *session) step(b []byte) (n int, err error) {
 		return n, s.hello(f)
 	}
 	return n, s.frame(f)
-}
-
-// frameSize is how many bytes the frame that begins in b needs, as far as b tells.
-func frameSize(b []byte) int {
-	if len(b) < 4 {
-		return 4 // enough to refuse a length
-	}
-	return 4 + int(uint32(b[0])|uint32(b[1])<<8|uint32(b[2])<<16|uint32(b[3])<<24)
 }
 
 // countPartial brings the node's count of bytes that wait to be served up to date with this session's. It ends the session if they are too

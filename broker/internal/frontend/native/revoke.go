@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -17,7 +18,7 @@ func (s *session) checkAccess(now time.Time) {
 	if rules == nil || s.state != stateReady && s.state != stateDraining {
 		return
 	}
-	if err := s.server.guard.Valid(&s.identity, now); err != nil {
+	if err := s.server.guard.Valid(&s.proved, now); err != nil {
 		s.fatal(s.unknown(err))
 		return
 	}
@@ -27,15 +28,15 @@ func (s *session) checkAccess(now time.Time) {
 	}
 }
 
-// endIfRevoked ends the connection if a change of the rules has revoked the client's token or certificate. It runs
-// before the session reads or writes, so nothing passes between a revocation and the next sweep.
+// endIfRevoked ends the connection if a change of the rules has revoked the client's token or certificate, or if its
+// JWT has expired. It runs before the session reads or writes, so nothing passes until the next sweep.
 func (s *session) endIfRevoked() {
 	rules := s.server.guard.Rules()
-	if rules == s.validBy || s.state != stateReady && s.state != stateDraining {
+	if rules == s.validBy && issuers.Expired(&s.proved) == nil || s.state != stateReady && s.state != stateDraining {
 		return
 	}
 	s.validBy = rules
-	if err := s.server.guard.Valid(&s.identity, time.Now()); err != nil {
+	if err := s.server.guard.Valid(&s.proved, time.Now()); err != nil {
 		s.flushAcks()
 		s.out = s.out[:0] // it may have records from after the revocation
 		s.fatal(s.unknown(err))

@@ -1,8 +1,6 @@
 package native
 
 import (
-	"bytes"
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -58,10 +56,11 @@ type session struct {
 	whileStopping bool      // the client connected when the node was already stopping, so the node does not wait for it
 
 	identity   auth.Identity  // does not change after WELCOME
+	proved     auth.Identity  // the same, with the expiry of the newest JWT
 	gateway    bool           // the client is a gateway in a node
 	side       env.Side       // never changes; a gateway is inside
 	forNATS    bool           // it is the gateway for clients of NATS
-	proving    bool           // the node asks the others whether they know the client's token
+	proving    bool           // the node checks the client's token, off the loop
 	caller     *engine.Caller // the engine as this client; nil before WELCOME
 	client     *roster.Client // nil before WELCOME, and for a gateway, which counts for its own clients
 	checked    *access.Rules  // the rules by which open conversations were last checked
@@ -155,62 +154,8 @@ func (s *session) hello(f wire.Frame) error {
 	case h.Role == wire.RolePeer:
 		return s.peer(&h)
 	}
-	err := s.authenticate(&h)
-	if err == access.ErrToken && srv.Clustered {
-		return s.authenticateLater(h)
-	}
-	if err != nil {
-		return s.unknown(err)
-	}
-	return s.welcome(&h)
+	return s.authenticate(h)
 }
-
-// authenticate finds out who the client is. A certificate or a gateway has said it before HELLO.
-func (s *session) authenticate(h *wire.Hello) error {
-	switch h.Mechanism {
-	case wire.MechanismToken:
-		return s.server.guard.Identify(&s.identity, string(h.Credentials))
-	case "":
-		if s.server.Certs != nil {
-			return s.server.guard.Accepts(&s.identity)
-		}
-		return nil
-	}
-	return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("this node does not know the authentication mechanism %q", h.Mechanism)}
-}
-
-// authenticateLater asks the other nodes whether they know the client's token: one may have made it a moment ago. HandshakeTimeout bounds
-// the wait.
-func (s *session) authenticateLater(h wire.Hello) error {
-	h.Credentials = bytes.Clone(h.Credentials)
-	s.proving = true
-	taken := s.server.Requests.Go(func() {
-		ctx, cancel := context.WithTimeout(s.server.Ctx, s.server.Config().HandshakeTimeout/2)
-		defer cancel()
-		err := s.server.Catalog.Confirm(ctx)
-		s.loop.post(func() {
-			defer s.contain()
-			if s.state != stateHello {
-				return
-			}
-			s.proving = false
-			if err != nil {
-				s.fatal(access.ErrUnchecked)
-			} else if err := s.authenticate(&h); err != nil {
-				s.fatal(s.unknown(err))
-			} else if err := s.welcome(&h); err != nil {
-				s.fatal(err)
-			}
-		})
-	})
-	if !taken {
-		return env.ErrDraining
-	}
-	return nil
-}
-
-// unknown notes that the node does not accept who the client says it is.
-func (s *session) unknown(err error) error { return s.server.guard.Unknown(&s.identity, err) }
 
 // welcome answers HELLO.
 func (s *session) welcome(h *wire.Hello) (err error) {
@@ -315,6 +260,10 @@ func (s *session) frame(f wire.Frame) error {
 		return s.poll(f)
 	case wire.OpOwner:
 		return s.ownership(f)
+	case wire.OpAuth:
+		if s.features&wire.FeatureRenew != 0 {
+			return s.renew(f)
+		}
 	}
 	return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("a client must not send %s", f.Op)}
 }

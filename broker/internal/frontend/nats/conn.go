@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -56,7 +57,7 @@ type conn struct {
 
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
-	rules    any // those by which rights were last looked at
+	rules    any // those by which rights were last looked at; errEnded if the credential has ended
 
 	calls   chan struct{} // holds one item for each request to JetStream that runs
 	waiting atomic.Int64  // messages to streams without an answer
@@ -208,6 +209,10 @@ func (c *conn) do(o *protocol.Operation) error {
 		c.connected.Store(true) // an open node does not have to know who the client is
 		c.enroll()
 	}
+	if issuers.Expired(&c.identity) != nil { // for each operation, because a quota can hold those of one read for minutes
+		c.recheck()
+		return errEnded
+	}
 	switch o.Verb {
 	case protocol.VerbConnect:
 		if err := c.connect(o.Options); err != nil {
@@ -277,7 +282,7 @@ func (c *conn) publish(o *protocol.Operation) {
 		return
 	}
 	t := c.target(o.Subject)
-	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops
+	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops, or the token has expired
 		return
 	}
 	if t == nil || t.passesFirst(o) && !c.inside {
@@ -384,15 +389,16 @@ func (c *conn) recheck() {
 	c.deciding.Lock()
 	id, before := c.identity, c.rules
 	rules, err := c.server.node.Valid(&id)
-	c.rules = rules
+	if c.rules = rules; err != nil {
+		c.rules = errEnded
+	}
 	c.deciding.Unlock()
-	if err != nil {
+	if err != nil && before != errEnded { // nats.go closes for good if it gets this error twice
 		c.say("-ERR 'User Authentication Expired'\r\n")
 		c.log.Info("connection closed", zap.Error(err))
 		c.hangUpSoon()
-		return
 	}
-	if rules == before {
+	if err != nil || rules == before {
 		return
 	}
 	c.mu.Lock()

@@ -245,9 +245,7 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.deciding.Lock()
-	maker := q.identity
-	q.deciding.Unlock()
+	maker := q.acting().ToStore()
 	if err := s.prepare(c, r.Position); err != nil {
 		return nil, err
 	}

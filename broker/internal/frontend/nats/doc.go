@@ -16,6 +16,7 @@
 //	large       the memory of large messages
 //	relay       what a link sends
 //	messages    finds, counts and purges the messages of a stream
+//	subscribers the identities that go with subscriptions on a route
 //	tails       gives the new records of streams to plain subscribers
 //
 // Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox. No event loop and no

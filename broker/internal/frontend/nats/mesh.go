@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"encoding/json"
 	"io"
 	"maps"
 	"net"
@@ -129,7 +128,7 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 	m.mu.Lock()
 	var first []byte
 	for s, sid := range m.subs {
-		first = protocol.AppendFrame(first, s.announcement(sid))
+		first = protocol.AppendFrame(first, s.announcement(sid, c.route))
 	}
 	c.out.Begin(first, int64(len(first))+routeUnsent)
 	c.ping() // with the address of this node
@@ -151,10 +150,10 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 	close(c.route.ended)
 }
 
-func (s *subscription) announcement(sid []byte) *protocol.Operation {
+func (s *subscription) announcement(sid []byte, on *route) *protocol.Operation {
 	o := &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
 	if !s.conn.open { // a consumer on the other node has to know whether the client gets its record
-		o.Head, _ = json.Marshal(s.conn.identity)
+		o.Head = on.sent.Encode(s.conn.identity)
 	}
 	return o
 }
@@ -178,7 +177,7 @@ func (m *mesh) announce(s *subscription) {
 	sid := strconv.AppendUint(nil, m.sids, 36)
 	m.subs[s] = sid
 	for _, c := range m.routes {
-		c.frame(s.announcement(sid))
+		c.frame(s.announcement(sid, c.route))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -22,7 +23,7 @@ type metering struct {
 
 // countConnection returns an error if a quota of the client has no room for the connection. Clients know its first words, and try again later.
 func (c *conn) countConnection() (err error) {
-	m := c.server.usage.Meter(c.identity.Name)
+	m := c.server.usage.Meter(c.identity.Principal())
 	if c.disconnect, err = m.Open(auth.Connections); err != nil {
 		return protocol.Error("maximum connections exceeded: " + c.server.node.WireError(err).Message)
 	}
@@ -35,6 +36,10 @@ func (c *conn) countConnection() (err error) {
 func (c *conn) charge(f quota.Flow, o *protocol.Operation) error {
 	err := c.meter.Await(c.server.ctx, f, c.notSilent)
 	c.meter.Charge(f, 1, chargedBytes(o))
+	if expired := issuers.Expired(&c.identity); expired != nil {
+		c.recheck() // the client learns that first
+		return expired
+	}
 	return err
 }
 
@@ -74,7 +79,7 @@ func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *u
 	if keep {
 		return s.start(q.conn, known, nil, true, position)
 	}
-	uncount, err := q.server.usage.Meter(q.identity.Name).Open(auth.Subscriptions)
+	uncount, err := q.server.usage.Meter(q.identity.Principal()).Open(auth.Subscriptions)
 	if err != nil {
 		return nil, err
 	}

@@ -88,6 +88,8 @@ type Caller interface {
 	Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error)
 	// Acted writes an act that the node does not see to the audit log.
 	Acted(action auth.Action, resource, details string, err error)
+	// ToStore returns the client's identity for a consumer that outlasts the connection.
+	ToStore() auth.Identity
 	// Sees returns a function that reports whether a list shows a stream to the client.
 	Sees() func(*cluster.Stream) bool
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 var errReply = errors.New("a reply subject cannot ask anything of JetStream")
@@ -50,14 +50,14 @@ func (c *conn) mayLookAt(k *consumer) error {
 	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
-// revoked reports whether the client's token or certificate is revoked. Such a client gets no message while it waits
+// revoked reports whether the client's token or certificate is revoked or has expired. Such a client gets no message while it waits
 // for recheck to end its connection. The clients of another node are checked there.
 func (s *subscription) revoked() bool {
 	c := s.conn
 	if c.open || c.inside || c.route != nil {
 		return false
 	}
-	if now := c.server.node.Catalog().CurrentAccess(); s.validBy.Load() != now {
+	if now := c.server.node.Catalog().CurrentAccess(); s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
 		if _, err := c.server.node.Valid(&c.identity); err != nil {
 			return true
 		}
@@ -111,12 +111,4 @@ func (c *conn) acting() Caller {
 	c.deciding.Lock()
 	defer c.deciding.Unlock()
 	return c.server.node.As(c.identity)
-}
-
-// retriable returns the error of a check that the node cannot make at present. For any other error, it returns nil.
-func retriable(err error) *wire.Error {
-	if we, is := errors.AsType[*wire.Error](err); is && we.Retriable() {
-		return we
-	}
-	return nil
 }

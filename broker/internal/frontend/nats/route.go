@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/subscribers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
@@ -19,7 +20,8 @@ type route struct {
 	ended    chan struct{}              // closed when the route has ended
 	accounts map[string]*memory.Account // subscriptions, by the name of the client; only the reading goroutine uses it
 
-	peer discovery.Peer
+	peer      discovery.Peer
+	sent, got subscribers.Table // mesh.mu guards sent; only the reading goroutine uses got
 
 	pinging sync.Mutex      // guards pongs; taken before conn.out
 	pongs   []chan struct{} // one for each ping without an answer, oldest first

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/failures"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
@@ -122,7 +123,7 @@ func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 	c.inside, c.rights, c.state = true, s.node.Rights(id), s.memory.State.OpenForPeer()
 	c.open = c.rights == nil
 	c.ownAccounts()
-	c.paced.Meter.Store(s.usage.Meter(id.Name))
+	c.paced.Meter.Store(s.usage.Meter(id.Principal()))
 	c.connected.Store(true)
 	s.run(c)
 }
@@ -172,7 +173,7 @@ func (c *conn) connect(given []byte) error {
 		if err := c.identify(token); err != nil {
 			c.refusedWith("Connect", wire.About{}, err)
 			c.log.Info("a client is not known", zap.Error(err))
-			if later := retriable(err); later != nil { // clients stop reconnecting after errAuthorization
+			if later := env.Retriable(err); later != nil { // clients stop reconnecting after errAuthorization
 				return protocol.Error(later.Message)
 			}
 			return errAuthorization

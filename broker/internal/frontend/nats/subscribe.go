@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 )
@@ -29,8 +29,10 @@ var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", m
 // subscribe serves SUB. It returns false if the client may not do that.
 func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
-	if id := new(auth.Identity); c.route != nil && len(o.Head) > 0 && json.Unmarshal(o.Head, id) == nil {
-		s.rights, s.owner = c.server.node.Rights(*id), id.Name
+	if c.route != nil {
+		if id, named := c.route.got.Decode(o.Head); named {
+			s.rights, s.owner = c.server.node.Rights(id), id.Name
+		}
 	}
 	c.mu.Lock()
 	repeated, count := c.subs[s.sid] != nil, len(c.subs)
@@ -44,7 +46,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	case !protocol.Private(s.filter) && !protocol.ShortInbox(s.filter): // see mayGet
 		err = c.may(auth.Read, "", s.filter)
 	}
-	if later := retriable(err); later != nil { // clients repeat a subscription only when they reconnect
+	if later := env.Retriable(err); later != nil { // clients repeat a subscription only when they reconnect
 		if !c.closing {
 			c.closing = true
 			time.Sleep(later.RetryAfter) // some reconnect without a pause

@@ -23,6 +23,9 @@ type natsCaller struct {
 // As binds the node to the identity of a client.
 func (a natsNode) As(id auth.Identity) nats.Caller { return natsCaller{a.np.engine.As(id), a.np, id} }
 
+// ToStore implements nats.Caller.
+func (c natsCaller) ToStore() auth.Identity { return c.np.guard.ToStore(c.id) }
+
 // CreateStream implements nats.Caller.
 func (a natsCaller) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
 	return a.Caller.CreateStream(ctx, spec, false)

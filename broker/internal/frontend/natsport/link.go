@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -79,7 +80,7 @@ func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (n
 		return nil, err
 	}
 	c := np.peers.Claim(peer.ForNATS)
-	c.Client = &id
+	c.Client = new(issuers.Relayed(id))
 	conn, _, err := np.peers.ReachAs(ctx, address, c)
 	if we, ok := errors.AsType[*wire.Error](err); ok && we.Code == wire.CodeNotLeader {
 		np.replicas.Avoid(address)

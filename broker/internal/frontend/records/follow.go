@@ -148,6 +148,11 @@ func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) err
 				if err := from.request(ctx, later.Request, f); err != nil {
 					return err
 				}
+				if token := later.Request.Token; token != "" {
+					if err := calls.Of(ctx).Renew(ctx, token); err != nil {
+						return err
+					}
+				}
 			}
 		case <-s.draining:
 			return inside.ErrStopping
@@ -162,6 +167,9 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 	interval, err := durationOf("positions_interval", r.PositionsInterval, shortestReport)
 	if err != nil {
 		return nil, err
+	}
+	if r.Token != "" {
+		return nil, calls.BadField("token", "only a later request can have it: send the first token in the metadata authorization")
 	}
 	if interval > 0 && (r.Queue != "" || r.Consumer != "") {
 		return nil, calls.BadField("positions_interval", "the cluster knows where a consumer or a queue continues: leave it out")

@@ -299,7 +299,7 @@ type Kept struct {
 // MadeBy returns the consumer with the settings of a client. A push consumer has that client's rights from then on.
 func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
 	id.Expires = time.Time{} // the client renews its certificate, and the rules for its name stay
-	same := k.Maker != nil && k.Maker.Name == id.Name && k.Maker.Method == id.Method && k.Maker.Token == id.Token && k.Maker.Key == id.Key
+	same := k.Maker != nil && k.Maker.Principal() == id.Principal() && k.Maker.Method == id.Method && k.Maker.Token == id.Token && k.Maker.Key == id.Key
 	if k.Config = c; c.DeliverTo != "" && !same {
 		k.Maker = &id
 	}

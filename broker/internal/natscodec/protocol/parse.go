@@ -25,6 +25,8 @@ const (
 const (
 	// MaxLine is how long the line of an operation may be, with its end.
 	MaxLine = 4 << 10
+	// MaxConnect takes its place for CONNECT, which may have a JWT of 16 KiB.
+	MaxConnect = MaxLine + 16<<10
 	// MaxPayload is how many bytes a message may have by default, with its headers. An ordinary batch must have room for it.
 	MaxPayload = 1<<20 - 1<<10
 	// MaxLargePayload is the highest limit that a node can have instead.
@@ -67,6 +69,8 @@ var ErrShort = errors.New("nats: the operation is incomplete")
 // Errors: errShort, and then n is the least length that b must have before parse is called again; a protocolError.
 func Parse(b []byte, o *Operation) (n int, err error) { return ParseUpTo(b, o, MaxPayload) }
 
+var connect = []byte("CONNECT ")
+
 // ParseUpTo is Parse with another limit for the bytes of a message.
 func ParseUpTo(b []byte, o *Operation, most int) (n int, err error) {
 	*o = Operation{}
@@ -74,13 +78,17 @@ func ParseUpTo(b []byte, o *Operation, most int) (n int, err error) {
 	for start < len(b) && (b[start] == '\r' || b[start] == '\n') {
 		start++
 	}
-	begun := b[start:min(len(b), start+MaxLine)]
+	longest := MaxLine
+	if len(b)-start >= MaxLine && bytes.EqualFold(b[start:start+len(connect)], connect) {
+		longest = MaxConnect
+	}
+	begun := b[start:min(len(b), start+longest)]
 	end := bytes.IndexByte(begun, '\n')
 	if end < 0 {
 		if !mayBegin(begun) { // before the length, so that the error does not depend on how much has arrived
 			return 0, ErrUnknown
 		}
-		if len(begun) == MaxLine {
+		if len(begun) == longest {
 			return 0, ErrLine
 		}
 		return len(b) + 1, ErrShort

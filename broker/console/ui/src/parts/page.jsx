@@ -37,6 +37,7 @@ export function Failure({ error, stale }) {
   return (
     <p class="notice problem" role="alert">
       <Prose text={sentence(error.message)} />
+      {error.said && <> It says: <q>{error.said}</q></>}
       {stale && ' What you see may be out of date.'}
       {error.id && <> <code>tidewire explain {error.id}</code> says more.</>}
     </p>

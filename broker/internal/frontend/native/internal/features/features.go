@@ -9,7 +9,7 @@ const Served = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureCondit
 	wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 	wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
 	wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge |
-	wire.FeaturePages
+	wire.FeaturePages | wire.FeatureRenew
 
 // needed has the feature for each version of an op's body, from version 1 on.
 var needed = [...][]wire.Features{

@@ -1,0 +1,88 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// KeepIssuers keeps the keys of the issuers current, until the node stops.
+func (gd *Guard) KeepIssuers(others issuers.Others) {
+	gd.Issuers.Run(gd.Ctx, func(ctx context.Context, _, address string) (net.Conn, error) {
+		return gd.Host.Dial(ctx, address, issuers.FetchTime)
+	}, others)
+}
+
+// identifyJWT makes id that of the holder of the JWT that verify checks. A client that also has a certificate acts as
+// that holder.
+func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, error)) error {
+	if err := gd.mayShowToken(id); err != nil {
+		return err
+	}
+	holder, err := verify()
+	if err != nil {
+		return err
+	}
+	// An older node would ignore the groups in the identity that a gateway sends it, and with them the ACLs that deny.
+	state := gd.Catalog.State()
+	if err := state.AllRead(cluster.FormatIssuers); err != nil && gd.Rules() == nil {
+		return errNoRules
+	} else if err != nil {
+		return &wire.Error{Code: wire.CodeAuth, Message: "the cluster does not accept the tokens of issuers yet: " + err.Error()}
+	}
+	holder.Remote, holder.Key = id.Remote, id.Key
+	if err := gd.shutOut(state.CurrentAccess(), &holder); err != nil {
+		return err
+	}
+	*id = holder
+	return nil
+}
+
+// shutNames are the names that some ACLs shut out.
+type shutNames struct {
+	of    *cluster.Access
+	names []string
+	rules []uint64 // the ACL for each name
+}
+
+// shutOut returns an error if an ACL denies everything to the holder of a JWT. This takes the place of a revocation,
+// which could not stop the issuer from making the next token.
+func (gd *Guard) shutOut(a *cluster.Access, id *auth.Identity) error {
+	shut := gd.shut.Load()
+	if shut == nil || shut.of != a {
+		shut = &shutNames{of: a}
+		for i := range a.Rules {
+			if r := &a.Rules[i]; r.DeniesAll() {
+				holders := auth.Holders(a.Rules, r.Who)
+				shut.names, shut.rules = append(shut.names, holders...), append(shut.rules, slices.Repeat([]uint64{r.ID}, len(holders))...)
+			}
+		}
+		gd.shut.Store(shut)
+	}
+	for i := range shut.names {
+		if auth.Holds(shut.names[i:i+1], id.Principal()) {
+			return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailShutOut}, Message: fmt.Sprintf(
+				"%s is shut out by ACL %d: an administrator can remove the ACL with `tidewire acl rm %[2]d`", id.Name, shut.rules[i])}
+		}
+	}
+	return nil
+}
+
+// mostStored is how many bytes of groups the catalog keeps with a consumer or a member, whatever the ACLs say.
+const mostStored = 1 << 10
+
+// ToStore returns an identity for the catalog, which does not expire with its JWT. Of many groups, it has only those
+// that an ACL or a quota names now.
+func (gd *Guard) ToStore(id auth.Identity) auth.Identity {
+	if id = issuers.Relayed(id); len(id.WithGroups) > mostStored {
+		a := gd.Catalog.State().CurrentAccess()
+		id.WithGroups = auth.Relevant(id.WithGroups, a.Rules, a.Quotas)
+	}
+	return id
+}

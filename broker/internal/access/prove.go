@@ -1,0 +1,114 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Proof is what a client sends to show who it is, in the terms of HELLO. Without a mechanism, a certificate or a gateway
+// has shown that before.
+type Proof struct{ Mechanism, Credentials string }
+
+// ErrUnchecked is the answer to a token that this node does not know, while it cannot ask whether the other nodes do.
+var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "this node cannot check the token right now, as most other nodes do not answer: connect to another node, or again in a moment"}
+
+// Prove makes id that of the holder of a proof. Every protocol ends here. It may wait for the other nodes, or for an issuer.
+func (gd *Guard) Prove(ctx context.Context, id *auth.Identity, p Proof) error {
+	if p.Mechanism == wire.MechanismJWT {
+		return gd.identifyJWT(id, func() (auth.Identity, error) { return gd.Issuers.Await(ctx, p.Credentials) })
+	}
+	done, err := gd.TryProve(id, p)
+	if done {
+		return err
+	}
+	if gd.Catalog.Confirm(ctx) != nil {
+		return ErrUnchecked
+	}
+	_, err = gd.TryProve(id, p)
+	return err
+}
+
+// TryProve is Prove for an event loop. If done is false, only Prove can decide.
+func (gd *Guard) TryProve(id *auth.Identity, p Proof) (done bool, err error) {
+	switch p.Mechanism {
+	case wire.MechanismJWT: // a signature takes too long
+		return false, nil
+	case wire.MechanismToken:
+		err = gd.Identify(id, p.Credentials)
+	case "":
+		if gd.Certs != nil {
+			err = gd.Accepts(id)
+		}
+	default:
+		err = &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("this node does not know the authentication mechanism %q", p.Mechanism)}
+	}
+	return err != ErrToken || !gd.Clustered, err // another node may have made the token a moment ago
+}
+
+// HelloLimit is the size of the largest HELLO that a client may send.
+func (gd *Guard) HelloLimit() int {
+	if gd.Certs != nil {
+		return wire.MaxTokenHello
+	}
+	return wire.MaxHelloFrame
+}
+
+// proofIn returns the proof in an Authorization header. It has no mechanism if the header has no bearer token.
+func (gd *Guard) proofIn(header string) (Proof, error) {
+	scheme, text, _ := strings.Cut(header, " ")
+	switch text = creds.Trim(text); {
+	case !strings.EqualFold(scheme, "bearer"):
+		return Proof{}, nil
+	case creds.IsJWT(text):
+		return Proof{wire.MechanismJWT, text}, nil
+	}
+	t, err := creds.ParseToken(text)
+	if err != nil {
+		return Proof{}, ErrToken
+	}
+	return Proof{wire.MechanismToken, t.Credentials()}, nil
+}
+
+// Bearer makes id that of the holder of the token in an Authorization header. Other headers do not matter, and a node
+// without certificates looks at none. It audits a refusal.
+func (gd *Guard) Bearer(ctx context.Context, id *auth.Identity, header string) error {
+	if gd.Certs == nil {
+		return nil
+	}
+	p, err := gd.proofIn(header)
+	if p.Mechanism != "" {
+		err = gd.Prove(ctx, id, p)
+	}
+	return gd.Unknown(id, err)
+}
+
+// Claimed returns the principal that a call proves with its connection and its Authorization header, or "". Unlike
+// Bearer, it does not wait and audits nothing.
+func (gd *Guard) Claimed(id auth.Identity, header string) string {
+	p, err := gd.proofIn(header)
+	switch p.Mechanism {
+	case wire.MechanismJWT:
+		err = gd.identifyJWT(&id, func() (auth.Identity, error) { return gd.Issuers.Verify(p.Credentials) })
+	case wire.MechanismToken:
+		err = gd.Identify(&id, p.Credentials)
+	}
+	if err != nil || gd.Known(&id) != nil || gd.Valid(&id, time.Now()) != nil {
+		return ""
+	}
+	return id.Principal()
+}
+
+// Unknown audits that the node does not accept who a client says it is, unless err is nil. It returns err.
+func (gd *Guard) Unknown(id *auth.Identity, err error) error {
+	if err != nil {
+		gd.Audit.Refused(id, actionConnect, "", err)
+	}
+	return err
+}

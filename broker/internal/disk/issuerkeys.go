@@ -1,0 +1,33 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/tidewire/tidewire/broker/internal/issuers"
+)
+
+// keysFile is followed by the prefix of an issuer. The file holds an issuers.Known (seal). Older builds ignore it.
+const keysFile = "keys."
+
+// ReadKeys implements issuers.Store.
+func (d *Dir) ReadKeys(prefix string) (*issuers.Known, error) {
+	b, err := readAll(d.Fs, keysFile+prefix)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	known, ok := unseal[*issuers.Known](b)
+	if !ok {
+		return nil, fmt.Errorf("%s is corrupt", d.Path(keysFile+prefix))
+	}
+	return known, nil
+}
+
+// WriteKeys implements issuers.Store.
+func (d *Dir) WriteKeys(prefix string, known *issuers.Known) error {
+	return d.Replace(keysFile+prefix, seal(known))
+}

@@ -1,0 +1,11 @@
+package frames
+
+import "encoding/binary"
+
+// Size is how many bytes the frame that begins in b needs, as far as b tells.
+func Size(b []byte) int {
+	if len(b) < 4 {
+		return 4 // enough to refuse a length
+	}
+	return 4 + int(binary.LittleEndian.Uint32(b))
+}

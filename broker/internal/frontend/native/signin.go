@@ -1,0 +1,76 @@
+package native
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/issuers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// authenticate finds out who the client is, and answers its HELLO.
+func (s *session) authenticate(h wire.Hello) error {
+	proof := access.Proof{Mechanism: h.Mechanism, Credentials: string(h.Credentials)}
+	welcome := func(id auth.Identity, err error) error {
+		if err != nil {
+			return s.unknown(err)
+		}
+		s.identity, s.proved = id, id
+		return s.welcome(&h)
+	}
+	id := s.identity
+	if done, err := s.server.guard.TryProve(&id, proof); done {
+		return welcome(id, err)
+	}
+	return s.prove(proof, welcome)
+}
+
+// renew serves AUTH, which replaces the client's JWT.
+func (s *session) renew(f wire.Frame) error {
+	var a wire.Auth
+	if err := a.Decode(f.Body); err != nil {
+		return err
+	}
+	if s.proving || s.identity.Method != auth.MethodOIDC || a.Mechanism != wire.MechanismJWT || s.free(f.Corr) != nil {
+		return &wire.Error{Code: wire.CodeState, Message: "AUTH replaces a JWT by another one: send one at a time, with a free Corr"}
+	}
+	return s.prove(access.Proof{Mechanism: a.Mechanism, Credentials: string(a.Data)}, func(id auth.Identity, err error) error {
+		switch {
+		case err != nil:
+			s.refuseRequest(f.Corr, s.unknown(err))
+		case id.Principal() != s.identity.Principal():
+			return issuers.ErrIdentityChanged
+		default:
+			s.proved, s.out = id, wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+		}
+		return nil
+	})
+}
+
+// prove checks a proof off the loop, and calls then on it. An error of then ends the connection.
+func (s *session) prove(proof access.Proof, then func(auth.Identity, error) error) error {
+	id, srv := s.identity, s.server
+	s.proving = srv.Requests.Go(func() {
+		ctx, cancel := context.WithTimeout(srv.Ctx, srv.Config().HandshakeTimeout/2)
+		defer cancel()
+		refused := srv.Guarded(func() error { return srv.guard.Prove(ctx, &id, proof) })
+		s.loop.post(func() {
+			defer s.contain()
+			if s.proving = false; s.state >= stateClosing {
+				return
+			}
+			if err := then(id, refused); err != nil {
+				s.fatal(err)
+			}
+		})
+	})
+	if !s.proving {
+		return env.ErrDraining
+	}
+	return nil
+}
+
+// unknown notes that the node does not accept who the client says it is.
+func (s *session) unknown(err error) error { return s.server.guard.Unknown(&s.identity, err) }
