@@ -45,7 +45,7 @@ func TestConfigCommands(t *testing.T) {
 	}
 	for key, want := range map[string]string{"limits.max-requests": "7 " + file + ":1:10", "limits.max-cursors": "8 TIDEWIRE_LIMITS_MAX_CURSORS",
 		"data": `"d" --data`, "listen": `"` + cli.DefaultServer + `" default`, "dev": "false default", "telemetry.sample-ratio": "0.001 default",
-		"timeouts.idle": `"2m" default`, "storage.segment-bytes": `"64MiB" default`} {
+		"timeouts.idle": `"2m" default`, "storage.segment-bytes": `"64MiB" default`, "auth.issuers": "[] default"} {
 		if got[key] != want {
 			t.Errorf("%s is %q, want %q", key, got[key], want)
 		}

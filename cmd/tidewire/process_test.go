@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/internal/issuertest"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -345,7 +346,8 @@ func TestDev(t *testing.T) {
 func TestDevTLS(t *testing.T) {
 	for _, args := range [][]string{{"dev", "--temp", "--tls", "--listen", "127.0.0.1:0"}, {"dev", "--temp", "--tls", "--nodes", "3", "--listen", "127.0.0.1:0"}} {
 		t.Run(strings.Join(args[3:5], " "), func(t *testing.T) {
-			p := spawn(t, "", args...)
+			issuer := issuertest.New(t)
+			p := spawn(t, "", append(args, fmt.Sprintf("--auth-issuers=[{prefix: corp, url: %q, audience: a, keys: %q}]", issuer.URL, issuer.KeysFile))...)
 			c := newCLI(t, nil)
 			for line := ""; !strings.Contains(line, "Ctrl-C stops"); line = p.line() {
 				if line == "" && p.cmd.ProcessState != nil {

@@ -37,6 +37,7 @@ func run(a *cli.App, args []string) int {
 	}
 	root.SetArgs(append([]string{}, args...)) // not nil: cobra would take the process's own
 	err := root.ExecuteContext(context.Background())
+	a.AwaitRefresh()
 	if failed := outputErr(); err == nil && failed != nil {
 		err = &problem.Error{ID: explain.OutputFailed, What: "the output could not be written", Err: failed}
 	}
@@ -131,7 +132,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 		consumers.Command(a), access.ClientCommand(a), records.KVCommand(a), contexts.Command(a),
 		cluster.NodeCommand(a), cluster.Command(a), cluster.AutopilotCommand(a), copies.BackupCommand(a),
 		copies.MirrorCommand(a), access.ACLCommand(a), access.QuotaCommand(a), access.TokenCommand(a),
-		apply.Command(a), apply.ExportCommand(a))
+		access.LoginCommand(a), access.LogoutCommand(a), access.WhoAmICommand(a), apply.Command(a), apply.ExportCommand(a))
 	add("look",
 		examine.HealthCommand(a), examine.WhyCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
 		records.BenchCommand(a), examine.LogCommand(a), explainCommand(a), serve.GenerateCommand(a),

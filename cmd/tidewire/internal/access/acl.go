@@ -20,7 +20,8 @@ const aclLong = `ACLs give clients their permissions. Anything that no ACL allow
 every allow. Every client that the node knows may see the state of the nodes and their metrics,
 which name streams.
 
-WHO is the name in a client's certificate or token, a role, or '*' for every client.
+WHO is the name in a client's certificate or token, a role, or '*' for every client. A user of an
+issuer is PREFIX:NAME, and a group is the role PREFIX:group:NAME. tidewire whoami shows yours.
 
 PERMISSIONS are one or more of these, separated by commas:
   publish  publish records
@@ -139,6 +140,9 @@ func addRule(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, r au
 		return err
 	}
 	noteOpen(a, added.Enforced)
+	if added.Warning != "" {
+		fmt.Fprintln(a.Err, "warning:", prose.Printable(added.Warning))
+	}
 	out := toRuleJSON(added.Rule)
 	return v.Print(out, func() { fmt.Fprintln(a.Out, out) })
 }
@@ -176,20 +180,25 @@ member of another role, to any depth.`,
 func aclLsCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
+	var groups groupFlag
 	c := &cobra.Command{
 		Use:     "ls [WHO]",
 		Aliases: []string{"list"},
 		Short:   "List the ACLs",
 		Long:    "List the ACLs, or only those that apply to WHO: its own, those of its roles, and those for every client.",
-		Example: "  tidewire acl ls\n  tidewire acl ls billing",
+		Example: "  tidewire acl ls\n  tidewire acl ls billing\n  tidewire acl ls corp:ann --group web --group ops",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if err := creds.NoToken(args...); err != nil {
 				return cli.Usage(c, err)
 			}
 			request := &adminv1.ListRulesRequest{Who: strings.Join(args, "")}
+			var err error
+			if request.Groups, err = groups.roles(request.Who); err != nil {
+				return cli.Usage(c, err)
+			}
 			var got *adminv1.ListRulesResponse
-			err := cn.Access(c.Context(), "cannot list the ACLs", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+			err = cn.Access(c.Context(), "cannot list the ACLs", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
 				got, err = s.ListRules(ctx, request)
 				return err
 			})
@@ -219,6 +228,7 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 		}
 		return ruleNames(ctx, conn)
 	})
+	groups.add(c)
 	v = a.View(c, []ruleJSON{})
 	return c
 }

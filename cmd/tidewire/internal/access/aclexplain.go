@@ -23,7 +23,7 @@ type decisionJSON struct {
 }
 
 // decide asks the node about WHO RIGHT SUBJECT.
-func decide(cn *cli.Connection, c *cobra.Command, args []string) (out decisionJSON, err error) {
+func decide(cn *cli.Connection, c *cobra.Command, args []string, groups *groupFlag) (out decisionJSON, err error) {
 	r, err := ruleOf(c, auth.Allow, args)
 	if err != nil {
 		return out, err
@@ -31,8 +31,12 @@ func decide(cn *cli.Connection, c *cobra.Command, args []string) (out decisionJS
 	if len(r.Rights) > 1 {
 		return out, cli.Usage(c, errors.New("ask about one permission at a time"))
 	}
+	roles, err := groups.roles(r.Who)
+	if err != nil {
+		return out, cli.Usage(c, err)
+	}
 	err = cn.Access(c.Context(), "the node did not say what the ACLs allow", func(ctx context.Context, s adminv1.AccessServiceClient) error {
-		got, err := s.Explain(ctx, &adminv1.ExplainRequest{Who: r.Who, Right: string(r.Rights[0]), Subject: r.Subject})
+		got, err := s.Explain(ctx, &adminv1.ExplainRequest{Who: r.Who, Right: string(r.Rights[0]), Subject: r.Subject, Groups: roles})
 		if err != nil {
 			return err
 		}
@@ -52,6 +56,7 @@ func decide(cn *cli.Connection, c *cobra.Command, args []string) (out decisionJS
 func aclTestCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
+	var groups groupFlag
 	c := &cobra.Command{
 		Use:   "test WHO PERMISSION SUBJECT",
 		Short: "Test whether the ACLs allow something, for scripts",
@@ -61,7 +66,7 @@ The exit code is 0 if the ACLs allow it, 1 if they do not, and 2 if there is no 
 		Example: "  tidewire acl test billing publish orders.eu.7 || echo 'billing may only read'",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
-			d, err := decide(cn, c, args)
+			d, err := decide(cn, c, args, &groups)
 			if p, ok := errors.AsType[*problem.Error](err); ok {
 				p.Code = problem.ExitUsage // 1 is an answer
 			}
@@ -76,6 +81,7 @@ The exit code is 0 if the ACLs allow it, 1 if they do not, and 2 if there is no 
 		},
 	}
 	cn = a.Connection(c)
+	groups.add(c)
 	completeRule(cn, c)
 	v = a.View(c, decisionJSON{})
 	return c
@@ -91,14 +97,15 @@ func allowedOrDenied(allowed bool) string {
 func aclExplainCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
+	var groups groupFlag
 	c := &cobra.Command{
 		Use:     "explain WHO PERMISSION SUBJECT",
 		Short:   "Show the ACL that allows or denies something",
 		Long:    "Show the ACL that allows or denies something. A filter asks about all subjects that it matches.",
-		Example: "  tidewire acl explain billing publish orders.eu.7\n  tidewire acl explain billing read 'orders.>'",
+		Example: "  tidewire acl explain billing publish orders.eu.7\n  tidewire acl explain billing read 'orders.>'\n  tidewire acl explain corp:ann read 'orders.>' --group web",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
-			d, err := decide(cn, c, args)
+			d, err := decide(cn, c, args, &groups)
 			if err != nil {
 				return err
 			}
@@ -106,6 +113,7 @@ func aclExplainCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	cn = a.Connection(c)
+	groups.add(c)
 	completeRule(cn, c)
 	v = a.View(c, decisionJSON{})
 	return c

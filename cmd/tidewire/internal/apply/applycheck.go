@@ -85,7 +85,7 @@ func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.St
 		if err := cn.Access(ctx, notApplied, func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, &now) }); err != nil {
 			return err
 		}
-		if len(now.Rules) == 0 || slices.Contains(auth.Holders(now.Rules, q.Who), now.User) {
+		if len(now.Rules) == 0 || auth.Holds(auth.Holders(now.Rules, q.Who), now.User) {
 			return &problem.Error{ID: explain.Wire(28), What: refused(over), Err: fmt.Errorf("%s would have more than %s, which is its quota", q.Who, prose.Plural(limit, "stream")),
 				Todo: "remove a stream, or let an administrator raise the quota with `tidewire quota set`"}
 		}

@@ -103,17 +103,26 @@ func readRules(ctx context.Context, cn *cli.Connection, s adminv1.AccessServiceC
 		now.Rules = append(now.Rules, rule)
 	}
 	if got.GetEnforced() {
-		now.User, err = user(ctx, cn.Proof, s)
+		var me *adminv1.WhoAmIResponse
+		me, err = s.WhoAmI(ctx, &adminv1.WhoAmIRequest{})
+		now.User, now.OfIssuer = strings.Join(append([]string{me.GetName()}, me.GetGroups()...), ","), me.GetMethod() == auth.MethodOIDC
+		if status.Code(err) == codes.Unimplemented {
+			now.User, err = user(ctx, cn.Proof, s)
+		}
 	}
 	return err
 }
 
-// user returns the name that p proves, or "" if that is not known. For a token it asks the node, which needs the right admin.
+// user returns the name that p proves, or "" if that is not known, at a node without WhoAmI. For a token it asks the node, which needs the right admin.
 func user(ctx context.Context, p *cli.Proof, s adminv1.AccessServiceClient) (string, error) {
 	if p == nil {
 		return "", nil
 	}
-	if token, err := creds.ParseToken(p.Token); err == nil {
+	text, err := p.Token(ctx)
+	if err != nil {
+		return "", err
+	}
+	if token, err := creds.ParseToken(text); err == nil {
 		got, err := s.ListTokens(ctx, &adminv1.ListTokensRequest{})
 		for _, t := range got.GetTokens() {
 			if t.Id == token.ID {

@@ -54,7 +54,7 @@ type Difference struct {
 type Plan struct {
 	Steps []Step   // in the order in which they must be made
 	Extra []Thing  // what the file lacks, and what only prune would remove
-	Notes []string // about consumers that stay although the file lacks them
+	Notes []string // about consumers and rules that stay although the file lacks them
 }
 
 // Make returns the steps that make a cluster match a file. With prune, they also remove what the sections of the file lack. The error is

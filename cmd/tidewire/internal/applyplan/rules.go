@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tidewire/tidewire/auth"
 )
@@ -21,10 +22,14 @@ func (p *planner) rules() (steps []Step) {
 	for _, r := range p.want.Rules {
 		wanted[RuleText(r)] = true
 	}
+	banned := bannedNames(p.now.Rules)
 	for _, r := range p.now.Rules {
 		t := Thing{KindRule, RuleText(r)}
 		switch had[t.Name] = true; {
 		case wanted[t.Name]:
+		case shutsOut(r, banned, p.now.Rules):
+			next = append(next, r)
+			p.notes = append(p.notes, fmt.Sprintf("%s stays, because it shuts out the user of an issuer: `tidewire acl rm %d` lifts that", t, r.ID))
 		case p.removes(t):
 			steps = append(steps, Step{Action: Remove, Thing: t, Rule: r})
 		default:
@@ -45,9 +50,11 @@ func (p *planner) rules() (steps []Step) {
 	case !auth.Administered(next):
 		mistake = "with these rules nobody could change the rules any more: allow somebody admin on >, and do not deny it"
 	case p.now.User != "" && !auth.Administers(next, p.now.User):
-		mistake = fmt.Sprintf("with these rules you, %s, could not change the rules any more: keep your admin permission on >, or let another administrator apply the file", p.now.User)
+		mistake = fmt.Sprintf("with these rules you, %s, could not change the rules any more: keep your admin permission on >, or let another administrator apply the file", auth.NameIn(p.now.User))
+	case p.now.OfIssuer && !auth.AdministeredLocally(next):
+		mistake = "with these rules only the users of issuers could change the rules: keep an administrator for whom `tidewire cert client` can make a certificate"
 	default:
-		if ordered, ok := orderRules(steps, p.now.Rules, next, p.now.User); ok {
+		if ordered, ok := orderRules(steps, p.now.Rules, next, p.now.mayLeave); ok {
 			return ordered
 		}
 		mistake = "in every order that was tried, these changes of rules give a client too many permissions for a moment, lock you out, or need too many rules: apply them in two parts"
@@ -56,12 +63,41 @@ func (p *planner) rules() (steps []Step) {
 	return nil
 }
 
+// mayLeave reports whether the catalog lets the user make a change that leaves these rules.
+func (s *State) mayLeave(rules []auth.Rule) bool {
+	keepsUser := s.User == "" || auth.Administers(rules, s.User)
+	return keepsUser && auth.Administered(rules) && (!s.OfIssuer || auth.AdministeredLocally(rules))
+}
+
+// bannedNames returns the clients and roles that a rule denies everything, directly or through a role.
+func bannedNames(rules []auth.Rule) map[string]bool {
+	banned := map[string]bool{}
+	for _, r := range rules {
+		if r.DeniesAll() {
+			for _, name := range auth.Holders(rules, r.Who) {
+				banned[name] = true
+			}
+		}
+	}
+	return banned
+}
+
+// shutsOut reports whether r is part of what shuts out a user or group of an issuer. An operator adds such a rule in an
+// emergency and not to the file, so the next apply must not remove it.
+func shutsOut(r auth.Rule, banned map[string]bool, rules []auth.Rule) bool {
+	bans := r.DeniesAll() || r.Effect == auth.Member && banned[r.Role]
+	return bans && slices.ContainsFunc(auth.Holders(rules, r.Who), func(name string) bool {
+		_, rest, prefixed := strings.Cut(name, ":")
+		return prefixed && !strings.HasPrefix(rest, "//") // a certificate may have a URI as its name
+	})
+}
+
 // orderRules orders the steps that turn the rules old into next. The admin API changes one rule at a time, so clients see each state in
-// between. In each of them, user can change the rules, and no client has a right that both old and next refuse. If it can, orderRules also
+// between. Each of them is accepted, and no client has a right that both old and next refuse. If it can, orderRules also
 // leaves each client the rights that both give. ok is false if it finds no such order.
 //
 // No fixed order does that, because a role brings both rules that allow and rules that deny. So orderRules tries each step.
-func orderRules(steps []Step, old, next []auth.Rule, user string) (ordered []Step, ok bool) {
+func orderRules(steps []Step, old, next []auth.Rule, accepted func([]auth.Rule) bool) (ordered []Step, ok bool) {
 	rank := func(s Step) int {
 		i := slices.Index([]auth.Effect{auth.Deny, auth.Member, auth.Allow}, s.Rule.Effect)
 		if s.Action == Remove {
@@ -75,7 +111,7 @@ func orderRules(steps []Step, old, next []auth.Rule, user string) (ordered []Ste
 		best := -1
 		for i := range steps {
 			after := steps[i].applyTo(rules)
-			if len(after) > auth.MaxRules || !auth.Administered(after) || user != "" && !auth.Administers(after, user) {
+			if len(after) > auth.MaxRules || !accepted(after) {
 				continue
 			}
 			wider, narrower := t.judge(after, steps[i].Rule.Who)

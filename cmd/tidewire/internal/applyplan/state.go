@@ -21,8 +21,10 @@ type State struct {
 	Rules     []auth.Rule // empty if the user may not see them: a cluster always has a rule
 	Quotas    []auth.Quota
 
-	User string         // the name of the user; empty if it is not known, or if the node does not use the rules
-	Keep map[Thing]bool // what Make must not remove, because the user lacks the right
+	User string // the principal of the user; empty if it is not known, or if the node does not use the rules
+
+	OfIssuer bool           // a JWT proves the user, who must then leave an administrator that needs no issuer
+	Keep     map[Thing]bool // what Make must not remove, because the user lacks the right
 }
 
 // Thing names a stream, consumer, rule or quota. The name of a rule is its RuleText.

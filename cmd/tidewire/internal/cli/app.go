@@ -2,6 +2,7 @@ package cli
 
 import (
 	"io"
+	"sync"
 
 	"github.com/spf13/cobra"
 )
@@ -27,4 +28,6 @@ type App struct {
 	Format string                   // --output
 	bars   barFlags                 // --progress, --no-progress
 	Views  map[*cobra.Command]*View // by command
+
+	refreshing sync.Mutex // held while a Login trades its refresh token; taken after the lock of its file
 }

@@ -40,7 +40,9 @@ type Connection struct {
 	Context    string
 	Certs      string
 	TokenFile  string
-	Side       string      // begins the names of the flags for these two, if a command has a second connection
+	CA         string
+	Anonymous  bool        // use TLS, and no token
+	Side       string      // begins the names of the flags for Certs, TokenFile and CA, if a command has a second connection
 	Zone       *pflag.Flag // --zone; nil if the command reads no records
 	ServerFlag *pflag.Flag // --server
 	Timeout    time.Duration
@@ -64,7 +66,8 @@ func (a *App) Connection(c *cobra.Command) *Connection {
 		return a.ContextNames(c, nil, s)
 	})
 	c.Flags().StringVar(&cn.Certs, "certs", "", "`DIR` with your certificates, for nodes with TLS (see tidewire context --help)")
-	c.Flags().StringVar(&cn.TokenFile, "token-file", "", "`FILE` with your token, for nodes with TLS")
+	c.Flags().StringVar(&cn.TokenFile, "token-file", "", "`FILE` with your token or JWT, for nodes with TLS")
+	c.Flags().StringVar(&cn.CA, "ca", "", "`FILE` with the CA of the nodes, for a JWT or a login")
 	cn.ServerFlag = c.Flags().Lookup("server")
 	c.Flags().DurationVar(&cn.Timeout, "timeout", 10*time.Second, "how long to wait for the node's answer")
 	return cn
@@ -172,6 +175,31 @@ func (cn *Connection) Check() error {
 	if cn.checked {
 		return nil
 	}
+	err := cn.CheckAddress()
+	if err != nil {
+		return err
+	}
+	source := cn.ProofSource(cn.Address())
+	open := source.Open
+	if cn.Anonymous {
+		open = source.trust
+	}
+	if cn.Proof, err = open(); err != nil {
+		return err
+	}
+	cn.Proof.warnOfFailures(cn.App.Err)
+	cn.checked = true
+	if files := source.exposed(cn.Proof); len(files) > 0 {
+		for i := range files {
+			files[i] = prose.QuoteArg(files[i])
+		}
+		fmt.Fprintf(cn.App.Err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n", strings.Join(files, " "))
+	}
+	return nil
+}
+
+// CheckAddress is Check without the certificates and the token.
+func (cn *Connection) CheckAddress() error {
 	bad := func(why string) error {
 		return &problem.Error{ID: explain.BadAddress, What: why, Code: problem.ExitUsage}
 	}
@@ -184,17 +212,6 @@ func (cn *Connection) Check() error {
 	}
 	if err := checkServers(address); err != nil {
 		return bad(err.Error())
-	}
-	source := cn.ProofSource(address)
-	if cn.Proof, err = source.Open(); err != nil {
-		return err
-	}
-	cn.checked = true
-	if files := source.exposed(cn.Proof); len(files) > 0 {
-		for i := range files {
-			files[i] = prose.QuoteArg(files[i])
-		}
-		fmt.Fprintf(cn.App.Err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n", strings.Join(files, " "))
 	}
 	return nil
 }
@@ -321,6 +338,8 @@ func (cn *Connection) notConnected(err error) error {
 		p.ID = explain.VersionGap
 	case errors.Is(err, client.ErrAuth) && cn.Proof == nil:
 		p.Err, p.Todo = errWantsTLS, adviseProof(cn.Side)
+	case errors.Is(err, client.ErrAuth) && !cn.Proof.HasToken() && (cn.Proof.Certs == nil || cn.Proof.Certs.Leaf() == nil):
+		p.Todo = fmt.Sprintf("run `tidewire login`, or give --%stoken-file FILE or a client certificate", cn.Side)
 	case errors.Is(err, client.ErrUntrusted):
 	case errors.Is(err, client.ErrNoTLS):
 		if (*Proof)(nil).Health(context.Background(), address, patience).Err == nil {

@@ -35,6 +35,7 @@ type ContextEntry struct {
 	Description string `json:"description,omitempty" doc:"what the context is for"`
 	Certs       string `json:"certs,omitempty" doc:"directory with the certificates that commands use for this context"`
 	TokenFile   string `json:"token_file,omitempty" doc:"file with the token that commands use for this context"`
+	CA          string `json:"ca,omitempty" doc:"file with the CA of the nodes, for a JWT or a login"`
 	Zone        string `json:"zone,omitempty" doc:"the zone from whose replicas commands read"`
 	Protected   bool   `json:"protected,omitempty" doc:"commands ask for the stream's name before they remove data"`
 	Cluster     string `json:"cluster,omitempty" doc:"id of the cluster that a protected context protects at all its addresses"`
@@ -148,7 +149,7 @@ func (e *ContextEntry) Check() error {
 	if err := errors.Join(checkServers(e.Server), cluster.ValidZone(e.Zone)); err != nil {
 		return fmt.Errorf("context %s: %w", e.Name, err)
 	}
-	for _, path := range []string{e.Certs, e.TokenFile} {
+	for _, path := range []string{e.Certs, e.TokenFile, e.CA} {
 		if path != "" && !filepath.IsAbs(path) {
 			return fmt.Errorf("context %s: %s is not an absolute path, so it would depend on the current directory", e.Name, path)
 		}
@@ -163,7 +164,7 @@ func (a *App) ChangeContexts(f func(*Contexts) error) error {
 	if err != nil {
 		return err
 	}
-	unlock, err := lockContexts(path)
+	unlock, err := lockFile(path)
 	if err != nil {
 		return &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " cannot be changed", Err: err}
 	}
@@ -172,17 +173,27 @@ func (a *App) ChangeContexts(f func(*Contexts) error) error {
 	if err != nil {
 		return err
 	}
+	before := slices.Clone(all.Contexts)
 	if err := f(all); err != nil {
 		return err
 	}
-	if err := all.write(); err != nil {
+	if err := replaceJSON(all.path, all); err != nil {
 		return &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " were not written", Err: err}
+	}
+	for i := range before { // a login belongs to the name and the addresses of its context
+		old, now := a.LoginOf(&before[i]), all.Index(before[i].Name)
+		if now >= 0 && *a.LoginOf(&all.Contexts[now]) == *old {
+			continue
+		}
+		if err := old.Remove(); err != nil {
+			fmt.Fprintf(a.Err, "warning: the tokens for %s were not deleted: %v\n", old.For, err)
+		}
 	}
 	return nil
 }
 
-// lockContexts waits for the lock. The lock is a separate file, because write replaces the file of contexts.
-func lockContexts(path string) (unlock func(), err error) {
+// lockFile waits for the lock of a file. The lock is a separate file, because replaceJSON replaces that one.
+func lockFile(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
@@ -201,13 +212,14 @@ func lockContexts(path string) (unlock func(), err error) {
 	return func() { _ = lock.Close() }, nil // lets go of it
 }
 
-func (all *Contexts) write() (err error) {
+// replaceJSON replaces a file atomically and durably, with one that only the user can read.
+func replaceJSON(path string, value any) (err error) {
 	var b bytes.Buffer
-	if err := WriteJSON(&b, all); err != nil {
+	if err := WriteJSON(&b, value); err != nil {
 		return err
 	}
-	dir := filepath.Dir(all.path)
-	f, err := os.CreateTemp(dir, "contexts-*.tmp") // mode 0600
+	dir := filepath.Dir(path)
+	f, err := os.CreateTemp(dir, strings.TrimSuffix(filepath.Base(path), ".json")+"-*.tmp") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -222,7 +234,7 @@ func (all *Contexts) write() (err error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	if err = os.Rename(f.Name(), all.path); err != nil {
+	if err = os.Rename(f.Name(), path); err != nil {
 		return err
 	}
 	d, err := os.Open(dir)
@@ -373,6 +385,9 @@ func (e *ContextEntry) Merge(given func(string) bool, with *ContextEntry) {
 	if given("token-file") {
 		e.TokenFile = with.TokenFile
 	}
+	if given("ca") {
+		e.CA = with.CA
+	}
 	if given("zone") {
 		e.Zone = with.Zone
 	}
@@ -386,7 +401,7 @@ func (e *ContextEntry) Merge(given func(string) bool, with *ContextEntry) {
 
 // Absolute makes the paths of flags independent of the current directory.
 func (e *ContextEntry) Absolute() error {
-	for _, path := range []*string{&e.Certs, &e.TokenFile} {
+	for _, path := range []*string{&e.Certs, &e.TokenFile, &e.CA} {
 		if *path == "" {
 			continue
 		}

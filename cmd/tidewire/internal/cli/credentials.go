@@ -1,26 +1,30 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+	"sync/atomic"
 
+	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/localname"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -34,21 +38,29 @@ type ProofSource struct {
 	TokenFile string
 	token     string // the token itself, or the path of its file
 	Origin    string // how it was given, for errors
+
+	ca, caOrigin string // file with the CA of the nodes
+	login        *Login // nil unless the user has signed in
+	explicit     bool   // from the flags or the environment, so a token or a client certificate goes before login
 }
 
+// Given reports whether s has certificates or a token.
 func (s ProofSource) Given() bool { return s.Certs != "" || s.TokenFile != "" || s.token != "" }
 
 // Proof is how a command encrypts its connections and proves who the user is. It is nil for nodes without TLS.
 type Proof struct {
 	origin string
-	Certs  *creds.Dir  // nil if there is only a token
-	Token  string      // empty if there is only a certificate
-	parsed creds.Token // Token, which names the CAs
+	Certs  *creds.Dir     // nil if none are given
+	ca     *creds.CA      // nil if none is given
+	first  bearer.Token   // the token at the start, which may name the CA; zero for a login
+	source bearer.Source  // nil unless the token can change
+	tokens *bearer.Keeper // for all protocols but the native one; nil without a token
 }
 
 // EnvironmentProof returns what the environment gives.
 func (a *App) EnvironmentProof() ProofSource {
-	s := ProofSource{Certs: a.Getenv("TIDEWIRE_CERTS"), token: a.Getenv("TIDEWIRE_TOKEN")}
+	s := ProofSource{Certs: a.Getenv("TIDEWIRE_CERTS"), token: a.Getenv("TIDEWIRE_TOKEN"),
+		ca: a.Getenv("TIDEWIRE_CA"), caOrigin: "TIDEWIRE_CA", explicit: true}
 	s.name("TIDEWIRE_CERTS", "TIDEWIRE_TOKEN")
 	return s
 }
@@ -66,59 +78,111 @@ func (s *ProofSource) name(certs, token string) {
 }
 
 func (e *ContextEntry) Proof() ProofSource {
-	return ProofSource{Certs: e.Certs, TokenFile: e.TokenFile, Origin: "context " + e.Name}
+	return ProofSource{Certs: e.Certs, TokenFile: e.TokenFile, Origin: "context " + e.Name, ca: e.CA, caOrigin: "context " + e.Name}
+}
+
+// covers reports whether the context has all of the addresses. e may be nil.
+func (e *ContextEntry) covers(addresses string) bool {
+	return e != nil && !slices.ContainsFunc(HostPorts(addresses), func(a string) bool { return !slices.Contains(HostPorts(e.Server), a) })
 }
 
 // ProofSource returns the first of these that gives certificates or a token: the flags, the context of --context, the environment, and the
-// context in use. The last one counts only for its own addresses, because its certificates belong to that cluster.
+// context in use. The last one counts only for its own addresses, because its certificates belong to that cluster. A login counts as part of
+// its context. The CA comes from the first of them that has one, but not from any after the one that gives the certificates.
 func (cn *Connection) ProofSource(address string) ProofSource {
-	if s := (ProofSource{Certs: cn.Certs, TokenFile: cn.TokenFile}); s.Given() {
-		s.name("--"+cn.Side+"certs", "--"+cn.Side+"token-file")
-		return s
+	flags := ProofSource{Certs: cn.Certs, TokenFile: cn.TokenFile, ca: cn.CA, caOrigin: "--" + cn.Side + "ca", explicit: true}
+	flags.name("--"+cn.Side+"certs", "--"+cn.Side+"token-file")
+	places := []ProofSource{flags, cn.App.EnvironmentProof()}
+	login := cn.Login()
+	if !login.Exists() {
+		login = nil
 	}
-	e, err := cn.entry()
-	if err != nil || e == nil { // target has returned the error if the command needs the context
-		return cn.App.EnvironmentProof()
+	switch e, _ := cn.entry(); { // target has returned the error if the command needs the context
+	case e != nil && cn.Context != "":
+		places = slices.Insert(places, 1, e.Proof())
+	case e.covers(address):
+		places = append(places, e.Proof())
 	}
-	if s := e.Proof(); s.Given() && cn.Context != "" {
-		return s
+	var s ProofSource
+	if i := slices.IndexFunc(places, func(s ProofSource) bool { return s.Given() || login != nil && !s.explicit }); i >= 0 {
+		if s = places[i]; s.Certs != "" {
+			places = places[:i+1]
+		}
 	}
-	if s := cn.App.EnvironmentProof(); s.Given() {
-		return s
+	if i := slices.IndexFunc(places, func(s ProofSource) bool { return s.ca != "" }); i >= 0 {
+		s.ca, s.caOrigin = places[i].ca, places[i].caOrigin
 	}
-	known := HostPorts(e.Server)
-	if slices.ContainsFunc(HostPorts(address), func(a string) bool { return !slices.Contains(known, a) }) {
-		return ProofSource{}
+	s.login = login
+	return s
+}
+
+// ProofFor returns what a command would use with --context, if e were stored.
+func (a *App) ProofFor(e *ContextEntry) ProofSource {
+	cn := &Connection{App: a, Context: e.Name, ServerFlag: new(pflag.Flag), readEntry: func() (*ContextEntry, error) { return e, nil }}
+	return cn.ProofSource(e.Server)
+}
+
+// Overrides returns what goes before a login for these nodes, or "".
+func (cn *Connection) Overrides() string {
+	s := cn.ProofSource(cn.Address())
+	if p, err := s.trust(); err != nil || !s.overrides(p) {
+		return ""
 	}
-	return e.Proof()
+	return s.Origin
+}
+
+func (s ProofSource) overrides(p *Proof) bool {
+	hasCertificate := p.Certs != nil && p.Certs.Leaf() != nil
+	return s.explicit && (hasCertificate || s.TokenFile != "" || s.token != "")
+}
+
+func badProof(what, origin string, err error) error {
+	return &problem.Error{ID: explain.BadProof, What: what + " of " + origin + " cannot be used", Err: err, Code: problem.ExitUsage}
 }
 
 // Open reads the certificates and the token. It returns nil if nothing is given.
 func (s ProofSource) Open() (*Proof, error) {
-	if !s.Given() {
+	if !s.Given() && s.ca == "" && s.login == nil {
 		return nil, nil
 	}
-	p := &Proof{origin: s.Origin}
-	bad := func(what string, err error) error {
-		return &problem.Error{ID: explain.BadProof, What: what + " of " + s.Origin + " cannot be used", Err: err, Code: problem.ExitUsage}
+	p, err := s.trust()
+	if err != nil {
+		return nil, err
 	}
+	if s.login != nil && !s.overrides(p) {
+		p.origin = "`tidewire login`"
+		p.follow(s.login.token)
+	} else if err := s.readToken(p); err != nil {
+		return nil, badProof("the token", s.Origin, err)
+	}
+	return p, nil
+}
+
+// trust is Open without the token. Its result is not nil, so connections use TLS.
+func (s ProofSource) trust() (*Proof, error) {
+	p := &Proof{origin: cmp.Or(s.Origin, s.caOrigin)}
 	if s.Certs != "" {
 		dir, err := config.ParsePath(s.Certs)
 		if err == nil {
 			p.Certs, err = creds.Open(dir, creds.Client)
 		}
 		if err != nil {
-			return nil, bad("the directory of certificates", err)
+			return nil, badProof("the directory of certificates", s.Origin, err)
 		}
 	}
-	text, err := s.readToken()
-	if err == nil && text != "" {
-		var token creds.Token
-		token, err = creds.ParseToken(text)
-		p.Token, p.parsed = token.String(), token
+	if s.ca == "" && s.Certs == "" && s.login != nil && !s.overrides(p) {
+		if kept, err := s.login.read(); err == nil { // asking for the token reports the error
+			s.ca, s.caOrigin = kept.CA, "`tidewire login`"
+		}
 	}
-	if err != nil {
-		return nil, bad("the token", err)
+	if s.ca != "" {
+		file, err := config.ParsePath(s.ca)
+		if err == nil {
+			p.ca, err = creds.OpenCA(file)
+		}
+		if err != nil {
+			return nil, badProof("the CA", s.caOrigin, err)
+		}
 	}
 	return p, nil
 }
@@ -132,39 +196,106 @@ func (s ProofSource) exposed(p *Proof) (files []string) {
 		files = p.Certs.Exposed()
 	}
 	for _, path := range []string{s.TokenFile, s.token} {
-		if path != "" && !strings.HasPrefix(creds.Trim(path), "tw_") && creds.Exposed(path) {
+		if path != "" && !bearer.Resembles(path) && creds.Exposed(path) {
 			files = append(files, path)
 		}
 	}
 	return files
 }
 
-// readToken returns the text of the token, or "" if none is given.
-func (s ProofSource) readToken() (string, error) {
-	if s.TokenFile != "" {
-		b, err := ReadText(s.TokenFile)
-		if errors.Is(err, fs.ErrNotExist) && (strings.HasPrefix(filepath.Base(s.TokenFile), "tw_") || creds.HasSecret(s.TokenFile)) {
-			err = errors.New("this is the token itself: write it to a file and give the path, or set TIDEWIRE_TOKEN") // does not repeat it
+// readToken gives p its token, if one is given. p reads a regular file again later. A pipe gives its token only once.
+func (s ProofSource) readToken(p *Proof) (err error) {
+	path, text := s.TokenFile, s.token
+	if path == "" && !bearer.Resembles(text) {
+		if path = text; path == "" {
+			return nil
 		}
-		return string(b), err
 	}
-	if s.token == "" || strings.HasPrefix(creds.Trim(s.token), "tw_") {
-		return s.token, nil
+	regular := false
+	if path != "" {
+		info, err := os.Stat(path)
+		switch { // these errors do not repeat the text, because it may be a token with a mistake
+		case err != nil && s.TokenFile == "":
+			return errors.New("it is neither a token, which begins with tw_ or is a JWT, nor the path of a file that holds one")
+		case err != nil && (bearer.Resembles(path) || bearer.Resembles(filepath.Base(path)) || creds.HasSecret(path)):
+			return errors.New("this is the token itself: write it to a file and give the path, or set TIDEWIRE_TOKEN")
+		}
+		if text, err = bearer.File(path)(context.Background()); err != nil {
+			return err
+		}
+		regular = info != nil && info.Mode().IsRegular()
 	}
-	b, err := ReadText(s.token)
-	if err != nil { // the error does not repeat the text, because it may be a token with a mistake
-		return "", errors.New("it is neither a token, which begins with tw_, nor the path of a file that holds one")
+	if p.first, err = bearer.Parse(text); regular {
+		p.follow(bearer.File(path))
+	} else {
+		p.tokens = bearer.Fixed(p.first)
 	}
-	return string(b), nil
+	return err
+}
+
+// follow makes p take its tokens from source.
+func (p *Proof) follow(source bearer.Source) { p.source, p.tokens = source, bearer.New(source, nil) }
+
+// warnOfFailures makes p tell the user when its source stops giving tokens. A running command waits for the next one.
+func (p *Proof) warnOfFailures(w io.Writer) {
+	if p == nil || p.source == nil {
+		return
+	}
+	var works atomic.Bool
+	source := p.source
+	p.follow(func(ctx context.Context) (string, error) {
+		text, err := source(ctx)
+		if works.Swap(err == nil) && err != nil && ctx.Err() == nil {
+			fmt.Fprintln(w, "warning: there is no new token:", err)
+		}
+		return text, err
+	})
+}
+
+// WithToken returns a proof that trusts the same nodes, and has this token.
+func (p *Proof) WithToken(text string) (*Proof, error) {
+	token, err := bearer.Parse(text)
+	return &Proof{origin: p.origin, Certs: p.Certs, ca: p.ca, first: token, tokens: bearer.Fixed(token)}, err
+}
+
+// HasToken reports whether p proves the user with a token.
+func (p *Proof) HasToken() bool { return p != nil && p.tokens != nil }
+
+// Token returns the current token, or "" if p has none.
+func (p *Proof) Token(ctx context.Context) (string, error) {
+	if p == nil {
+		return "", nil
+	}
+	token, err := p.tokens.Get(ctx)
+	return token.Text, err
+}
+
+// CAFile returns the file whose CAs p trusts, or "" if there is none.
+func (p *Proof) CAFile() string {
+	switch {
+	case p.ca != nil:
+		return p.ca.Path()
+	case p.Certs != nil && p.Certs.CA() != nil:
+		return filepath.Join(p.Certs.Path(), creds.CAFile)
+	}
+	return ""
 }
 
 // Options are for a client.
 func (p *Proof) Options() (out []client.Option) {
-	if p != nil && p.Certs != nil {
+	if p == nil {
+		return nil
+	}
+	if p.Certs != nil {
 		out = append(out, client.WithCertificates(p.Certs.Path()))
 	}
-	if p != nil && p.Token != "" {
-		out = append(out, client.WithToken(p.Token))
+	if p.ca != nil {
+		out = append(out, client.WithCA(p.ca.Path()))
+	}
+	if p.source != nil {
+		out = append(out, client.WithTokenSource(p.source))
+	} else if p.tokens != nil {
+		out = append(out, client.WithToken(p.first.Text))
 	}
 	return out
 }
@@ -172,19 +303,23 @@ func (p *Proof) Options() (out []client.Option) {
 // TLS configures a connection to address. protocol is that of ALPN.
 func (p *Proof) TLS(address, protocol string) *tls.Config {
 	host, _, _ := net.SplitHostPort(address) // HostPorts joined it
-	if p.Certs != nil {
-		return p.Certs.ClientConfig(host, protocol)
+	if p.ca != nil {
+		_ = p.ca.Refresh() // the CAs from before stay in use
 	}
-	return p.parsed.ClientConfig(host, protocol)
+	return p.first.ClientConfig(host, protocol, p.ca, p.Certs)
 }
 
-// bearer sends a token with each gRPC request.
-type bearer string
+// perCall sends the current token with each gRPC request.
+type perCall struct{ proof *Proof }
 
-func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(b)}, nil
+func (c perCall) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	token, err := c.proof.Token(ctx)
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error()) // long commands try again
+	}
+	return map[string]string{"authorization": "Bearer " + token}, nil
 }
-func (bearer) RequireTransportSecurity() bool { return true }
+func (perCall) RequireTransportSecurity() bool { return true }
 
 // Admin calls f with a connection to the admin API at address.
 func (p *Proof) Admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error) error {
@@ -201,8 +336,8 @@ func (p *Proof) DialAdmin(address string, more ...grpc.DialOption) (*grpc.Client
 	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
 	if p != nil {
 		options = []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(p.TLS(address, "h2")))}
-		if p.Token != "" {
-			options = append(options, grpc.WithPerRPCCredentials(bearer(p.Token)))
+		if p.HasToken() {
+			options = append(options, grpc.WithPerRPCCredentials(perCall{p}))
 		}
 	}
 	if localname.Is(address) { // other addresses keep the dialer of gRPC, which can use a proxy
@@ -223,8 +358,8 @@ func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Re
 	if err != nil {
 		return "", nil, err
 	}
-	if p != nil && p.Token != "" {
-		r.Header.Set("Authorization", "Bearer "+p.Token)
+	if token, _ := p.Token(ctx); token != "" { // without one, the node still tells its health
+		r.Header.Set("Authorization", "Bearer "+token)
 	}
 	answer, err := transport.RoundTrip(r)
 	if err != nil {

@@ -75,12 +75,12 @@ func TestTokenFromPipe(t *testing.T) {
 		t.Fatal("the token was not written:", err)
 	}
 	verb := &cobra.Command{}
-	cn := (&App{Err: io.Discard}).Connection(verb)
+	cn := (&App{Err: io.Discard, Getenv: os.Getenv}).Connection(verb)
 	if err := verb.ParseFlags([]string{"--server", "127.0.0.1", "--token-file", fmt.Sprintf("/dev/fd/%d", r.Fd())}); err != nil {
 		t.Fatal(err)
 	}
 	for try := 1; try <= 2; try++ {
-		if err := cn.Check(); err != nil || cn.Proof.Token != token {
+		if err := cn.Check(); err != nil || cn.Proof.first.Text != token {
 			t.Fatalf("connection %d does not have the token; error: %v", try, err)
 		}
 	}

@@ -111,6 +111,9 @@ func Advice(err error) string {
 	if told := refusalIn(err); told != nil && told.Detail == wire.DetailReadOnly { // its number is that of UNSUPPORTED
 		return "Connect to the cluster that takes the writes."
 	}
+	if told := refusalIn(err); told != nil && tokenAdvice[told.Detail] != "" && !isLoginError(err) {
+		return tokenAdvice[told.Detail]
+	}
 	if id, ok := causeID(err); ok {
 		e, _ := explain.Lookup(id)
 		return e.Remedy
@@ -118,10 +121,29 @@ func Advice(err error) string {
 	return ""
 }
 
+// tokenAdvice is what to do about a token that a node has refused. These refusals have the number of AUTH or OVERLOADED.
+var tokenAdvice = map[wire.Detail]string{
+	wire.DetailTokenExpired:  "Get a new token. Commands follow a file that changes if you give it with --token-file, and renew the sign-in of `tidewire login`.",
+	wire.DetailTokenEnded:    "Run the command again, with a token that is valid for longer or with `tidewire login`.",
+	wire.DetailTokenAudience: "Ask the issuer for a token with the audience that the setting auth.issuers has. In Kubernetes, set `audience` of the projected token.",
+	wire.DetailTokenIssuer:   "Use a token of an issuer that this cluster trusts, or let the operator add this one to the setting auth.issuers.",
+	wire.DetailTokenEarly:    "Correct the clock of the node or of the issuer.",
+	wire.DetailIssuerDown:    "Try again later. `tidewire why` tells an administrator why the node does not reach the issuer.",
+	wire.DetailShutOut:       "Ask an administrator, who can remove the ACL with `tidewire acl rm`. A new token does not help.",
+}
+
+func isLoginError(err error) bool {
+	_, ok := errors.AsType[loginError](err)
+	return ok
+}
+
 // causeID is the number that err itself tells: of the wire's code, of the admin API's error, or of what ended a connection.
 func causeID(err error) (explain.ID, bool) {
 	if err == nil {
 		return 0, false
+	}
+	if isLoginError(err) {
+		return explain.LoginEnded, true
 	}
 	// Scripts know this number for a change of a consumer, and that of OVERLOADED for the other admin calls.
 	if told := refusalIn(err); told != nil && told.Consumer != "" && told.Detail == wire.DetailDiskFull {

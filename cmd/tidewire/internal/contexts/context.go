@@ -42,7 +42,11 @@ these gives:
   TIDEWIRE_CERTS, with a directory, and TIDEWIRE_TOKEN, with a token or the path of its file
   the context in use, for the addresses of this context
 A directory ./certs counts only if one of them names it. A context keeps the paths, not the
-certificates and not the token.
+certificates and not the token. A command reads the file of a token again while it runs.
+
+The token may be a JWT of an issuer that the cluster trusts, and tidewire login gets one for a
+context. A JWT names no CA. Give the cluster's ca.crt with --ca, TIDEWIRE_CA or in the context,
+unless this machine trusts the certificates of the nodes.
 
 A command that reads records prefers the replicas in your zone. It takes the first of --zone,
 TIDEWIRE_ZONE and the zone of the context in use. Without one, it reads from any follower.
@@ -104,6 +108,7 @@ func contextFlags(c *cobra.Command, e *cli.ContextEntry) {
 	c.Flags().StringVar(&e.Server, "server", "", "`ADDRESS` of a node, or several separated by commas")
 	c.Flags().StringVar(&e.Certs, "certs", "", "`DIR` with your certificates; the context keeps the path, not the files")
 	c.Flags().StringVar(&e.TokenFile, "token-file", "", "`FILE` with your token; the context keeps the path, not the token")
+	c.Flags().StringVar(&e.CA, "ca", "", "`FILE` with the CA of the nodes, for a JWT or a login")
 	c.Flags().StringVar(&e.Zone, "zone", "", "`NAME` of your zone, to read from a replica there")
 	c.Flags().StringVar(&e.Description, "description", "", "what the context is for")
 	c.Flags().BoolVar(&e.Protected, "protected", false, "ask for the stream's name before removing data")
@@ -247,11 +252,7 @@ func identify(ctx context.Context, a *cli.App, e *cli.ContextEntry) (note string
 	}
 	ctx, cancel := context.WithTimeout(ctx, identifyPatience)
 	defer cancel()
-	source := e.Proof()
-	if !source.Given() {
-		source = a.EnvironmentProof()
-	}
-	p, err := source.Open()
+	p, err := a.ProofFor(e).Open()
 	var cl *client.Client
 	if err == nil {
 		cl, err = client.Connect(ctx, e.Server, append(p.Options(), client.WithName("tidewire"), client.WithDialTimeout(identifyPatience))...)
@@ -317,6 +318,12 @@ func contextShowCommand(a *cli.App) *cobra.Command {
 				}
 				if e.TokenFile != "" {
 					rows = append(rows, []string{"token in", e.TokenFile})
+				}
+				if e.CA != "" {
+					rows = append(rows, []string{"CA", e.CA})
+				}
+				if a.LoginOf(e).Exists() {
+					rows = append(rows, []string{"signed in", "yes"})
 				}
 				if e.Zone != "" {
 					rows = append(rows, []string{"zone", e.Zone})
@@ -464,7 +471,7 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 	after := *before
 	name = before.Name
 	f := c.Flags()
-	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "zone", "description", "protected"}, f.Changed)
+	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "ca", "zone", "description", "protected"}, f.Changed)
 	switch {
 	case byFlags:
 		if err := with.Absolute(); err != nil {
@@ -485,7 +492,7 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 	if err != nil {
 		return cli.Usage(c, err)
 	}
-	if after.Certs != before.Certs || after.TokenFile != before.TokenFile {
+	if after.Certs != before.Certs || after.TokenFile != before.TokenFile || after.CA != before.CA {
 		if _, err := after.Proof().Open(); err != nil {
 			return err
 		}

@@ -36,7 +36,7 @@ type mirrorSides struct {
 	standby standbyFlags
 
 	from, to, toNATS, oversize           string
-	fromCerts, fromTokenFile             string
+	fromCerts, fromTokenFile, fromCA     string
 	natsCreds, natsCA, natsCert, natsKey string
 	kafka                                kafkaFlags
 	noConsumers                          bool
@@ -54,6 +54,7 @@ func newMirrorSides(a *cli.App, c *cobra.Command) *mirrorSides {
 	f.StringVar(&s.oversize, "oversize", "", "save records that no stream can store, such as those above 16 MiB, in `DIR`, and continue")
 	f.StringVar(&s.fromCerts, "from-certs", "", "`DIR` with your certificates for a Tidewire source")
 	f.StringVar(&s.fromTokenFile, "from-token-file", "", "`FILE` with your token for a Tidewire source")
+	f.StringVar(&s.fromCA, "from-ca", "", "`FILE` with the CA of a Tidewire source, for a JWT")
 	f.StringVar(&s.natsCreds, "nats-creds", "", "credentials `FILE` for a NATS source; default: NATS_CREDS")
 	f.StringVar(&s.natsCA, "nats-ca", "", "`FILE` with the CA of a NATS source; default: NATS_CA, or those of this machine")
 	f.StringVar(&s.natsCert, "nats-cert", "", "`FILE` with your certificate for a NATS source; default: NATS_CERT")
@@ -137,7 +138,7 @@ func (s *mirrorSides) targetCluster(c *cobra.Command, ctx context.Context) (mirr
 
 func (s *mirrorSides) sourceCluster(ctx context.Context) (mirror.Cluster, error) {
 	s.source = &cli.Connection{App: s.target.App, Certs: s.fromCerts, TokenFile: s.fromTokenFile, ServerFlag: new(pflag.Flag), Timeout: s.target.Timeout,
-		Zone: s.target.Zone, Side: "from-"}
+		CA: s.fromCA, Zone: s.target.Zone, Side: "from-"}
 	if err := point(s.source, s.from); err != nil {
 		return mirror.Cluster{}, err
 	}
@@ -217,7 +218,13 @@ func natsOptions(p *cli.Proof, timeout time.Duration) []nats.Option {
 	config := p.TLS("", "")
 	config.NextProtos = nil
 	config.VerifyConnection = func(s tls.ConnectionState) error { return p.TLS(*dialer.address.Load(), "").VerifyConnection(s) }
-	return []nats.Option{nats.Token(p.Token), nats.Secure(config), nats.SetCustomDialer(dialer), nats.SkipHostLookup()}
+	token := func() string { // the node closes the connection when a JWT expires, and nats.go connects again
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		defer cancel()
+		text, _ := p.Token(ctx) // the proof has warned of it, and the node refuses this attempt
+		return text
+	}
+	return []nats.Option{nats.TokenHandler(token), nats.Secure(config), nats.SetCustomDialer(dialer), nats.SkipHostLookup()}
 }
 
 // lastDialer remembers the address that it has dialled last.

@@ -166,8 +166,11 @@ func kafkaOptions(p *cli.Proof) []kgo.Opt {
 		config.NextProtos = nil
 		return (&tls.Dialer{Config: config}).DialContext(ctx, network, address)
 	})}
-	if p.Token != "" {
-		options = append(options, kgo.SASL(plain.Auth{User: "token", Pass: p.Token}.AsMechanism()))
+	if p.HasToken() {
+		options = append(options, kgo.SASL(plain.Plain(func(ctx context.Context) (plain.Auth, error) { // also for each re-authentication
+			token, err := p.Token(ctx)
+			return plain.Auth{User: "token", Pass: token}, err
+		})))
 	}
 	return options
 }

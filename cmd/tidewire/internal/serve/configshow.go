@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,7 +24,7 @@ show the settings of a running node. The command does not show secrets.`
 // shownSetting is a setting as --json prints it.
 type shownSetting struct {
 	Key     string          `json:"key" doc:"name of the setting in a file"`
-	Value   json.RawMessage `json:"value" doc:"true or false, a number, or text; durations and bytes are text with a unit, as in a file"`
+	Value   json.RawMessage `json:"value" doc:"true or false, a number, a list, or text; durations and bytes are text with a unit, as in a file"`
 	Origin  string          `json:"origin,omitempty" doc:"with --origin: file and line, variable, flag or default"`
 	Default json.RawMessage `json:"default" doc:"default value, or a description if the default depends on the machine"`
 	Change  string          `json:"change" doc:"how a node applies a change: reload or restart"`
@@ -75,7 +76,7 @@ func settingFlags(c *cobra.Command, own map[string]string, except ...string) {
 
 // settingsHere returns the settings of a node started here with the flags of c.
 func settingsHere(a *cli.App, c *cobra.Command, file string) (out []shownSetting, err error) {
-	for _, flag := range []string{"server", "context", "timeout", "token-file"} {
+	for _, flag := range []string{"server", "context", "timeout", "token-file", "ca"} {
 		if c.Flags().Changed(flag) {
 			return nil, cli.Usage(c, errors.New("--"+flag+" needs --node"))
 		}
@@ -132,6 +133,9 @@ func typed(key, text string) json.RawMessage {
 	for _, s := range config.Table() {
 		if s.Key != key {
 			continue
+		}
+		if list := cmp.Or(text, "[]"); s.Kind == config.List && json.Valid([]byte(list)) {
+			return json.RawMessage(list)
 		}
 		_, err := strconv.ParseFloat(text, 64)
 		if s.Kind == config.Bool && (text == "true" || text == "false") || (s.Kind == config.Count || s.Kind == config.Ratio) && err == nil && json.Valid([]byte(text)) {

@@ -105,7 +105,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	if d.text, err = collectText(d.file, filepath.Join(d.dir, "text")); err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "there is no text to publish", Err: err, Todo: "name a text file with --file"}
 	}
-	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN"} { // the child processes use neither: the demo's nodes are only for it
+	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN", "TIDEWIRE_CA"} { // the child processes use neither: the demo's nodes are only for it
 		if err := os.Unsetenv(name); err != nil {
 			return err
 		}

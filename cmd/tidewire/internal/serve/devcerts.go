@@ -23,7 +23,7 @@ func (v *server) secureDev(c *cobra.Command, wanted bool) error {
 	if !c.Flags().Changed("join") && v.token == "" { // the token in the environment is then that of a client
 		v.fixed = append(v.fixed, config.Given{Key: "token", Value: "none", Origin: "dev"})
 	}
-	_, loaded, err := v.load(c)
+	loaded, err := v.loadEarly(c, wanted)
 	if err != nil {
 		return err
 	}
@@ -48,6 +48,16 @@ func (v *server) secureDev(c *cobra.Command, wanted bool) error {
 		return &problem.Error{ID: explain.Certificates, What: "the node has no certificate", Err: err}
 	}
 	return nil
+}
+
+// loadEarly is load before secureDev has made the certificates. With --tls, it accepts settings that need them.
+func (v *server) loadEarly(c *cobra.Command, tls bool) (*config.Loaded, error) {
+	if fixed := v.fixed; tls {
+		defer func() { v.fixed = fixed }()
+		v.fixed = append(fixed, config.Given{Key: "certs", Value: "certs", Origin: "--tls"}) // the real path depends on the result
+	}
+	_, loaded, err := v.load(c)
+	return loaded, err
 }
 
 // certsAdvice is the command that makes other commands use the certificates, if they include those of a client.

@@ -37,7 +37,7 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 			return cli.Usage(c, fmt.Errorf("--%s applies to one node, but --nodes runs several: use tidewire server", flag))
 		}
 	}
-	_, loaded, err := v.load(c) // report mistakes once here, instead of once for each node
+	loaded, err := v.loadEarly(c, secure) // report mistakes once here, instead of once for each node
 	if err != nil {
 		return err
 	}
