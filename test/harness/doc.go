@@ -5,6 +5,7 @@
 //	build.go       builds each variant of the binary once per run
 //	server.go      a node as a process: start, kill, stop, restart, and its log if the test fails
 //	cluster.go     several nodes that replicate, and the check of every replica
+//	background.go  another program beside the test
 //	spawn_*.go     ends all processes when the tests end
 //	producer.go    publishes through the Go client, and records every acknowledgement
 //	tap.go         counts on the wire how many batches are in flight

@@ -22,11 +22,5 @@ func StartHAProxy(t testing.TB, wrapper []string, config string) {
 	args := slices.Concat(wrapper, []string{"haproxy", "-db", "-f", file})
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stderr = t.Output()
-	if err := start(cmd); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		killGroup(cmd.Process.Pid)
-		_ = cmd.Wait()
-	})
+	Background(t, cmd)
 }
