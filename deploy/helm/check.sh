@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 if [ -z "${TW_CHECK_DIR:-}" ]; then
-	PATH=$root/build:$(../tools/path helm kubectl kube-apiserver etcd kcat)
+	PATH=$root/build:$(../tools/path helm kubectl kube-apiserver etcd kcat jq)
 	dir=$(mktemp -d /tmp/tw-check.XXXX)
 	trap 'rm -rf "$dir"' EXIT
 	TW_CHECK_DIR=$dir unshare --net --pid --fork --kill-child --mount-proc "$PWD/check.sh"
@@ -77,6 +77,45 @@ done
 for wrong in 'mirror.args={--yes}' 'mirror.args={--save=/tmp}' 'mirror.args={--once}' mirror.from= mirror.source.tokenKey=token tls.secret=certs; do
 	! helm template tidewire tidewire "${mirror[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts a mirror with $wrong"
 done
+
+# The issuer of service accounts comes before the user's issuers, however the values spell their key.
+trust=(--set tls.secret=certs,auth.serviceAccounts=true)
+issuers() { # issuers NAME ARGUMENT...: print the prefix, audience and keys of each
+	check "$@"
+	tidewire config show --config "$work/tidewire.yaml" -o json |
+		jq -r '[.[] | select(.key == "auth.issuers").value[] | .prefix, .audience[], .keys // empty] | join(" ")'
+}
+corp='[{"prefix": "corp", "url": "https://login.example.org", "audience": "a"}]'
+for config in "{\"auth\": {\"issuers\": $corp}}" "{\"auth.issuers\": $corp}"; do
+	got=$(issuers secure "${trust[@]}" --set-json "config=$config")
+	[ "$got" = "k8s secure-tidewire.default.svc https://kubernetes.default.svc/openid/v1/jwks corp a" ] || fail "the issuers are $got"
+done
+got=$(issuers everything --values values/everything.yaml)
+[ "$got" = "k8s broker https://api.example.org:6443/openid/v1/jwks" ] || fail "the issuers of everything.yaml are $got"
+! grep -q -E 'auth\.issuers|serviceAccountToken|kind: Job' "$work/defaults.yaml" || fail "the defaults have an issuer, a token or a Job"
+
+job=(--set-json 'apply.file={"streams": {"bare": {}, "large": {"max_records": 10000000}}, "quotas": {}}')
+check job "${job[@]}"
+check job-token "${job[@]}" "${trust[@]}" --set apply.serviceAccount=apply
+check mirror-token "${mirror[@]}" "${trust[@]}" --set mirror.serviceAccount=mirror,mirror.target.secret=certs,mirror.target.audience=a
+got=$(sed -n 's/^  apply.yaml: //p' "$work/job.yaml" | jq -r . | xargs)
+[ "$got" = "quotas: {} streams: bare: {} large: max_records: 10000000" ] || fail "the Job gets the file $got"
+grep -q -E -e '--server=(job-tidewire-[012]\.job-tidewire-nodes\.default\.svc:7421,?){3}$' "$work/job.yaml" || fail "the Job does not wait for all new pods"
+
+refuses() { # refuses WORDS ARGUMENT...
+	local said
+	! said=$(helm template tidewire tidewire "${@:2}" 2>&1) && [[ $said == *"$1"* ]] || fail "with ${*:2}, the chart does not say: $1"
+}
+refuses "needs tls.secret" --set auth.serviceAccounts=true
+refuses "audience" "${trust[@]}" --set auth.audience=https://kubernetes.default.svc.cluster.local
+refuses "must be a list" "${trust[@]}" --set config.auth.issuers.prefix=corp
+refuses "bare" --set-json 'apply.file={"streams": {"bare": null}}'
+refuses "strems" --set apply.file.strems.a.partitions=1
+refuses "the certificate of an administrator" "${job[@]}" "${trust[@]}"
+refuses "either secret or serviceAccount" "${job[@]}" "${trust[@]}" --set apply.secret=a,apply.serviceAccount=b
+refuses "needs auth.serviceAccounts" "${job[@]}" --set tls.secret=certs,apply.serviceAccount=b
+refuses "have no certificates" "${job[@]}" --set apply.secret=a
+refuses "needs mirror.serviceAccount" "${mirror[@]}" --set mirror.source.secret=a,mirror.source.audience=a
 
 # job_of RELEASE prints the job as the Prometheus operator names it: after the service that it scrapes, unless a relabeling replaces that.
 job_of() {

@@ -1,18 +1,32 @@
 #!/usr/bin/env bash
 # Tests the chart on a real Kubernetes cluster of three machines (deploy/tools/kubernetes). Runs every command of docs/guides/kubernetes.md while a program
 # publishes, and compares all records at the end. Then machines are drained, updates fail, and disks are lost. Takes about 10 minutes.
+# That is the part "cluster". The part "identity" is in identity.sh, and takes about 4 minutes. Each has a new cluster.
+#
+# test.sh [PART]: run one part, or both.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 
+# saved PAGE NAME: print the block of a guide that follows the file's name.
+saved() {
+	awk -v name="\`$2\`:" 'code && /^```/ { exit } code; next_block && /^```/ { code = 1 } $NF == name { next_block = 1 }' "$root/docs/guides/$1"
+}
+
 if [ -z "${TW_KUBE_DIR:-}" ]; then
+	[[ $* =~ ^(cluster|identity)?$ ]] || { echo "usage: test.sh [cluster | identity]" >&2; exit 2; }
 	PATH=$(../tools/path helm kubectl go minio jq)
 	work=$(mktemp -d /tmp/tw-helm.XXXX)
 	trap 'rm -rf "$work"' EXIT
 	(cd "$root" && CGO_ENABLED=0 go build -trimpath -o "$work/tidewire" ./cmd/tidewire)
 	version=$(sed -n 's/^appVersion: //p' tidewire/Chart.yaml)
 	../tools/image "localhost/tidewire:$version" "$work/tidewire" /usr/local/bin/tidewire >"$work/image.tar"
-	PATH=$work:$PATH ../tools/kubernetes --image "$work/image.tar" "$PWD/test.sh"
+	saved kubernetes-identity.md main.go >"$work/main.go"
+	(cd "$root" && CGO_ENABLED=0 go build -trimpath -o "$work/checkout" "$work/main.go")
+	../tools/image localhost/checkout:1 "$work/checkout" /checkout >"$work/checkout.tar"
+	for part in ${1:-cluster identity}; do
+		PATH=$work:$PATH ../tools/kubernetes --image "$work/image.tar" --image "$work/checkout.tar" "$PWD/test.sh" "$part"
+	done
 	exit
 fi
 
@@ -20,7 +34,7 @@ work=$TW_KUBE_DIR/test
 mkdir "$work"
 cd "$work"
 ln -s "$root/deploy" deploy
-chart=deploy/helm/tidewire
+chart=deploy/helm/tidewire page=kubernetes.md
 trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
 
 say() { echo "== $(date +%T) $*"; }
@@ -51,11 +65,11 @@ refused() { # refused WORDS COMMAND...: it must fail and say WORDS
 	if said=$("$@" 2>&1); then fail "it worked, but must not: $*"; fi
 	grep -qF -- "$words" <<<"$said" || fail "$* should say \"$words\": $said"
 }
-# guide FROM TO: run the commands of the guide between two headings.
+# guide FROM TO: run the commands of the guide $page between two headings.
 guide() {
 	awk -v from="$1" -v to="$2" '/^#+ / { title = $0; sub(/^#+ /, "", title); on = title == from || on && title != to }
 		/^```/ { code = on && /^```sh/; next }
-		code' "$root/docs/guides/kubernetes.md" >commands
+		code' "$root/docs/guides/$page" >commands
 	[ -s commands ] || fail "the guide has no commands from $1 to $2"
 	while IFS= read -r line <&3; do
 		echo "\$ $line"
@@ -81,6 +95,12 @@ commits() { tidewire pub orders.new 'one more' --server "$1-1.$1-nodes.default.s
 endpoints() { # endpoints NUMBER: the service for clients leads to so many pods
 	kubectl get endpointslices -l kubernetes.io/service-name=tidewire -o json | jq -e "[.items[].endpoints[]? | select(.conditions.ready)] | length == $1"
 }
+
+if [ "$1" = identity ]; then
+	. deploy/helm/identity.sh
+	say "all passed"
+	exit
+fi
 
 say "a bucket at s3.default.svc"
 export AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=tester-secret BUCKET='s3://backups/tidewire?endpoint=http://s3.default.svc:9000'

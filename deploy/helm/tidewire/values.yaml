@@ -33,6 +33,33 @@ tls:
   # with it. If the nodes have certificates and this is empty, a pod stops without asking.
   clientSecret: ""
 
+# Sign-in with tokens of OIDC issuers (docs/guides/kubernetes-identity.md). It needs tls.secret. Other issuers go into config.auth.issuers.
+auth:
+  # Trust the service accounts of this Kubernetes cluster. In ACLs, they are k8s:system:serviceaccount:NAMESPACE:NAME and k8s:group:NAMESPACE.
+  # The nodes get a token of their own service account, with which they ask the API server for its keys.
+  serviceAccounts: false
+  audience: ""           # that tokens must have. Default: the name of the service, such as tidewire.NAMESPACE.svc. Never one of the API server
+  apiServer: https://kubernetes.default.svc
+  configMap: ""          # with files for other issuers, such as a CA. The nodes find them in /etc/tidewire/issuers
+
+# Runs `tidewire apply` as a Job after each install and upgrade, if file is set (docs/guides/apply.md). If the Job fails, Helm fails.
+apply:
+  # Streams, consumers, ACLs and quotas. It can also be the text of a file: --set-file apply.file=cluster.yaml
+  # file:
+  #   streams:
+  #     orders: {max_age: 30d}
+  #     dead: {}
+  #   rules:
+  #     - allow k8s:group:shop publish,read orders.>
+  args: []               # more flags. With [--prune, --yes], the Job deletes what the file lacks, and makes other destructive changes
+  # If the nodes have certificates, the Job needs one of these two. In a new cluster, only the certificate of admin has permissions.
+  secret: ""             # with ca.crt, and client.crt and client.key (or tls.crt and tls.key) of an administrator
+  serviceAccount: ""     # one that an ACL has made an administrator
+  waitSeconds: 240       # how long each of three attempts waits for the nodes
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 256Mi}
+
 nats:
   enabled: false         # also serve NATS clients, at port 4222
 
@@ -77,7 +104,7 @@ serviceMonitor:          # for the Prometheus operator
   interval: 15s
   endpoint: {}           # more fields of the endpoint; with TLS: tlsConfig and authorization
 
-serviceAccount: ""       # for access to a cloud's storage; the pods get no token for the API of Kubernetes
+serviceAccount: ""       # for access to a cloud's storage; only with auth.serviceAccounts do the nodes get a token for the API of Kubernetes
 env: []                  # more environment variables of the nodes
 podAnnotations: {}
 podLabels: {}
@@ -107,8 +134,10 @@ mirror:
   access: false          # also copy ACLs, quotas and revocations
   # Credentials for clusters with certificates: a secret with ca.crt, and either client.crt and client.key (or tls.crt and
   # tls.key), or a token under the key tokenKey. The target is this cluster.
-  source: {secret: "", tokenKey: ""}
-  target: {secret: "", tokenKey: ""}
+  # With an audience, the mirror signs in there with a token of serviceAccount, and takes only ca.crt from the secret.
+  source: {secret: "", tokenKey: "", audience: ""}
+  target: {secret: "", tokenKey: "", audience: ""}
+  serviceAccount: ""
   metrics: false         # serve the metrics of the process at port 9420, without TLS. The alerts need only those of the nodes
   args: []               # more flags of `tidewire mirror`
   resources:

@@ -6,6 +6,8 @@ persistence: {size: 1Ti, storageClass: fast}
 resources: {requests: {cpu: 2, memory: 4Gi}, limits: {memory: 4Gi}}
 clusterSecret: own
 tls: {secret: certs, clientSecret: client}
+auth: {serviceAccounts: true, audience: broker, apiServer: "https://api.example.org:6443/", configMap: issuers}
+apply: {file: "streams:\n  orders:\n", args: [--prune, --yes], secret: admin, waitSeconds: 60, resources: {limits: {memory: 1Gi}}}
 nats: {enabled: true}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 external:

@@ -56,6 +56,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- if not (unset $console "hosts") }}{{ $_ := unset $config "console" }}{{ end -}}
 {{- $_ := set $config "console.hosts" (without (compact $hosts) "none" | join ",") -}}
 {{- end -}}
+{{- if (.Values.auth).serviceAccounts }}{{ include "tidewire.trustServiceAccounts" (dict "chart" . "config" $config) }}{{ end -}}
 {{- toYaml $config -}}
 {{- end }}
 

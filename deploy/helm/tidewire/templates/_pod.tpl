@@ -132,6 +132,12 @@ containers:
       {{- if $clientSecret }}
       - {name: client, mountPath: /etc/tidewire/client, readOnly: true}
       {{- end }}
+      {{- if (.Values.auth).serviceAccounts }}
+      - {name: kubernetes, mountPath: /etc/tidewire/kubernetes, readOnly: true}
+      {{- end }}
+      {{- if (.Values.auth).configMap }}
+      - {name: issuers, mountPath: /etc/tidewire/issuers, readOnly: true}
+      {{- end }}
 volumes:
   - name: config
     configMap: {name: {{ $name }}}
@@ -142,5 +148,17 @@ volumes:
   {{- with $clientSecret }}
   - name: client
     secret: {secretName: {{ . }}, defaultMode: 0440}
+  {{- end }}
+  {{- if (.Values.auth).serviceAccounts }}
+  - name: kubernetes  # with these, the node asks the API server for its keys
+    projected:
+      defaultMode: 0440
+      sources:
+        - serviceAccountToken: {path: token}
+        - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+  {{- end }}
+  {{- with (.Values.auth).configMap }}
+  - name: issuers
+    configMap: {name: {{ . }}}
   {{- end }}
 {{- end }}

@@ -15,10 +15,13 @@
 {{- $secrets := dict }}
 {{- range $side, $flag := dict "source" "--from-" "target" "--" }}
 {{- $login := get $mirror $side | default dict }}
+{{- if and $login.audience (or $login.tokenKey (not $login.secret) (not $mirror.serviceAccount)) }}
+{{- fail (printf "mirror.%s.audience needs mirror.serviceAccount and a secret with ca.crt, and excludes tokenKey" $side) }}
+{{- end }}
 {{- if $login.secret }}
-{{- $_ := set $secrets $side $login.secret }}
+{{- $_ := set $secrets $side $login }}
 {{- $args = append $args (printf "%scerts=/etc/tidewire/%s" $flag $side) }}
-{{- with $login.tokenKey }}{{ $args = append $args (printf "%stoken-file=/etc/tidewire/%s/%s" $flag $side .) }}{{ end }}
+{{- with empty $login.audience | ternary $login.tokenKey "token" }}{{ $args = append $args (printf "%stoken-file=/etc/tidewire/%s/%s" $flag $side .) }}{{ end }}
 {{- else if $login.tokenKey }}
 {{- fail (printf "mirror.%s.secret: name the secret that has the token" $side) }}
 {{- end }}
@@ -44,6 +47,9 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      {{- with $mirror.serviceAccount }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
@@ -80,9 +86,13 @@ spec:
             - {name: {{ $side }}, mountPath: /etc/tidewire/{{ $side }}, readOnly: true}
             {{- end }}
       volumes:
-        {{- range $side, $secret := $secrets }}
+        {{- range $side, $login := $secrets }}
         - name: {{ $side }}
-          secret: {secretName: {{ $secret }}, defaultMode: 0440}
+          {{- if $login.audience }}
+          {{- include "tidewire.tokenVolume" $login | nindent 10 }}
+          {{- else }}
+          secret: {secretName: {{ $login.secret }}, defaultMode: 0440}
+          {{- end }}
         {{- end }}
 {{- if and $mirror.metrics .Values.serviceMonitor.enabled }}
 ---
