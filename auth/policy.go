@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Policy decides by rules. It never changes, and is safe for concurrent use. In its methods, who is a principal.
+// Policy decides access from a set of rules. It never changes, and is safe for concurrent use.
+// The parameter "who" of its methods is a principal: the name of a client, followed by its groups.
 type Policy struct {
 	Version uint64
 	all     []Rule

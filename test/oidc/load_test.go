@@ -123,8 +123,8 @@ func startLoad(t *testing.T, c *cluster) *load {
 	return l
 }
 
-// continuesAfter waits until each client has published a record that it began at least so long from now. With the lifetime of tokens, that
-// shows that the client no longer depends on any token that exists now.
+// continuesAfter waits until each client has completed a publish that started at least d after this call. If d is the lifetime of a
+// token, all current tokens have expired by then, so each client must have switched to a new one.
 func (l *load) continuesAfter(t *testing.T, d time.Duration) {
 	t.Helper()
 	from := time.Now().Add(d)
