@@ -19,7 +19,7 @@ const brokerParts = module + "/broker/internal/"
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
 	"memory", "sys", "filecache", "sniff", "frontend/httprules", "failures", "clienterror", "issuers", "roster", "quota", "prefetch", "subjectindex", "timeindex", "unusual", "outlook",
-	"streamnotes", "streamrules", "scope", "api", "frontend/calls", "frontend/h2flow", "external",
+	"traffic", "streamnotes", "streamrules", "scope", "api", "frontend/calls", "frontend/h2flow", "external",
 	"natscodec/protocol", "natscodec/jsapi", "coordinator",
 	"env", "disk", "access", "peer", "replica",
 	"consume/deliver", "consume/scan", "consume/letters", "consume/refuse", "consume/settings", "consume",

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/traffic"
 )
 
 // pace measures how fast the consumers of one partition finish records. It is safe for concurrent use.
@@ -74,7 +74,7 @@ func (p *pace) sample(now time.Time, all []State) {
 		last, known := p.lastLocked(c.ID)
 		next.consumers[c.ID] = last.next(c, known, now)
 	}
-	if len(p.samples) == replica.TrafficSamples {
+	if len(p.samples) == traffic.Samples {
 		p.samples = append(p.samples[:0], p.samples[1:]...)
 	}
 	p.samples = append(p.samples, next)
@@ -97,7 +97,7 @@ func (p *pace) addProgress(all []State, now time.Time) {
 		finished := c.Passed()
 		for _, s := range p.samples {
 			if old, known := s.consumers[c.ID]; known {
-				c.Speed = float64(finished-min(finished, old.finished)) / replica.RateSeconds(s.at, now)
+				c.Speed = float64(finished-min(finished, old.finished)) / traffic.RateSeconds(s.at, now)
 				break
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/traffic"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -24,7 +25,7 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 		WriteAge: durationpb.New(mg.replicas.WriteAge()), PublishMemory: min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1), DiskFull: disk.Full,
 		ClockDistrusted: mg.disk.ClockDoubt.Load(), CatalogOlder: mg.disk.CatalogOld.Load(), SegmentBytes: uint64(segment)}
 	node.DiskForecast, node.ConsumerForecasts = warnings(mg.lastForecast.Load())
-	out := &placement.NodeActivity{Replicas: make(map[uint64]replica.Rates)}
+	out := &placement.NodeActivity{Replicas: make(map[uint64]traffic.Rates)}
 	sizes := make(map[string]uint64)
 	for _, p := range mg.replicas.Partitions.All() {
 		if p.Gone.Load() {
@@ -32,7 +33,7 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 		}
 		r, name, size := p.Traffic.Measure(now, p.Written.Load()), p.Stream().Name, p.Raft.Log().Bounds().Bytes
 		r.Subscriptions += uint32(p.Followers.Count.Load())
-		if r != (replica.Rates{}) {
+		if r != (traffic.Rates{}) {
 			out.Replicas[p.Group] = r
 		}
 		node.PublishedRecords += r.Records

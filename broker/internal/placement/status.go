@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/traffic"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/health"
@@ -94,7 +95,7 @@ func (pl *Placer) AskStatuses(ctx context.Context, state *cluster.State, request
 // NodeActivity is what a node tells the other nodes about its present work.
 type NodeActivity struct {
 	Node     []byte                   `json:"node"`     // an adminv1.NodeActivity
-	Replicas map[uint64]replica.Rates `json:"replicas"` // by group; replicas without any traffic are missing
+	Replicas map[uint64]traffic.Rates `json:"replicas"` // by group; replicas without any traffic are missing
 }
 
 // GroupReplicas is the state of a partition's replicas, by node. Nodes that do not answer are missing.

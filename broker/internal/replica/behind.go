@@ -43,7 +43,7 @@ func (rs *Replicas) WatchLag() {
 	for range rs.Every(lagEvery) {
 		byLeader := make(map[raft.ServerID][]*Partition)
 		for _, p := range rs.Partitions.All() {
-			if !p.behind() && !p.Traffic.readWithin(readRecently) {
+			if !p.behind() && !p.Traffic.ReadWithin(readRecently) {
 				continue
 			}
 			if g := p.Raft.Group(); !p.follows() || g.FollowerRests() {
@@ -86,8 +86,4 @@ func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
 	if stranded {
 		rs.Hooks.Listener.Stranded()
 	}
-}
-
-func (t *Traffic) readWithin(d time.Duration) bool {
-	return t.subscriptions.Load() > 0 || time.Since(time.Unix(0, t.lastRead.Load())) < d
 }

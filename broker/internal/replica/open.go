@@ -150,7 +150,6 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	group := meta.Group
 	p := &Partition{replicas: rs, Number: number, Group: group, opened: *meta}
 	p.meta.Store(st)
-	p.Traffic.samples = []trafficSample{{at: time.Now()}}
 	p.Attached = rs.Hooks.Attach(p)
 	p.Erasures.replicas, p.Erasures.run = rs, uint64(time.Now().UnixNano())
 	p.Tier = tier.NewPartition(rs.Tiering.cache, rs.tierPrefix(st.ID, group))
@@ -178,7 +177,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 		ID: group, Server: rs.Self, Log: data, Stable: stable, Logger: log,
 		Fatal: rs.Fatal, Committed: rs.Hooks.Committed, Lost: p.knownLost,
 		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Bulk: &rs.Bulk, Clock: rs.Config().Clock,
-		Observer: publishObserver{rs.Metrics.Partition(p.Count), &p.Traffic}, Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
+		Observer: p.Traffic.Begin(time.Now(), rs.Metrics.Partition(p.Count)), Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {
 			if leads {
 				p.Erasures.away.Store(0)

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/traffic"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/broker/tier"
@@ -32,7 +33,7 @@ type Partition struct {
 	Count    *telemetry.Stream
 	Damage   Damage
 	Written  atomic.Int64 // bytes appended to the log since the partition was opened
-	Traffic  Traffic
+	Traffic  traffic.Meter
 	overdue  atomic.Uint64 // a follower with a lower high watermark is behind (behind.go)
 
 	Appending sync.RWMutex  // producers hold it for reading from their last look at the stream until Raft has their batch; for writing, to keep several together

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/internal/traffic"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
@@ -196,7 +197,7 @@ func (jb *Jobs) ClocksAgree() bool {
 
 // WatchTraffic samples the counters of all partitions until the node stops.
 func (jb *Jobs) WatchTraffic() {
-	for range jb.Every(replica.TrafficEvery) {
+	for range jb.Every(traffic.Every) {
 		jb.Clients.Sample(time.Now())
 		for _, p := range jb.replicas.Partitions.All() {
 			p.Traffic.Sample(time.Now(), p.Written.Load(), p.High())

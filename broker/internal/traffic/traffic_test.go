@@ -1,4 +1,4 @@
-package replica
+package traffic
 
 import (
 	"testing"
@@ -11,11 +11,11 @@ type noObserver struct{ raft.Observer }
 
 func (noObserver) Entry(raft.EntryTimes) {}
 
-func TestTrafficRates(t *testing.T) {
+func TestRates(t *testing.T) {
 	start := time.Unix(1e9, 0)
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
-	tr := &Traffic{samples: []trafficSample{{at: start}}}
-	o := publishObserver{noObserver{}, tr}
+	tr := new(Meter)
+	o := tr.Begin(start, noObserver{})
 	o.Entry(raft.EntryTimes{Records: 100, Bytes: 1000, Queued: start, Committed: at(1)})
 	o.Entry(raft.EntryTimes{Queued: start, Committed: at(2)}) // without records
 	if got, want := tr.Measure(at(2), 2000), (Rates{Entries: .2, Records: 20, Bytes: 200, Waited: .2, Written: 400, SincePublished: time.Second}); got != want {

@@ -1,4 +1,5 @@
-package replica
+// Package traffic measures the rates at which clients use a replica.
+package traffic
 
 import (
 	"sync"
@@ -10,19 +11,19 @@ import (
 
 // A rate is the difference between the counters now and in the oldest sample, so it covers the last 10 to 15 seconds.
 const (
-	TrafficEvery   = 5 * time.Second
-	TrafficSamples = 3
+	Every   = 5 * time.Second
+	Samples = 3
 )
 
-// Traffic measures what clients do with one replica of a partition. It is safe for concurrent use.
-type Traffic struct {
+// Meter measures what clients do with one replica of a partition. It is safe for concurrent use.
+type Meter struct {
 	subscriptions atomic.Int32
 	lastRead      atomic.Int64 // when a client fetched, or a subscription ended, in Unix ns; 0: never
 
 	mu            sync.Mutex // guards the fields below; never held for long
 	published     published
 	lastPublished time.Time
-	samples       []trafficSample // the oldest first; never empty
+	samples       []sample // the oldest first; never empty
 }
 
 // published counts the Raft entries with records that this replica has acknowledged as the leader.
@@ -31,27 +32,38 @@ type published struct {
 	waited                  time.Duration // from the arrival of each entry's first batch to its acknowledgement
 }
 
-// trafficSample has the counters of a partition at one time.
-type trafficSample struct {
+// sample has the counters of a partition at one time.
+type sample struct {
 	at        time.Time
 	published published
 	written   int64
 	high      uint64 // the high watermark
 }
 
-func (t *Traffic) Subscribed() { t.subscriptions.Add(1) }
+func (m *Meter) Subscribed() { m.subscriptions.Add(1) }
 
-func (t *Traffic) Unsubscribed() {
-	t.Read()
-	t.subscriptions.Add(-1)
+func (m *Meter) Unsubscribed() {
+	m.Read()
+	m.subscriptions.Add(-1)
 }
 
-func (t *Traffic) Read() { t.lastRead.Store(time.Now().UnixNano()) }
+func (m *Meter) Read() { m.lastRead.Store(time.Now().UnixNano()) }
+
+// ReadWithin reports whether the replica has a subscription, or has had a reader recently.
+func (m *Meter) ReadWithin(d time.Duration) bool {
+	return m.subscriptions.Load() > 0 || time.Since(time.Unix(0, m.lastRead.Load())) < d
+}
+
+// Begin takes the first sample, and returns an observer that counts publishes besides calling next.
+func (m *Meter) Begin(now time.Time, next raft.Observer) raft.Observer {
+	m.Sample(now, 0, 0)
+	return publishObserver{next, m}
+}
 
 // publishObserver counts what is published to a partition.
 type publishObserver struct {
 	raft.Observer
-	traffic *Traffic
+	meter *Meter
 }
 
 // Entry implements raft.Observer.
@@ -60,40 +72,40 @@ func (o publishObserver) Entry(e raft.EntryTimes) {
 	if e.Records == 0 {
 		return
 	}
-	t := o.traffic
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.published.entries++
-	t.published.records += e.Records
-	t.published.bytes += uint64(e.Bytes)
-	t.published.waited += e.Committed.Sub(e.Queued)
-	t.lastPublished = e.Committed
+	m := o.meter
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.published.entries++
+	m.published.records += e.Records
+	m.published.bytes += uint64(e.Bytes)
+	m.published.waited += e.Committed.Sub(e.Queued)
+	m.lastPublished = e.Committed
 }
 
 // Sample adds a sample, and drops the oldest.
-func (t *Traffic) Sample(now time.Time, written int64, high uint64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.samples) == TrafficSamples {
-		t.samples = append(t.samples[:0], t.samples[1:]...)
+func (m *Meter) Sample(now time.Time, written int64, high uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.samples) == Samples {
+		m.samples = append(m.samples[:0], m.samples[1:]...)
 	}
-	t.samples = append(t.samples, trafficSample{at: now, published: t.published, written: written, high: high})
+	m.samples = append(m.samples, sample{at: now, published: m.published, written: written, high: high})
 }
 
 // EarlierHigh returns the high watermark of 5 to 10 seconds ago. A replica that keeps up has all records below it.
-func (t *Traffic) EarlierHigh() uint64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.samples) < 2 {
+func (m *Meter) EarlierHigh() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.samples) < 2 {
 		return 0
 	}
-	return t.samples[len(t.samples)-2].high
+	return m.samples[len(m.samples)-2].high
 }
 
 // RateSeconds is the time over which a rate is taken. It has a minimum, so that the first records of a new partition do not count as a
 // high rate.
 func RateSeconds(sampled, now time.Time) float64 {
-	return max(now.Sub(sampled), TrafficEvery).Seconds()
+	return max(now.Sub(sampled), Every).Seconds()
 }
 
 // Rates is what a node tells other nodes about the traffic of one replica. Rates are for one second.
@@ -109,20 +121,20 @@ type Rates struct {
 }
 
 // Measure returns the present rates. written is the number of bytes that were appended to the log.
-func (t *Traffic) Measure(now time.Time, written int64) Rates {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	old := &t.samples[0]
+func (m *Meter) Measure(now time.Time, written int64) Rates {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	old := &m.samples[0]
 	seconds := RateSeconds(old.at, now)
 	r := Rates{
-		Entries: float64(t.published.entries-old.published.entries) / seconds, Records: float64(t.published.records-old.published.records) / seconds,
-		Bytes: float64(t.published.bytes-old.published.bytes) / seconds, Waited: (t.published.waited - old.published.waited).Seconds() / seconds,
-		Written: float64(max(written-old.written, 0)) / seconds, Subscriptions: uint32(t.subscriptions.Load()),
+		Entries: float64(m.published.entries-old.published.entries) / seconds, Records: float64(m.published.records-old.published.records) / seconds,
+		Bytes: float64(m.published.bytes-old.published.bytes) / seconds, Waited: (m.published.waited - old.published.waited).Seconds() / seconds,
+		Written: float64(max(written-old.written, 0)) / seconds, Subscriptions: uint32(m.subscriptions.Load()),
 	}
-	if !t.lastPublished.IsZero() {
-		r.SincePublished = max(now.Sub(t.lastPublished), 1)
+	if !m.lastPublished.IsZero() {
+		r.SincePublished = max(now.Sub(m.lastPublished), 1)
 	}
-	if read := t.lastRead.Load(); read != 0 {
+	if read := m.lastRead.Load(); read != 0 {
 		r.SinceRead = max(now.Sub(time.Unix(0, read)), 1)
 	}
 	return r
