@@ -2,13 +2,11 @@ package console
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -31,6 +29,15 @@ type found struct {
 	Losses []logapi.Loss     `json:"losses,omitempty"`
 }
 
+// GetRecords lets calls.Call.Sends treat the hits like the records of any other answer.
+func (f *found) GetRecords() []*logv1.Record {
+	all := make([]*logv1.Record, len(f.Hits))
+	for i, h := range f.Hits {
+		all[i] = h.Record.Message.(*logv1.Record)
+	}
+	return all
+}
+
 type hit struct {
 	Record     message `json:"record"`
 	ValueBytes int     `json:"valueBytes"`
@@ -42,7 +49,7 @@ func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) 
 	q.Patience = searchPatience
 	q.PastLosses = !q.Whole && !q.Newest // after a loss, an older value could pass for the newest of its key
 	got, err := c.log.Search(ctx, q)
-	if err = cmp.Or(err, calls.Of(ctx).Outlived()); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses}
@@ -95,6 +102,14 @@ func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*found, error) 
 type value struct {
 	Entry      *message `json:"entry,omitempty"`
 	ValueBytes int      `json:"valueBytes"`
+}
+
+// GetEntry is for calls.Call.Sends, like found.GetRecords.
+func (v *value) GetEntry() *logv1.Entry {
+	if v.Entry == nil {
+		return nil
+	}
+	return v.Entry.Message.(*logv1.Entry)
 }
 
 func (c *Console) keyValue(ctx context.Context, r *logv1.GetValueRequest) (*value, error) {

@@ -37,15 +37,15 @@ func (f *federation) renewingKafka() *kgo.Broker {
 	return k.SeedBrokers()[0]
 }
 
-// storeLarge creates the stream large with one record, so large that its readers must wait for room in a memory.Line.
+// storeLarge creates the key-value store large with one record, so large that its readers must wait for room in a memory.Line.
 func (f *federation) storeLarge() {
 	n := f.nodes[0]
 	AddRules(f.t, n, Allow("corp:group:web", auth.RightRead, "large.**"))
-	CreateOn(f.t, n, cluster.StreamSpec{Name: "large", RecordLimit: wire.MaxRecord})
+	CreateOn(f.t, n, cluster.StreamSpec{Name: "large", Subjects: []string{"large"}, KeepLatest: 1, RecordLimit: wire.MaxRecord})
 	c, err := client.Connect(f.t.Context(), n.Addr().String(), client.WithCertificates(f.admin))
 	if err == nil {
 		defer c.Close()
-		_, err = c.Publish(Short(f.t), client.Message{Subject: "large", Value: make([]byte, 2*memory.LargeBytes)})
+		_, err = c.Publish(Short(f.t), client.Message{Subject: "large", Key: []byte("k"), Value: make([]byte, 2*memory.LargeBytes)})
 	}
 	if err != nil {
 		f.t.Fatal(err)
@@ -137,24 +137,53 @@ func TestLargeKafkaFetchOutlastsItsToken(t *testing.T) {
 	}
 }
 
-func TestConsoleSearchOutlastsItsToken(t *testing.T) {
-	f := federate(t, 1)
-	f.storeLarge()
+// consoleReads are the calls with which the console reads the record of storeLarge, and a field of their answers.
+var consoleReads = []struct{ call, request, field string }{
+	{"Search", `{"stream": "large", "limit": 1}`, `"record"`},
+	{"GetValue", `{"stream": "large", "key": "aw=="}`, `"entry"`},
+	{"GetHistory", `{"stream": "large", "key": "aw=="}`, `"revision"`},
+}
+
+// console makes a call of the console as ann. The token counts, not the certificate.
+func (f *federation) console(call, request string) (int, string) {
 	dir, err := creds.Open(f.admin, creds.Client)
 	if err != nil {
+		f.t.Fatal(err)
+	}
+	m := Matrix{T: f.t, Node: f.nodes[0], Certs: map[Role]*creds.Dir{Administrator: dir}}
+	status, answer, _ := m.Browse(Administrator).Do(http.MethodPost, "/console/api/"+call, request, "Authorization", "Bearer "+f.Token("ann", brief, "web"))
+	return status, answer
+}
+
+func TestConsoleReadOutlastsItsToken(t *testing.T) {
+	f := federate(t, 1)
+	f.storeLarge()
+	for _, r := range consoleReads {
+		fillPastExpiry(t, &f.nodes[0].Memory.LargeOut)
+		if status, answer := f.console(r.call, r.request); status != http.StatusUnauthorized || !strings.Contains(answer, "expired during the call") {
+			t.Errorf("after the expiry, %s gets %d %.200s", r.call, status, answer)
+		}
+		if status, answer := f.console(r.call, r.request); status != http.StatusOK || !strings.Contains(answer, r.field) {
+			t.Errorf("with a new token, %s gets %d %.200s", r.call, status, answer)
+		}
+	}
+}
+
+func TestConsoleReadsCountInTheQuota(t *testing.T) {
+	f := federate(t, 1)
+	f.storeLarge()
+	if err := f.nodes[0].Catalog.SetQuota(t.Context(), auth.Quota{Who: "corp:ann", Limits: auth.Amounts{auth.ReadRecords: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	m := Matrix{T: t, Node: f.nodes[0], Certs: map[Role]*creds.Dir{Administrator: dir}}
-	search := func() (int, string) { // the token counts, not the certificate
-		status, answer, _ := m.Browse(Administrator).Do(http.MethodPost, "/console/api/Search", `{"stream": "large", "limit": 1}`,
-			"Authorization", "Bearer "+f.Token("ann", brief, "web"))
-		return status, answer
-	}
-	fillPastExpiry(t, &m.Node.Memory.LargeOut)
-	if status, answer := search(); status != http.StatusUnauthorized || !strings.Contains(answer, "expired during the call") || strings.Contains(answer, `"record"`) {
-		t.Errorf("after the expiry, the search gets %d %s", status, answer)
-	}
-	if status, answer := search(); status != http.StatusOK || !strings.Contains(answer, `"record"`) {
-		t.Errorf("with a new token, the search gets %d %s", status, answer)
+	for _, r := range consoleReads {
+		began := time.Now()
+		for range 10 {
+			if status, answer := f.console(r.call, r.request); status != http.StatusOK {
+				t.Fatalf("%s gets %d %.200s", r.call, status, answer)
+			}
+		}
+		if took := time.Since(began); took < 5*time.Second {
+			t.Errorf("%s reads 10 records in %v", r.call, took)
+		}
 	}
 }
