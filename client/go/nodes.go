@@ -206,6 +206,9 @@ func (c *Client) lockOut(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.current == nil {
+		if c.shared != nil && c.shared.LockedOut != nil {
+			c.shared.LockedOut()
+		}
 		c.lockedOut = err
 		close(c.currentSet)
 		c.currentSet = make(chan struct{})

@@ -14,6 +14,8 @@ const HoldTime = 30 * time.Second
 type Shared struct {
 	// Dropped counts the records that the client gives up after HoldTime. It must not block, and may be nil.
 	Dropped func(stream uint64, records int, why string)
+	// LockedOut is called when no node accepts the client any more. It must not block, and may be nil.
+	LockedOut func()
 }
 
 type sharedKey struct{}

@@ -169,6 +169,26 @@ func TestConsoleReadOutlastsItsToken(t *testing.T) {
 	}
 }
 
+// The node's own client for ann is refused during the shut-out, and then waits 10 seconds before its next attempt.
+func TestShutOutEndsAtOnce(t *testing.T) {
+	f := federate(t, 1)
+	f.storeLarge()
+	want := func(status int) {
+		t.Helper()
+		if got, answer := f.console(consoleReads[1].call, consoleReads[1].request); got != status {
+			t.Fatalf("got %d %.200s, want %d", got, answer, status)
+		}
+	}
+	want(http.StatusOK)
+	added := AddRules(t, f.nodes[0], auth.Rule{Effect: auth.Deny, Who: "corp:ann", Rights: []auth.Right{auth.RightAdmin}, Subject: ">"})
+	<-time.After(3 * time.Second)
+	want(http.StatusUnauthorized)
+	if _, err := f.nodes[0].Catalog.RemoveRules(t.Context(), []uint64{added[0].ID}); err != nil {
+		t.Fatal(err)
+	}
+	want(http.StatusOK)
+}
+
 func TestConsoleReadsCountInTheQuota(t *testing.T) {
 	f := federate(t, 1)
 	f.storeLarge()

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -71,14 +72,15 @@ type Client struct {
 	*client.Client
 	Host netip.Addr // of its callers; zero if they may be on several hosts
 
-	pool    *Pool
-	key     key
-	state   *memory.Account
-	ready   chan struct{} // closed when Client and err are set
-	err     error
-	callers int
-	idle    *list.Element // nil while it has callers
-	expiry  *time.Timer
+	pool      *Pool
+	key       key
+	state     *memory.Account
+	ready     chan struct{} // closed when Client and err are set
+	err       error
+	lockedOut atomic.Bool // it fails all calls for a while. A new caller is accepted again, and gets a new client
+	callers   int
+	idle      *list.Element // nil while it has callers
+	expiry    *time.Timer
 }
 
 // Acquire returns the client for a caller, which calls Release when it is done.
@@ -113,7 +115,8 @@ func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 	}
 	defer p.trimLocked()
 	for _, c := range p.open[k] {
-		if (c.Host == host || !c.Host.IsValid()) && (use == Requests || c.callers < native.GatewayReaders) {
+		forHost, hasRoom := c.Host == host || !c.Host.IsValid(), use == Requests || c.callers < native.GatewayReaders
+		if forHost && hasRoom && !c.lockedOut.Load() {
 			c.callers++
 			c.wakeLocked()
 			return c, nil
@@ -172,7 +175,9 @@ func (c *Client) connect(id auth.Identity) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
 	defer close(c.ready)
-	if c.Client, c.err = c.pool.Connect(link.WithShared(ctx, &c.pool.Shared), id, c.key.use); c.err != nil { // the next caller tries again
+	shared := c.pool.Shared
+	shared.LockedOut = func() { c.lockedOut.Store(true) }
+	if c.Client, c.err = c.pool.Connect(link.WithShared(ctx, &shared), id, c.key.use); c.err != nil { // the next caller tries again
 		c.pool.mu.Lock()
 		defer c.pool.mu.Unlock()
 		c.removeLocked()
