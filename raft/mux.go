@@ -36,6 +36,10 @@ type MuxConfig struct {
 	Logger *zap.Logger
 	// Beat gets what other nodes send with Mux.SendBeat, in order. It must not block. Default: none.
 	Beat func(from ServerID, beat []byte)
+	// Version returns the version of some state of this node. HeardVersion of another node gets it before that node sees any
+	// later request or answer. Neither may block. Set both or none.
+	Version      func() uint64
+	HeardVersion func(uint64)
 }
 
 // Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair
@@ -50,7 +54,8 @@ func NewMux(cfg MuxConfig) *Mux {
 		}
 		return nil
 	}
-	return &Mux{mux.New(mux.Config{Self: cfg.Self, Dial: cfg.Dial, Group: group, Ask: cfg.Ask, Beat: cfg.Beat, Link: cfg.Link, Logger: cfg.Logger})}
+	return &Mux{mux.New(mux.Config{Self: cfg.Self, Dial: cfg.Dial, Group: group, Ask: cfg.Ask, Beat: cfg.Beat, Link: cfg.Link, Logger: cfg.Logger,
+		Version: cfg.Version, HeardVersion: cfg.HeardVersion})}
 }
 
 // servedGroup keeps BeginRest out of the methods of Group.

@@ -27,6 +27,7 @@ type Guard struct {
 	rulesMu      sync.Mutex // held while access is replaced
 	access       atomic.Pointer[Rules]
 	current      atomic.Bool // the catalog has been up to date since the node started
+	newer        newerRules
 	watched      watched
 	used         used
 	shut         atomic.Pointer[shutNames]

@@ -271,20 +271,23 @@ func (en *Engine) othersWith(st *cluster.Stream) (servers []raft.ServerID) {
 	return servers
 }
 
-// Spread waits for a moment until the other nodes know the catalog as this one does.
-func (en *Engine) Spread(ctx context.Context) {
-	en.awaitUpdate(ctx, en.peers.LinkedServers(), 0) // no stream has this id: the nodes only catch up
+// Spread waits for a moment until the other nodes know the catalog as this one does. It returns those that do.
+func (en *Engine) Spread(ctx context.Context) (nodes []uint64) {
+	return en.awaitUpdate(ctx, en.peers.LinkedServers(), 0) // no stream has this id: the nodes only catch up
 }
 
 // awaitUpdate waits until servers know the catalog as it is now, and serve the stream with this id accordingly.
-func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stream uint64) {
+func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stream uint64) (updated []uint64) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	for r := range peer.AskAll[peer.Nothing](ctx, en.peers, servers, peer.AskUpdate, stream) {
 		if r.Err != nil {
 			en.Log.Debug("another node learns of a change later", zap.Uint64("node", r.Node), zap.Error(r.Err))
+		} else {
+			updated = append(updated, r.Node)
 		}
 	}
+	return updated
 }
 
 // DeleteStream deletes a stream. It can be undeleted until its grace time is over.

@@ -3,6 +3,8 @@ package manage
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -88,8 +90,31 @@ func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) 
 	if err != nil {
 		return nil, err
 	}
+	var unconfirmed string
+	if rule.Effect != auth.Allow { // a deny can shut somebody out, and so can a role
+		unconfirmed = a.spread(ctx)
+	}
 	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.manager.guard.ByRules(),
-		Warning: a.manager.guard.Issuers.Doubt(rule.Who)}, nil
+		Warning: cmp.Or(a.manager.guard.Issuers.Doubt(rule.Who), unconfirmed)}, nil
+}
+
+// spread waits for a moment until the other nodes have a change that ends access. From then on, they announce it ahead
+// of their records (access.Guard.CatchUp). It returns a warning about the nodes that have not confirmed it.
+func (a *accessService) spread(ctx context.Context) (warning string) {
+	if !a.manager.Clustered || a.manager.Certs == nil {
+		return ""
+	}
+	confirmed := append(a.manager.engine.Spread(ctx), a.manager.Identity.Node)
+	var late []string
+	for _, id := range slices.Sorted(maps.Keys(a.manager.Catalog.State().Nodes)) {
+		if !slices.Contains(confirmed, id) {
+			late = append(late, fmt.Sprint("node ", id))
+		}
+	}
+	if late == nil {
+		return ""
+	}
+	return "no confirmation from " + strings.Join(late, ", ") + ": a node that is running but cut off keeps its old ACLs until it reaches the others"
 }
 
 // RemoveRule implements adminv1.AccessServiceServer.
@@ -208,6 +233,7 @@ func (a *accessService) RevokeToken(ctx context.Context, r *adminv1.RevokeTokenR
 	out := &adminv1.RevokeTokenResponse{}
 	if revoked != nil {
 		out.Token = tokenToProto(revoked)
+		a.spread(ctx)
 	}
 	return out, err
 }
@@ -237,6 +263,7 @@ func (a *accessService) RevokeCertificate(ctx context.Context, r *adminv1.Revoke
 	if err != nil {
 		return nil, err
 	}
+	a.spread(ctx)
 	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked)}, nil
 }
 

@@ -125,7 +125,7 @@ func (ps *Peers) Start() {
 	ps.run = cluster.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
 	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Addressed, Ask: ps.answer,
-		Beat: ps.Monitor.hear, Link: ps.linked, Logger: ps.Log.Named("peers")})
+		Beat: ps.Monitor.hear, Link: ps.linked, Version: ps.guard.Version, HeardVersion: ps.guard.HeardVersion, Logger: ps.Log.Named("peers")})
 }
 
 // Member describes this start of this node.

@@ -23,7 +23,7 @@ type view struct {
 	erased   *erase.Matcher  // nil: no erasure is unfinished
 }
 
-// viewFrom returns the present view of the records from an offset on. Call learnMissedDeletions first.
+// viewFrom returns the present view of the records from an offset on. Call learnMissed first.
 func (p *Partition) viewFrom(offset uint64) view {
 	v := view{part: p.Raft, now: p.ExpiryTime(), deleting: p.Latest() != nil}
 	if offset < p.Erasures.end.Load() {
@@ -42,7 +42,7 @@ func (p *Partition) ExpiryTime() int64 {
 
 // showsAll reports whether readers get the records from an offset on as they are stored.
 func (p *Partition) showsAll(from uint64) bool {
-	return !p.returned() && !p.Erasures.Expire.Load() && from >= p.Erasures.end.Load()
+	return !p.hasMissed() && !p.Erasures.Expire.Load() && from >= p.Erasures.end.Load()
 }
 
 // Hides reports whether readers may get fewer records than the disk has.

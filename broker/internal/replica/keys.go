@@ -56,7 +56,9 @@ var KeySeed = maphash.MakeSeed()
 
 // History is latest.Keeper.Read.
 func (p *Partition) History(key []byte, subject string, page latest.Page) (runs []*wire.Run, next uint64, err error) {
-	p.learnMissedDeletions()
+	if _, err := p.learnMissed(); err != nil {
+		return nil, 0, err
+	}
 	v := p.viewFrom(0)
 	stored, older, err := p.Latest().Read(key, subject, page)
 	for i := 0; i < len(stored) && err == nil; i++ {
@@ -73,7 +75,7 @@ func (p *Partition) History(key []byte, subject string, page latest.Page) (runs 
 
 // CachedHistory is latest.Keeper.GetCached. An event loop may call it.
 func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs []*wire.Run, ok bool) {
-	if p.returned() || p.Erasures.Unfinished() {
+	if p.hasMissed() || p.Erasures.Unfinished() {
 		return nil, false
 	}
 	runs, ok = p.Latest().GetCached(key, subject, count)
@@ -82,7 +84,9 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 
 // Newest is latest.Keeper.List.
 func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, next, high uint64, err error) {
-	p.learnMissedDeletions()
+	if _, err := p.learnMissed(); err != nil {
+		return nil, from, p.High(), err
+	}
 	limit, err := p.beforeLoss(max(from, p.Start()), math.MaxUint64)
 	if err != nil {
 		return nil, from, p.High(), err

@@ -109,7 +109,11 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 		}
 	}
 	if !r.hidden {
-		if r.part.learnMissedDeletions() && from < r.part.Start() && !r.part.Tiered() { // the log has them for a while
+		learned, err := r.part.learnMissed()
+		if err != nil {
+			return Chunk{}, err
+		}
+		if learned && from < r.part.Start() && !r.part.Tiered() { // the log has them for a while
 			return Chunk{}, r.part.ReadError(from, storage.ErrOutOfRange)
 		}
 		v = r.part.viewFrom(from) // before the read, because an erasure may end during it
@@ -206,7 +210,9 @@ func (p *Partition) chunkAt(offset uint64, largest int, use func(Chunk) error) e
 	if _, lost := p.beforeLoss(offset, offset+1); lost != nil {
 		return lost
 	}
-	p.learnMissedDeletions()
+	if _, err := p.learnMissed(); err != nil {
+		return err
+	}
 	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
 		v := p.viewFrom(offset)
 		err := p.Raft.Log().EntryWithin(storage.Offset(offset), largest, func(e storage.Entry) error {

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -16,6 +17,7 @@ type Replicas struct {
 	*env.Env
 	disk  *disk.Disk
 	peers *peer.Peers
+	guard *access.Guard
 
 	Sealed      chan *Partition // partitions that have sealed a segment, for the keeper
 	Tiering     Tiering
@@ -35,8 +37,8 @@ type Replicas struct {
 }
 
 // New returns the Replicas of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
-	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps}
+func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, gd *access.Guard) *Replicas {
+	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps, guard: gd}
 	rs.Partitions.init()
 	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(min(latestMemory, rs.Config().MemoryLimit/16))
 	rs.Sealed, rs.damageFound = make(chan *Partition, mostSealed), make(chan struct{}, 1)

@@ -14,11 +14,15 @@ func (p *Partition) returned() bool {
 	return p.Erasures.away.Load() > 0 && !p.CutOff() && p.Raft.Group().Leader() != p.replicas.Self
 }
 
-// learnMissedDeletions makes the first readers of a replica that has returned wait for the leader's deletions, and
-// reports whether it has waited. Like AwaitFollowers, it gives up after peer.StatusTime.
-func (p *Partition) learnMissedDeletions() bool {
-	if !p.returned() {
-		return false
+// hasMissed reports whether a reader has to wait in learnMissed.
+func (p *Partition) hasMissed() bool { return p.returned() || p.replicas.guard.Behind() }
+
+// learnMissed makes a reader wait for what could keep records from it: newer ACLs, and the leader's deletions if this
+// replica has returned. It reports whether it has waited for deletions. Like AwaitFollowers, it gives these up after
+// peer.StatusTime.
+func (p *Partition) learnMissed() (deletions bool, err error) {
+	if err := p.replicas.guard.CatchUp(); err != nil || !p.returned() {
+		return false, err
 	}
 	done := p.askMissedDeletions()
 	for _, placed := range p.Stream().Partitions { // a reader that takes them in turn must not wait for each
@@ -27,7 +31,7 @@ func (p *Partition) learnMissedDeletions() bool {
 		}
 	}
 	<-done
-	return true
+	return true, p.replicas.guard.CatchUp()
 }
 
 // askMissedDeletions asks the leader in the background, unless that is running. The channel closes with the answer, or

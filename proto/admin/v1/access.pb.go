@@ -275,7 +275,8 @@ type AddRuleResponse struct {
 	Rule *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
 	// Whether the node that you ask decides by the ACLs. A node without certificates allows everything.
 	Enforced bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
-	// Why the ACL probably concerns nobody: its name looks like that of an issuer's user, but no token can have it. Otherwise empty.
+	// Why the ACL may have no effect: its name looks like that of an issuer's user, but no token can have it; or it is no
+	// allow, and some nodes have not confirmed it. Otherwise empty.
 	Warning       string `protobuf:"bytes,3,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -30,13 +30,22 @@ type peerActivity struct {
 	clock monotonic
 	heard atomic.Int64 // when the last bytes arrived
 	slow  atomic.Int64 // the last progress of a frame or a packet that has taken longer than PingAfter
+
+	version      func() uint64 // Config.Version
+	heardVersion func(uint64)  // Config.HeardVersion
 }
 
-func newPeerActivity() *peerActivity { return &peerActivity{clock: newMonotonic()} }
+func newPeerActivity() *peerActivity {
+	return &peerActivity{clock: newMonotonic(), version: func() uint64 { return 0 }, heardVersion: func(uint64) {}}
+}
 
 // activity returns the peerActivity of a server.
 func (m *Mux) activity(of rpc.ServerID) *peerActivity {
-	a, _ := m.peers.LoadOrStore(of, newPeerActivity())
+	first := newPeerActivity()
+	if m.cfg.Version != nil {
+		first.version, first.heardVersion = m.cfg.Version, m.cfg.HeardVersion
+	}
+	a, _ := m.peers.LoadOrStore(of, first)
 	return a.(*peerActivity)
 }
 

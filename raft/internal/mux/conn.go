@@ -69,7 +69,8 @@ type muxConn struct {
 	ready    []rpc.Message // frames with a body; each head is the whole frame without the body
 	bulk     []rpc.Message // frames with more payload than BulkBytes
 	gather   *time.Timer
-	waiting  bool // whether the gather timer runs
+	waiting  bool   // whether the gather timer runs
+	told     uint64 // the version that the other end has
 
 	// Only the goroutine that writes uses these.
 	spare   []byte
@@ -136,7 +137,7 @@ func (c *muxConn) verify(sum uint32) error {
 	return err
 }
 
-// next reads the next RAFT frame up to its payload. It answers the PINGs that come before the frame.
+// next reads the next RAFT frame up to its payload. It handles the PINGs and versions that come before the frame.
 func (c *muxConn) next() (incoming, error) {
 	for {
 		c.frameBegan = 0
@@ -165,7 +166,13 @@ func (c *muxConn) next() (incoming, error) {
 			if size-head < rpc.SumBytes {
 				return incoming{}, rpc.Malformed("message", "%d bytes", size-head)
 			}
-			return incoming{corr: f.Corr, group: r.Group, kind: r.Kind, size: size - head - rpc.SumBytes}, nil
+			frame := incoming{corr: f.Corr, group: r.Group, kind: r.Kind, size: size - head - rpc.SumBytes}
+			if frame.kind != rpc.KindVersion {
+				return frame, nil
+			}
+			if err := c.hearVersion(frame); err != nil {
+				return incoming{}, err
+			}
 		case wire.OpPing, wire.OpPong:
 			var p wire.Ping
 			if err := p.Decode(b); err != nil {
@@ -204,12 +211,11 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 	if c.closed {
 		return net.ErrClosed
 	}
-	r := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}
+	c.tellVersionLocked()
 	if m.Corr = corr; m.Size == 0 && !m.Entries {
-		at := len(c.small)
-		c.small = binary.LittleEndian.AppendUint32(r.AppendTo(c.small, corr), sum)
-		binary.LittleEndian.PutUint32(c.small[at:], uint32(len(c.small)-at-4))
+		c.queueSmallLocked(m, corr, sum)
 	} else {
+		r := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}
 		// The payload is not copied. head becomes the whole frame without the payload.
 		m.Head = r.AppendTo(make([]byte, 0, wire.HeaderBytes+binary.MaxVarintLen64+1+len(m.Head)+rpc.SumBytes), corr)
 		binary.LittleEndian.PutUint32(m.Head, uint32(len(m.Head)+m.Size+rpc.SumBytes-4))
@@ -234,6 +240,13 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 		c.wakeWriterLocked()
 	}
 	return nil
+}
+
+// queueSmallLocked queues a message without a body.
+func (c *muxConn) queueSmallLocked(m rpc.Message, corr, sum uint32) {
+	r, at := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}, len(c.small)
+	c.small = binary.LittleEndian.AppendUint32(r.AppendTo(c.small, corr), sum)
+	binary.LittleEndian.PutUint32(c.small[at:], uint32(len(c.small)-at-4))
 }
 
 // withdraw removes a bulk frame from the queue, unless its write has begun.

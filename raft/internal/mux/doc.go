@@ -8,6 +8,7 @@
 //	serve.go     the end that answers them
 //	lane.go      keeps the appends of a group in order
 //	alive.go     decides when a connection is lost, and measures round trips
+//	version.go   sends a version ahead of the messages
 //	rest.go      lets a connection stand in for the heartbeats of idle groups
 //
 // A wrong checksum or an unreadable message ends the connection. Calls in progress then fail with rpc.ErrUnknownOutcome.

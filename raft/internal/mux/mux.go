@@ -25,6 +25,9 @@ type Config struct {
 	Beat   func(from rpc.ServerID, beat []byte)
 	Link   func(Link)
 	Logger *zap.Logger
+
+	Version      func() uint64
+	HeardVersion func(uint64)
 }
 
 // Link describes the connection on which this node sends requests to another node.

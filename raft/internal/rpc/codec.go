@@ -33,6 +33,7 @@ const (
 	KindRole           uint8 = 16
 	KindSizedRecords   uint8 = 17
 	KindLed            uint8 = 18
+	KindVersion        uint8 = 19
 	KindError          uint8 = 255
 )
 

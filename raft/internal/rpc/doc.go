@@ -39,6 +39,7 @@
 //	16    role of the connection (mux/data.go): Data u8             nothing
 //	17    records of a size: From u64 | To u64 | Bytes u64          as records
 //	18    led (group_formerleader.go): Term u64                     LastIndex u64
+//	19    version (mux/version.go), from either end: Version u64    none
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //

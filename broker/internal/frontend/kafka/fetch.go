@@ -171,7 +171,11 @@ func (f *fetching) round() {
 			s.preferred = f.preferredFor(s.part)
 		}
 		if s.err == nil && s.preferred == 0 {
-			s.err = cmp.Or(invalid, f.look(s, allowed))
+			err := f.look(s, allowed)
+			if invalid == nil && s.batch.count > 0 { // the read may have waited for a revocation
+				invalid = f.valid()
+			}
+			s.err = cmp.Or(invalid, err)
 		}
 		if s.batch.count > 0 && f.turn == first {
 			f.turn = at + 1

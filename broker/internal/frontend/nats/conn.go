@@ -198,6 +198,9 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 
 // do serves one operation. An error ends the connection.
 func (c *conn) do(o *protocol.Operation) error {
+	if isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed; isMessage && c.server.node.CatchUp() != nil {
+		return errEnded // the node has logged why. Clients connect to another one
+	}
 	if c.route != nil {
 		c.routed(o)
 		return nil

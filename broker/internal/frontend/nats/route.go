@@ -2,13 +2,13 @@ package nats
 
 import (
 	"net"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/pings"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/subscribers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
@@ -22,9 +22,7 @@ type route struct {
 
 	peer      discovery.Peer
 	sent, got subscribers.Table // mesh.mu guards sent; only the reading goroutine uses got
-
-	pinging sync.Mutex      // guards pongs; taken before conn.out
-	pongs   []chan struct{} // one for each ping without an answer, oldest first
+	pings     pings.Sent
 }
 
 const (
@@ -66,9 +64,10 @@ func (c *conn) routed(o *protocol.Operation) {
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
 		c.route.peer.Heard(o)
+		c.server.node.HeardVersion(pings.VersionIn(o))
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
-		c.route.pong()
+		c.route.pings.Pong()
 	case protocol.VerbPub, protocol.VerbPassed:
 		if len(o.SID) > 0 {
 			c.server.mesh.withheld(o.SID)
@@ -88,6 +87,9 @@ func (c *conn) routed(o *protocol.Operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
+	if !c.route.pings.Told(c.server.node.Catalog().CurrentAccess().Version) { // the message must not overtake a revocation
+		c.ping()
+	}
 	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
 	if m.passed {
 		o.Verb = protocol.VerbPassed
@@ -104,21 +106,7 @@ func (c *conn) frame(o *protocol.Operation) {
 
 // ping returns a channel that is closed when the other node has served all frames so far.
 func (c *conn) ping() <-chan struct{} {
-	pong := make(chan struct{})
-	c.route.pinging.Lock()
-	defer c.route.pinging.Unlock()
-	c.route.pongs = append(c.route.pongs, pong)
-	c.frame(c.server.self.Ping())
-	return pong
-}
-
-func (r *route) pong() {
-	r.pinging.Lock()
-	defer r.pinging.Unlock()
-	if len(r.pongs) > 0 {
-		close(r.pongs[0])
-		r.pongs = r.pongs[1:]
-	}
+	return c.route.pings.Send(c.server.self.Ping(), c.server.node.Catalog().CurrentAccess().Version, c.frame)
 }
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.

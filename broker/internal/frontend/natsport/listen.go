@@ -250,6 +250,12 @@ func (a natsNode) Valid(id *auth.Identity) (rules any, err error) {
 	return now, a.np.guard.Unknown(id, a.np.guard.Valid(id, time.Now()))
 }
 
+// HeardVersion implements nats.Node.
+func (a natsNode) HeardVersion(version uint64) { a.np.guard.HeardVersion(version) }
+
+// CatchUp implements nats.Node.
+func (a natsNode) CatchUp() error { return a.np.guard.CatchUp() }
+
 // Rights implements nats.Node.
 func (a natsNode) Rights(id auth.Identity) nats.Rights {
 	if _, standard := a.np.Config().Authorizer.(auth.AllowClients); standard && a.np.Certs == nil {

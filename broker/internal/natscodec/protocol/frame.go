@@ -18,7 +18,8 @@ import (
 //	3  a client of the sending node subscribes to the filter subject; sid names the subscription. With rules, head has the
 //	   identity of the client as JSON
 //	4  the subscription sid has ended
-//	5  ping; data is the address at which clients reach the sending node, if it announces one
+//	5  ping; data is the address at which clients reach the sending node, if it announces one, and sid the version of its
+//	   ACLs and tokens
 //	6  pong: the node has served all frames before a ping
 //	7  as 2, but the sending node has passed the message on, and the receiving node must not do so again
 //

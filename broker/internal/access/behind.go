@@ -1,0 +1,77 @@
+package access
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Records and changes of the catalog reach a node on different connections. After a freeze or a partition, a record
+// could arrive before the revocation that preceded it. So nodes send the version of their Rules ahead of their records:
+// in raft.Mux, and on the routes of NATS. A node that has heard of newer Rules passes on no record until it has them.
+
+// catchUpTime is how long a record waits for newer Rules. After a wait in vain, none waits for as long.
+const catchUpTime = 2 * time.Second
+
+var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
+	Message: "this node has missed a change of the ACLs or tokens, and serves no records until it has it: ask another node"}
+
+// newerRules is what a node knows of the Rules of the others.
+type newerRules struct {
+	version atomic.Uint64             // the highest that a node has told
+	gaveUp  atomic.Pointer[time.Time] // when the last wait in vain ended
+}
+
+// Version returns that of the Rules, or 0 if there are none.
+func (gd *Guard) Version() uint64 {
+	if rules := gd.Rules(); rules != nil {
+		return rules.Version
+	}
+	return 0
+}
+
+// HeardVersion notes the Version of another node. It does not block.
+func (gd *Guard) HeardVersion(version uint64) {
+	for old := gd.newer.version.Load(); old < version && !gd.newer.version.CompareAndSwap(old, version); {
+		old = gd.newer.version.Load()
+	}
+}
+
+// Behind reports whether another node has newer Rules.
+func (gd *Guard) Behind() bool { return gd.lacks(gd.newer.version.Load()) }
+
+func (gd *Guard) lacks(version uint64) bool {
+	rules := gd.Rules()
+	return rules != nil && rules.Version < version
+}
+
+// CatchUp waits until the node has the Rules under which other nodes have sent it records. The caller checks the
+// permissions of the reader afterwards. The error is retriable.
+func (gd *Guard) CatchUp() error {
+	version := gd.newer.version.Load()
+	if !gd.lacks(version) {
+		return nil
+	}
+	gaveUp := gd.newer.gaveUp.Load()
+	if gaveUp != nil && time.Since(*gaveUp) < catchUpTime {
+		return errBehind
+	}
+	ctx, cancel := context.WithTimeout(gd.Ctx, catchUpTime)
+	defer cancel()
+	err := gd.Catalog.Confirm(ctx)
+	switch {
+	case !gd.lacks(version):
+	case err == nil: // the catalog has lost that version, in a recovery
+		gd.newer.version.CompareAndSwap(version, 0)
+	default:
+		if gd.newer.gaveUp.CompareAndSwap(gaveUp, new(time.Now())) {
+			gd.Log.Warn("this node has missed a change of the ACLs or tokens, and serves no records until its catalog has caught up", zap.Error(err))
+		}
+		return errBehind
+	}
+	return nil
+}

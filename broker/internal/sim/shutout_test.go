@@ -1,0 +1,242 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"google.golang.org/grpc"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A node misses a shut-out, and then gets later records from the others.
+func TestShutOutAtAFrozenNode(t *testing.T) { checkShutOut(t, func(m *machine) { m.pause(true) }) }
+func TestShutOutAtACutOffNode(t *testing.T) { checkShutOut(t, (*machine).isolate) }
+func TestShutOutAtAHungDisk(t *testing.T)   { checkShutOut(t, func(m *machine) { m.hangDisk(true) }) }
+
+func checkShutOut(t *testing.T, fault func(*machine)) {
+	r := &trial{world: newWorld(t), counts: map[string]int{}}
+	r.nodes, r.replicas = 3, 3
+	s := r.bootWithIssuer()
+	s.create(&adminv1.Stream{Name: "stored", Partitions: 1})
+	for round := range 4 {
+		leader := s.leader("stored")
+		victim := s.machines[leader.id%3]
+		user := fmt.Sprint("user", round)
+		shut, other := s.readOnlyAt(victim, user), s.readOnlyAt(victim, "other")
+		stop := s.publishTimes(leader)
+		s.await("first records", patience, func() error { return errors.Join(shut.allHave(0), other.allHave(0)) })
+
+		fault(victim)
+		if warning := s.shutOut(leader, "corp:"+user); !strings.Contains(warning, fmt.Sprint("no confirmation from node ", victim.id, ":")) {
+			t.Errorf("the warning is %q", warning)
+		}
+		denied := time.Now().UnixNano()
+		time.Sleep(time.Duration(1+3*round) * 200 * time.Millisecond)
+		s.heal()
+		healed := time.Now().UnixNano()
+		s.await("records for the others", patience, func() error { return other.allHave(healed) })
+		stop()
+		for _, reader := range namesOf(shut.got) {
+			if newest := slices.Max(shut.got[reader]); newest >= denied {
+				t.Errorf("round %d: %s gets a record from %v after the shut-out", round, reader, time.Duration(newest-denied))
+			}
+		}
+		if !other.gapless() {
+			t.Errorf("round %d: another user's subscription has the offsets %v", round, other.offsets)
+		}
+		shut.end()
+		other.end()
+		s.await("recovery", patience, s.settled)
+	}
+}
+
+// The node has heard of ACLs that its catalog does not get: at first because it is cut off, and then because a recovery
+// has lost them.
+func TestReadsWaitForNewerACLs(t *testing.T) {
+	r := &trial{world: newWorld(t), counts: map[string]int{}}
+	r.nodes, r.replicas = 3, 3
+	s := r.bootWithIssuer()
+	s.create(&adminv1.Stream{Name: "stored", Partitions: 1})
+	victim := s.machines[s.leader("stored").id%3]
+	must(s.connect(client.WithCertificates(s.certs)).Publish(s.ctx, client.Message{Subject: "stored"}))
+	p := victim.replica(victim.node().Catalog.State().Stream("stored").ID, 0)
+	s.until("the record", func() bool { return p.High() == 1 })
+	victim.isolate()
+	guard := victim.node().Guard
+	guard.HeardVersion(guard.Version() + 1)
+	began := time.Now()
+	for range 100 { // as a Fetch of 100 partitions does
+		if rec, err := p.Record(0, 0); rec != nil || !errors.Is(err, &wire.Error{Code: wire.CodeNotLeader}) {
+			t.Fatalf("got %v, %v", rec, err)
+		}
+	}
+	if took := time.Since(began); took > 3*time.Second {
+		t.Errorf("the reads took %v", took)
+	}
+	s.heal()
+	s.await("the record", patience, func() error { return errorOf(p.Record(0, 0)) })
+	if guard.Behind() {
+		t.Error("each read still has to ask the catalog's leader")
+	}
+}
+
+// shutOut denies everything to a user, and returns the warning.
+func (s *signIns) shutOut(at *machine, who string) (warning string) {
+	s.await("deny", patience, func() error {
+		return s.admin(at, func(ctx context.Context, c *grpc.ClientConn) error {
+			rule := &adminv1.Rule{Effect: "deny", Who: who, Rights: []string{"admin"}, Subject: ">"}
+			added, err := adminv1.NewAccessServiceClient(c).AddRule(ctx, &adminv1.AddRuleRequest{Rule: rule})
+			warning = added.GetWarning()
+			return err
+		})
+	})
+	return warning
+}
+
+// trusting is the TLS configuration of a client without a certificate.
+func (s *signIns) trusting(m *machine) *tls.Config {
+	secure := must(creds.Open(s.certs, creds.Client)).ClientConfig(m.ip.String(), "")
+	secure.NextProtos, secure.GetClientCertificate = nil, nil
+	return secure
+}
+
+// fetchAt passes on the values of stored from a follower, as a Kafka client does that reads in its zone, until ctx ends.
+func (s *signIns) fetchAt(ctx context.Context, m *machine, token string, got func([]byte)) {
+	from := onlyTo{m, s.newHost()}
+	k := must(kgo.NewClient(kgo.SeedBrokers(m.address()), kgo.SASL(oauth.Auth{Token: token}.AsMechanism()),
+		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
+			c, err := from.DialContext(ctx, address)
+			if err != nil {
+				return nil, err
+			}
+			return tls.Client(c, s.trusting(m)), nil
+		})))
+	defer k.Close()
+	partition, request := kmsg.NewFetchRequestTopicPartition(), kmsg.NewPtrFetchRequest()
+	partition.PartitionMaxBytes, request.MaxWaitMillis, request.MinBytes = 1<<20, 20_000, 1
+	for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+		request.Topics = []kmsg.FetchRequestTopic{{Topic: "stored", Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
+		answer, err := request.RequestWith(ctx, k.SeedBrokers()[0])
+		if err != nil || len(answer.Topics) == 0 || answer.Topics[0].Partitions[0].ErrorCode != 0 {
+			time.Sleep(50 * time.Millisecond)
+			continue
+		}
+		fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: partition.FetchOffset}, &answer.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+		for _, r := range fetched.Records {
+			got(r.Value)
+		}
+		partition.FetchOffset = next
+	}
+}
+
+// natsAt connects a user to one node, and again whenever the connection ends.
+func (s *signIns) natsAt(m *machine, user string) *nats.Conn {
+	return must(nats.Connect(m.ip.String()+natsPort, nats.SetCustomDialer(onlyTo{m, s.newHost()}), nats.SkipHostLookup(), nats.Secure(s.trusting(m)),
+		nats.Token(s.issuer.Token(user, time.Hour, "apps")), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})))
+}
+
+// onlyTo dials one node, and no other.
+type onlyTo struct {
+	*machine
+	from *Host
+}
+
+func (o onlyTo) DialContext(ctx context.Context, address string) (net.Conn, error) {
+	if !strings.HasPrefix(address, o.ip.String()+":") {
+		return nil, errors.New("no route to that node")
+	}
+	return o.from.DialContext(ctx, address)
+}
+
+// Dial implements nats.CustomDialer.
+func (o onlyTo) Dial(_, address string) (net.Conn, error) { return o.DialContext(o.w.ctx, address) }
+
+// publishTimes publishes the time, in a stream and to plain subscribers, until stop is called.
+func (s *signIns) publishTimes(at *machine) (stop func()) {
+	nc := s.natsAt(at, "publisher")
+	go func() {
+		for !nc.IsClosed() {
+			now := fmt.Append(nil, time.Now().UnixNano())
+			_, _ = nc.Publish("stored", now), nc.Publish("passed", now)
+			time.Sleep(20 * time.Millisecond)
+		}
+	}()
+	return nc.Close
+}
+
+// readers are the subscriptions of one user at one node.
+type readers struct {
+	got     map[string][]int64 // the times in the records, by reader
+	offsets []uint64           // of the Go client's records
+	end     func()
+}
+
+func (s *signIns) readOnlyAt(m *machine, user string) *readers {
+	r := &readers{got: map[string][]int64{"the Go client": nil, "Kafka": nil, "NATS on stored": nil, "NATS on passed": nil}}
+	add := func(reader string, value []byte) {
+		r.got[reader] = append(r.got[reader], must(strconv.ParseInt(string(value), 10, 64)))
+	}
+	nc := s.natsAt(m, user)
+	for _, subject := range []string{"stored", "passed"} {
+		must(nc.Subscribe(subject, func(m *nats.Msg) { add("NATS on "+subject, m.Data) }))
+	}
+	token := s.issuer.Token(user, time.Hour, "apps")
+	c := must(client.Connect(s.ctx, m.address(), client.WithDialer(onlyTo{m, s.newHost()}.DialContext), client.WithCA(filepath.Join(s.certs, "ca.crt")),
+		client.WithTokenSource(func(context.Context) (string, error) { return token, nil })))
+	sub := must(c.Subscribe(s.ctx, "stored", client.FromFirst()))
+	go func() {
+		for rec, err := range sub.All(s.ctx) {
+			if err == nil {
+				add("the Go client", rec.Value)
+				r.offsets = append(r.offsets, rec.Offset)
+			}
+		}
+	}()
+	ctx, cancel := context.WithCancel(s.ctx)
+	go s.fetchAt(ctx, m, token, func(value []byte) { add("Kafka", value) })
+	r.end = func() {
+		cancel()
+		nc.Close()
+		go c.Close()
+	}
+	return r
+}
+
+// allHave returns an error unless each reader has a record from after a time.
+func (r *readers) allHave(after int64) error {
+	for _, reader := range namesOf(r.got) {
+		if got := r.got[reader]; len(got) == 0 || slices.Max(got) <= after {
+			return fmt.Errorf("%s has no new record", reader)
+		}
+	}
+	return nil
+}
+
+func (r *readers) gapless() bool {
+	for i, offset := range r.offsets {
+		if offset != r.offsets[0]+uint64(i) {
+			return false
+		}
+	}
+	return true
+}
