@@ -2,19 +2,23 @@
 //
 // Everything stays in this tab's sessionStorage. It is no cookie, so the browser never sends it by itself. The page verifies no token: the
 // node does. Only a call starts a renewal, so a hidden tab asks the issuer nothing until the user returns.
+//
+// A copy of a tab inherits its sessionStorage, and an issuer that sees a refresh token twice may revoke the grant. So each sign-in has a Web
+// Lock, which its tab holds, and a tab that does not get the lock forgets the tokens.
 import { fromText, toBase64 } from './bytes.js'
 
-const signedInKey = 'tidewire.signed-in' // { token }; from an issuer also { issuer, refreshToken, renewAt, waitAt }
+const signedInKey = 'tidewire.signed-in' // { token }; from an issuer also { issuer, lock, refreshToken, renewAt, waitAt }
 const pendingKey = 'tidewire.signing-in' // { issuer, state, verifier, place }, while the user is at the issuer
 
 const issuerMs = 10_000 // how long the issuer may take to answer
 const retryMs = 5000 // between renewals that fail
 const marginMs = 30_000 // a token should outlast the call that it is sent with
+const lockMs = 2000 // after a reload, how long the browser may take to release the lock of the previous page
 
 const load = (key) => JSON.parse(sessionStorage.getItem(key))
 const save = (key, value) => sessionStorage.setItem(key, JSON.stringify(value))
 
-let finishing // the exchange of the code with which the page was loaded
+let starting // the claim to the stored sign-in, and the exchange of the code with which the page was loaded
 let renewing // one at a time, because an issuer may take a refresh token only once
 let trouble // why the last sign-in or renewal failed
 
@@ -30,7 +34,7 @@ export function setToken(token) {
 
 // currentToken returns the token for a call, or undefined. It waits for a renewal only if the token is about to expire.
 export async function currentToken() {
-  await finishing
+  await starting
   const held = load(signedInKey)
   if (held?.refreshToken && Date.now() >= held.renewAt) {
     renewing ??= renew(held).finally(() => (renewing = undefined))
@@ -92,22 +96,46 @@ export async function beginSignIn(issuer) {
   location.assign(url)
 }
 
-// finishSignIn takes the issuer's answer out of the URL, if there is one, and returns to the page that was open.
-export function finishSignIn() {
+// resumeSignIn takes up the sign-in that the tab has stored or is returning from. Call it once, before the first call to the node.
+export function resumeSignIn() {
+  const returned = takeAnswer()
+  starting = forgetIfCopy().then(() => returned && redeem(returned)).catch((error) => (trouble = error))
+}
+
+async function forgetIfCopy() {
+  const held = load(signedInKey)
+  if (!held?.refreshToken || (await hold(held.lock))) return
+  sessionStorage.removeItem(signedInKey)
+  trouble = new Error('this tab is a copy of another one, which keeps the session, so sign in again here')
+}
+
+// hold takes a lock for as long as the page lives, and reports whether it got it.
+const hold = (lock) => new Promise((resolve) => {
+  navigator.locks.request(`${signedInKey}.${lock}`, { signal: AbortSignal.timeout(lockMs) }, () => {
+    resolve(true)
+    return new Promise(() => {})
+  }).catch(() => resolve(false))
+})
+
+// takeAnswer takes the issuer's answer out of the URL, if there is one, and returns to the page that was open.
+function takeAnswer() {
   const answer = Object.fromEntries(new URLSearchParams(location.search))
   if (!answer.code && !answer.error) return
   const pending = load(pendingKey)
   sessionStorage.removeItem(pendingKey)
   history.replaceState(null, '', location.pathname + (pending?.place ?? ''))
-  finishing = redeem(pending, answer).catch((error) => (trouble = error))
+  return { pending, answer }
 }
 
-async function redeem(pending, answer) {
+async function redeem({ pending, answer }) {
   if (!pending || answer.state !== pending.state) throw new IssuerError('this tab did not start that sign-in, so sign in again')
   const { issuer, verifier } = pending
   if ('iss' in answer && answer.iss !== issuer.url) throw new IssuerError(`the answer is not from the issuer ${issuer.url}, so sign in again`) // RFC 9207
   if (answer.error) throw refusal(issuer, answer)
-  save(signedInKey, await askForToken(issuer, { grant_type: 'authorization_code', code: answer.code, code_verifier: verifier, redirect_uri: redirectURI() }))
+  const tokens = await askForToken(issuer, { grant_type: 'authorization_code', code: answer.code, code_verifier: verifier, redirect_uri: redirectURI() })
+  const lock = random()
+  await hold(lock) // before there is anything to copy
+  save(signedInKey, { ...tokens, lock })
 }
 
 async function renew(held) {
@@ -120,10 +148,10 @@ async function renew(held) {
   }
   if (load(signedInKey)?.token !== held.token) return // the user has signed out meanwhile
   trouble = failure
-  save(signedInKey, next)
+  save(signedInKey, { ...next, lock: held.lock })
 }
 
-// askForToken returns what to keep under signedInKey.
+// askForToken returns what to keep under signedInKey, except the lock.
 async function askForToken(issuer, grant) {
   const asked = Date.now()
   const body = new URLSearchParams({ ...ofClient(issuer), ...grant })

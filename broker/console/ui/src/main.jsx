@@ -2,9 +2,9 @@ import { render } from 'preact'
 import 'uplot/dist/uPlot.min.css'
 import './style.css'
 import { App } from './app.jsx'
-import { finishSignIn } from './credentials.js'
+import { resumeSignIn } from './credentials.js'
 import { escapeAllText } from './printable.js'
 
 escapeAllText()
-finishSignIn()
+resumeSignIn()
 render(<App />, document.getElementById('app'))

@@ -68,6 +68,13 @@ const stored = (page) => page.evaluate(() => [...Object.keys(sessionStorage), ..
 const problem = (page) => page.getByRole('alert').textContent()
 const claims = (token) => JSON.parse(Buffer.from(token.split('.')[1], 'base64url'))
 
+// renewed waits for the page's next token, and fails if the page loses its session instead.
+async function renewed(page) {
+  const { token } = await held(page)
+  await until(async () => (await held(page))?.token !== token)
+  assert.ok((await held(page))?.refreshToken, 'the session has ended')
+}
+
 // shortTokens makes the issuer's tokens expire within seconds, until the test ends.
 function shortTokens(t, issuer) {
   issuer.post('/test/lifetime', 'seconds=9')
@@ -161,6 +168,31 @@ test('a node with an issuer', async (t) => {
     assert.deepEqual((await column(page, 'Records', 'Value', 2)).sort(), ['later', 'one'])
     assert.deepEqual(refused, [])
   })
+
+  for (const reloaded of [false, true]) {
+    await t.test(`leaves the session to the first tab if that is ${reloaded ? 'reloaded and ' : ''}copied`, async (t) => {
+      shortTokens(t, issuer)
+      const page = await open(t, node, 'streams')
+      await signIn(page, 'bob')
+      await signedIn(page, 'bob')
+      if (reloaded) {
+        await renewed(page)
+        await page.reload()
+        await signedIn(page, 'bob')
+      }
+      // Like Duplicate Tab, window.open copies sessionStorage.
+      const [copy] = await Promise.all([page.waitForEvent('popup'), page.evaluate(() => void window.open(location.href))])
+      await copy.getByRole('heading', { name: 'Sign in' }).waitFor()
+      assert.match(await problem(copy), /^This tab is a copy/)
+      assert.deepEqual(await stored(copy), [])
+      await renewed(page)
+
+      await signIn(copy, 'bob')
+      await signedIn(copy, 'bob')
+      assert.equal(copy.url(), `${node.url}#/streams`)
+      await Promise.all([renewed(page), renewed(copy)])
+    })
+  }
 
   await t.test('keeps its token while the issuer is down, and renews it afterwards', async (t) => {
     const page = await open(t, node, 'streams')
