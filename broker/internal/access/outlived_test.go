@@ -175,7 +175,7 @@ func TestShutOutEndsAtOnce(t *testing.T) {
 	f.storeLarge()
 	want := func(status int) {
 		t.Helper()
-		if got, answer := f.console(consoleReads[1].call, consoleReads[1].request); got != status {
+		if got, answer := f.console(consoleReads[0].call, consoleReads[0].request); got != status {
 			t.Fatalf("got %d %.200s, want %d", got, answer, status)
 		}
 	}

@@ -65,13 +65,16 @@ type tokenSource struct {
 }
 
 // bootWithIssuer starts a cluster with TLS. From then on, connect gives each client a name and a token source of its own.
-func (r *trial) bootWithIssuer() *signIns {
+func (r *trial) bootWithIssuer(change ...func(*env.Config)) *signIns {
 	authority := must(ca.Init(r.t.TempDir()))
 	s := &signIns{trial: r, issuer: issuertest.New(r.t), certs: authority.Dir()}
 	r.configure = func(m *machine, c *env.Config) {
 		c.Certs, c.Secret = r.t.TempDir(), ""
 		r.ok(authority.WriteNode(c.Certs, "node", []string{m.ip.String()}), "certificate")
 		c.Issuers = []issuers.Config{{Prefix: "corp", URL: s.issuer.URL, Audiences: []string{issuertest.Audience}, Keys: s.issuer.KeysFile}}
+		for _, f := range change {
+			f(c)
+		}
 	}
 	admin := must(creds.Open(s.certs, creds.Client))
 	r.adminProof = func(m *machine) credentials.TransportCredentials {

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -21,11 +22,22 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
+
+// newSignIns starts three nodes with an issuer and the stream stored.
+func newSignIns(t *testing.T, change ...func(*env.Config)) *signIns {
+	r := &trial{world: newWorld(t), counts: map[string]int{}}
+	r.nodes, r.replicas = 3, 3
+	s := r.bootWithIssuer(change...)
+	s.create(&adminv1.Stream{Name: "stored", Partitions: 1})
+	return s
+}
 
 // A node misses a shut-out, and then gets later records from the others.
 func TestShutOutAtAFrozenNode(t *testing.T) { checkShutOut(t, func(m *machine) { m.pause(true) }) }
@@ -33,15 +45,14 @@ func TestShutOutAtACutOffNode(t *testing.T) { checkShutOut(t, (*machine).isolate
 func TestShutOutAtAHungDisk(t *testing.T)   { checkShutOut(t, func(m *machine) { m.hangDisk(true) }) }
 
 func checkShutOut(t *testing.T, fault func(*machine)) {
-	r := &trial{world: newWorld(t), counts: map[string]int{}}
-	r.nodes, r.replicas = 3, 3
-	s := r.bootWithIssuer()
-	s.create(&adminv1.Stream{Name: "stored", Partitions: 1})
+	s := newSignIns(t)
 	for round := range 4 {
 		leader := s.leader("stored")
 		victim := s.machines[leader.id%3]
 		user := fmt.Sprint("user", round)
 		shut, other := s.readOnlyAt(victim, user), s.readOnlyAt(victim, "other")
+		shut.addNATS(s.natsAt(victim, user))
+		other.addNATS(s.natsAt(victim, "other"))
 		stop := s.publishTimes(leader)
 		s.await("first records", patience, func() error { return errors.Join(shut.allHave(0), other.allHave(0)) })
 
@@ -55,11 +66,7 @@ func checkShutOut(t *testing.T, fault func(*machine)) {
 		healed := time.Now().UnixNano()
 		s.await("records for the others", patience, func() error { return other.allHave(healed) })
 		stop()
-		for _, reader := range namesOf(shut.got) {
-			if newest := slices.Max(shut.got[reader]); newest >= denied {
-				t.Errorf("round %d: %s gets a record from %v after the shut-out", round, reader, time.Duration(newest-denied))
-			}
-		}
+		shut.checkNoneSince(t, denied)
 		if !other.gapless() {
 			t.Errorf("round %d: another user's subscription has the offsets %v", round, other.offsets)
 		}
@@ -69,13 +76,39 @@ func checkShutOut(t *testing.T, fault func(*machine)) {
 	}
 }
 
+// Records come from a near leader, and the catalog from a distant one. Without NATS, only Raft's connections carry the
+// version.
+func TestShutOutAtADistantNode(t *testing.T) {
+	s := newSignIns(t, func(c *env.Config) { c.NATSAddress = "" })
+	near := s.leader("stored")
+	victim, far := s.machines[near.id%3], s.machines[(near.id+1)%3]
+	s.await("the catalog's leader", patience, func() error {
+		if from := s.leaderOfCatalog(); from != far {
+			return cmp.Or(from.node().Catalog.Group().Transfer(s.ctx, far.node().Self), errors.New("it has just moved"))
+		}
+		return nil
+	})
+	shut, other := s.readOnlyAt(victim, "ann"), s.readOnlyAt(victim, "other")
+	publisher := s.connect()
+	publish := func() int64 {
+		now := time.Now().UnixNano()
+		must(publisher.Publish(s.ctx, client.Message{Subject: "stored", Value: fmt.Append(nil, now+1)}))
+		return now
+	}
+	publish()
+	s.await("first records", patience, func() error { return errors.Join(shut.allHave(0), other.allHave(0)) })
+	s.net.SetRoute(victim.ip, far.ip, Link{Delay: 200 * time.Millisecond, Jitter: LAN.Jitter, BytesPerSecond: LAN.BytesPerSecond})
+	must(near.node().Catalog.AddRules(s.ctx, []auth.Rule{{Effect: auth.Deny, Who: "corp:ann", Rights: []auth.Right{auth.RightAdmin}, Subject: ">"}}))
+	denied := publish()
+	s.await("the record for the others", patience, func() error { return other.allHave(denied) })
+	time.Sleep(time.Second)
+	shut.checkNoneSince(t, denied)
+}
+
 // The node has heard of ACLs that its catalog does not get: at first because it is cut off, and then because a recovery
 // has lost them.
 func TestReadsWaitForNewerACLs(t *testing.T) {
-	r := &trial{world: newWorld(t), counts: map[string]int{}}
-	r.nodes, r.replicas = 3, 3
-	s := r.bootWithIssuer()
-	s.create(&adminv1.Stream{Name: "stored", Partitions: 1})
+	s := newSignIns(t)
 	victim := s.machines[s.leader("stored").id%3]
 	must(s.connect(client.WithCertificates(s.certs)).Publish(s.ctx, client.Message{Subject: "stored"}))
 	p := victim.replica(victim.node().Catalog.State().Stream("stored").ID, 0)
@@ -192,14 +225,7 @@ type readers struct {
 }
 
 func (s *signIns) readOnlyAt(m *machine, user string) *readers {
-	r := &readers{got: map[string][]int64{"the Go client": nil, "Kafka": nil, "NATS on stored": nil, "NATS on passed": nil}}
-	add := func(reader string, value []byte) {
-		r.got[reader] = append(r.got[reader], must(strconv.ParseInt(string(value), 10, 64)))
-	}
-	nc := s.natsAt(m, user)
-	for _, subject := range []string{"stored", "passed"} {
-		must(nc.Subscribe(subject, func(m *nats.Msg) { add("NATS on "+subject, m.Data) }))
-	}
+	r := &readers{got: map[string][]int64{"the Go client": nil, "Kafka": nil}}
 	token := s.issuer.Token(user, time.Hour, "apps")
 	c := must(client.Connect(s.ctx, m.address(), client.WithDialer(onlyTo{m, s.newHost()}.DialContext), client.WithCA(filepath.Join(s.certs, "ca.crt")),
 		client.WithTokenSource(func(context.Context) (string, error) { return token, nil })))
@@ -207,19 +233,42 @@ func (s *signIns) readOnlyAt(m *machine, user string) *readers {
 	go func() {
 		for rec, err := range sub.All(s.ctx) {
 			if err == nil {
-				add("the Go client", rec.Value)
+				r.add("the Go client", rec.Value)
 				r.offsets = append(r.offsets, rec.Offset)
 			}
 		}
 	}()
 	ctx, cancel := context.WithCancel(s.ctx)
-	go s.fetchAt(ctx, m, token, func(value []byte) { add("Kafka", value) })
+	go s.fetchAt(ctx, m, token, func(value []byte) { r.add("Kafka", value) })
 	r.end = func() {
 		cancel()
-		nc.Close()
 		go c.Close()
 	}
 	return r
+}
+
+func (r *readers) add(reader string, value []byte) {
+	r.got[reader] = append(r.got[reader], must(strconv.ParseInt(string(value), 10, 64)))
+}
+
+func (r *readers) addNATS(nc *nats.Conn) {
+	for _, subject := range []string{"stored", "passed"} {
+		r.got["NATS on "+subject] = nil
+		must(nc.Subscribe(subject, func(m *nats.Msg) { r.add("NATS on "+subject, m.Data) }))
+	}
+	end := r.end
+	r.end = func() {
+		nc.Close()
+		end()
+	}
+}
+
+func (r *readers) checkNoneSince(t *testing.T, denied int64) {
+	for _, reader := range namesOf(r.got) {
+		if newest := slices.Max(r.got[reader]); newest >= denied {
+			t.Errorf("%s gets a record from %v after the shut-out", reader, time.Duration(newest-denied))
+		}
+	}
 }
 
 // allHave returns an error unless each reader has a record from after a time.
