@@ -457,7 +457,7 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 		return nil, nil
 	}
 	if err != nil {
-		if cause := context.Cause(reading); cause != nil {
+		if cause := context.Cause(reading); cause != nil && !errors.Is(err, cause) { // the client may have added why it has waited
 			err = cause
 		}
 		return nil, fmt.Errorf("%s: %w", j.where(), err)

@@ -128,3 +128,19 @@ func TestOtherRecordsAfterCompaction(t *testing.T) {
 		}
 	}
 }
+
+// refusing is a client whose token has expired: it adds that to the cause of its context.
+type refusing struct{ giveUp func() }
+
+func (r refusing) FetchRuns(ctx context.Context, _ string, _ uint32, _ uint64) (*client.Runs, error) {
+	r.giveUp()
+	return nil, errors.Join(context.Cause(ctx), client.ErrAuth)
+}
+
+func TestFetchKeepsWhyTheClientHasWaited(t *testing.T) {
+	ctx, cancel := context.WithCancelCause(t.Context())
+	j := &job{creator: &creator{Creation: &Creation{Source: refusing{func() { cancel(errors.New("stalled")) }}}}, stream: &Stream{}}
+	if _, err := j.fetch(ctx, 0); !errors.Is(err, client.ErrAuth) {
+		t.Error(err)
+	}
+}

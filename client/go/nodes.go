@@ -34,6 +34,9 @@ func (c *Client) supervise() {
 			c.unaccepted.Store(&err)
 		}
 		c.reportState(Disconnected, err)
+		if errors.Is(err, ErrAuth) {
+			c.awaitRefusals()
+		}
 		if time.Since(began) > c.cfg.backoffMax {
 			soon = 0
 		}
@@ -151,6 +154,7 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 	for round := 0; c.ctx.Err() == nil; round++ {
 		targets := c.candidates(left)
 		var refused error // by a node that does not accept the client's certificate or token
+		forToken := false // an attempt has waited for a token, or may have
 		for _, a := range targets {
 			if cn := c.useExisting(); cn != nil {
 				return cn
@@ -180,11 +184,15 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 				level, warned = slog.LevelWarn, true // this error may not go away by itself
 			}
 			c.cfg.logger.Log(c.ctx, level, "no connection", "address", a, "error", err)
+			forToken = forToken || errors.Is(err, ErrAuth) || errors.Is(err, context.DeadlineExceeded)
 			if passes && refusal.Code == wire.CodeAuth {
 				c.unaccepted.Store(&err)
 			} else if errors.Is(err, ErrAuth) || errors.Is(err, ErrDenied) {
 				refused = err
 			}
+		}
+		if !forToken { // the nodes are down, and the token may be good by now
+			c.unaccepted.Store(nil)
 		}
 		pause := time.Duration(0)
 		if refused != nil {
@@ -271,7 +279,7 @@ type penalty struct {
 	until time.Time // until then, the client prefers other nodes
 	times int       // in a row
 
-	unreachable string // why the last search for the node has failed; empty if none has
+	unreachable error // why the last search for the node has failed; nil if none has
 }
 
 // avoidLocked makes the client prefer other nodes to this one for a while. The

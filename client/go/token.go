@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -144,9 +147,29 @@ func (cn *conn) renew(ctx context.Context) {
 }
 
 // withRefusal adds to the error of a context why the client is waiting for a token that the nodes accept, if it is.
+// It leaves a plain cancellation as it is. Any other cause may be a timeout, as that of link.WithStallTimeout.
 func (c *Client) withRefusal(err error) error {
-	if why := c.unaccepted.Load(); why != nil && errors.Is(err, context.DeadlineExceeded) {
+	if why := c.unaccepted.Load(); why != nil && err != nil && !errors.Is(err, context.Canceled) {
 		return fmt.Errorf("%w: %w", err, *why)
 	}
 	return err
+}
+
+// awaitRefusals pings the other nodes after one has ended its connection with AUTH, and waits for the connections that
+// end too. They usually have the same token, so reconnect would otherwise take one a moment before its end.
+func (c *Client) awaitRefusals() {
+	ctx, cancel := context.WithTimeout(c.ctx, nodeTimeout)
+	defer cancel()
+	c.mu.Lock()
+	others := slices.Collect(maps.Values(c.conns))
+	c.mu.Unlock()
+	for _, cn := range others {
+		ping := wire.Ping{Data: uint64(time.Now().UnixNano())}
+		if _, err := cn.call(ctx, func(dst []byte, corr uint32) []byte { return ping.AppendTo(dst, wire.OpPing, corr) }); err != nil {
+			select {
+			case <-cn.removed:
+			case <-ctx.Done():
+			}
+		}
+	}
 }

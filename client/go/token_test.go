@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/pem"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -182,9 +183,66 @@ func TestExpiryWithSource(t *testing.T) {
 	if _, err := c.Ping(ctx); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, ErrAuth) {
 		t.Errorf("Ping: %v", err)
 	}
+	stalled := errors.New("stalled")
+	ctx, stall := context.WithCancelCause(t.Context())
+	stall(stalled)
+	if _, err := c.Ping(ctx); !errors.Is(err, stalled) || !errors.Is(err, ErrAuth) {
+		t.Errorf("Ping with a cause: %v", err)
+	}
+	if err := c.Unreachable(); !errors.Is(err, ErrUnreachable) || !errors.Is(err, ErrAuth) {
+		t.Errorf("Unreachable: %v", err)
+	}
 	s.issue()
 	s.accept("a:1").metadata(orders(1))
-	if err := <-listed; err != nil {
+	if err := errors.Join(<-listed, c.Unreachable()); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestExpiryIsNoReconnection: the connection to another node has the same token, and ends a moment later.
+func TestExpiryIsNoReconnection(t *testing.T) {
+	s := newSignIn(t)
+	s.nodes["b:1"] = newNetwork(t, "a:1", "b:1").nodes["b:1"]
+	s.nodes["b:1"].hello = s.nodes["a:1"].hello
+	states := make(chan State, 16)
+	c := s.connect("a:1", WithTokenSource(s.source), WithCA(s.caFile), WithStateFunc(func(s State, _ error) { states <- s }))
+	if _, err := c.connWithTimeout(t.Context(), "b:1"); err != nil {
+		t.Fatal(err)
+	}
+	a, b := s.accept("a:1"), s.accept("b:1")
+	s.refuses(<-s.hellos, wire.DetailTokenExpired)
+	<-s.hellos
+	b.silent.Store(true)
+	expired := authError(wire.DetailTokenExpired, wire.ErrorEndsConnection).AppendTo(nil, 0)
+	a.send(expired)
+	for wait(t, states) != Disconnected {
+	}
+	b.send(expired)
+	if <-s.hellos; len(states) > 0 {
+		t.Errorf("the client says that it is %v", <-states)
+	}
+}
+
+// TestRefusalIsForgotten: the token is not to blame while no node answers.
+func TestRefusalIsForgotten(t *testing.T) {
+	s := newSignIn(t)
+	dials := make(chan struct{})
+	var down atomic.Bool
+	c := s.connect("a:1", WithTokenSource(s.source), WithCA(s.caFile), WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		if !down.Load() {
+			return s.dial(ctx, address)
+		}
+		select {
+		case dials <- struct{}{}:
+		case <-ctx.Done():
+		}
+		return nil, errors.New("refused")
+	}))
+	down.Store(true)
+	s.accept("a:1").send(authError(wire.DetailTokenExpired, wire.ErrorEndsConnection).AppendTo(nil, 0))
+	wait(t, dials)
+	wait(t, dials)
+	if err := c.Unreachable(); errors.Is(err, ErrAuth) {
 		t.Error(err)
 	}
 }

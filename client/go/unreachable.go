@@ -25,8 +25,8 @@ func (c *Client) noteUnreachable(node uint64, why error) {
 	}
 	c.avoidLocked(node)
 	p := c.penalties[node]
-	first := p.unreachable == ""
-	p.unreachable = errortext.Unprefixed(why, "tidewire")
+	first := p.unreachable == nil
+	p.unreachable = why
 	c.penalties[node] = p
 	c.mu.Unlock()
 	if first {
@@ -36,15 +36,24 @@ func (c *Client) noteUnreachable(node uint64, why error) {
 
 // Unreachable returns an ErrUnreachable if the client has failed to connect to the leader of any partition in the last
 // seconds, and otherwise nil. The error names the addresses that were tried. Use it to explain why acks do not come.
+//
+// If the reason is that nodes refuse the client, as after the expiry of its token, the error has that refusal instead,
+// and also matches ErrAuth.
 func (c *Client) Unreachable() error {
+	if why := c.unaccepted.Load(); why != nil {
+		return fmt.Errorf("%w: %w", ErrUnreachable, *why)
+	}
 	c.mu.Lock()
 	penalties := maps.Clone(c.penalties)
 	c.mu.Unlock()
 	for _, node := range slices.Sorted(maps.Keys(penalties)) {
-		if p := penalties[node]; p.unreachable != "" && time.Since(p.since) < refusalAge && c.topology.leads(node) {
+		if p := penalties[node]; p.unreachable != nil && time.Since(p.since) < refusalAge && c.topology.leads(node) {
+			if errors.Is(p.unreachable, ErrAuth) { // the address is right
+				return fmt.Errorf("%w: node %d: %w", ErrUnreachable, node, p.unreachable)
+			}
 			return fmt.Errorf("%w: node %d (%s). It was not found through %s either. If the node runs, give the client "+
 				"an address of each node, or set advertise-external on each node to an address that the client reaches",
-				ErrUnreachable, node, p.unreachable, strings.Join(c.addresses, ","))
+				ErrUnreachable, node, errortext.Unprefixed(p.unreachable, "tidewire"), strings.Join(c.addresses, ","))
 		}
 	}
 	return nil

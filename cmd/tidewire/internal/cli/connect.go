@@ -530,25 +530,31 @@ func (a *App) WarnUnreachable(cl *client.Client) {
 	}
 }
 
-// WatchLeaders tells the user while a leader stays out of reach. A reader continues without its partitions meanwhile.
+// WatchLeaders tells the user while a leader stays out of reach, or refuses the token. A reader continues without its partitions meanwhile.
 // unreachable is that method of the reader's client.
 func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 	const warnAt = 2 // the first failure may be an election
 	stopping, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
-		for failures := 0; ; {
+		for failures, refused := 0, false; ; {
 			select {
 			case <-stopping:
 				return
 			case <-time.After(cn.Timeout / 2):
 			}
-			if err := unreachable(); err == nil {
+			err := unreachable()
+			if is := errors.Is(err, client.ErrAuth); is != refused { // another cause gets its own note
+				refused, failures = is, 0
+			}
+			if err == nil {
 				if failures >= warnAt {
 					fmt.Fprintln(cn.App.Err, "the wait for a leader has ended")
 				}
 				failures = 0
-			} else if failures++; failures == warnAt {
+			} else if failures++; failures == warnAt && refused {
+				fmt.Fprintf(cn.App.Err, "records are delayed until the nodes accept this client\n  why: %s\n  do:  %s\n", Reason(err), Advice(err))
+			} else if failures == warnAt {
 				fmt.Fprintf(cn.App.Err, "the records of some partitions may be delayed: %v\n", err)
 			}
 		}

@@ -123,7 +123,7 @@ func Advice(err error) string {
 
 // tokenAdvice is what to do about a token that a node has refused. These refusals have the number of AUTH or OVERLOADED.
 var tokenAdvice = map[wire.Detail]string{
-	wire.DetailTokenExpired:  "Get a new token. Commands follow a file that changes if you give it with --token-file, and renew the sign-in of `tidewire login`.",
+	wire.DetailTokenExpired:  "Get a new token. For a long command, keep replacing the file of --token-file before its token expires, or use `tidewire login`.",
 	wire.DetailTokenEnded:    "Run the command again, with a token that is valid for longer or with `tidewire login`.",
 	wire.DetailTokenAudience: "Ask the issuer for a token with the audience that the setting auth.issuers has. In Kubernetes, set `audience` of the projected token.",
 	wire.DetailTokenIssuer:   "Use a token of an issuer that this cluster trusts, or let the operator add this one to the setting auth.issuers.",
