@@ -91,8 +91,12 @@ func (m *member) confirmAll(ctx context.Context) error {
 }
 
 func (p *memberPart) unconfirmedError() error {
-	return &Error{Code: wire.CodeUnknownOutcome, About: p.about(), Message: fmt.Sprintf(
+	e := &Error{Code: wire.CodeUnknownOutcome, About: p.about(), Message: fmt.Sprintf(
 		"consumer %s: the last commits or acks may not be stored in %s; some records may be redelivered", p.m.ask.Consumer, p)}
+	if why := p.m.c.unaccepted.Load(); why != nil {
+		e.Err = *why
+	}
+	return e
 }
 
 // unsettledLocked reports whether the leader owes an answer to a commit or an ack.

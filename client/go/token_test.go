@@ -192,6 +192,9 @@ func TestExpiryWithSource(t *testing.T) {
 	if err := c.Unreachable(); !errors.Is(err, ErrUnreachable) || !errors.Is(err, ErrAuth) {
 		t.Errorf("Unreachable: %v", err)
 	}
+	if err := (&memberPart{m: &member{c: c}, stream: new(stream)}).unconfirmedError(); !errors.Is(err, ErrAuth) {
+		t.Errorf("Close of a consumer: %v", err)
+	}
 	s.issue()
 	s.accept("a:1").metadata(orders(1))
 	if err := errors.Join(<-listed, c.Unreachable()); err != nil {
