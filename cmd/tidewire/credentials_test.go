@@ -81,7 +81,7 @@ func TestContextProof(t *testing.T) {
 	clitest.WriteFile(t, "token", token.String()+"\n")
 	c := newCLI(t, nil)
 	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --certs missing"), "TW-5015", "missing: no such file or directory")
-	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --token-file certs/ca.crt"), "TW-5015", "this is not a token")
+	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --token-file certs/ca.crt"), "TW-5015", "this is not a token", "a JWT from your issuer")
 	c.ok("context", "create", "x", "--server", "a", "--certs", "certs")
 	c.ok("context", "edit", "x", "--token-file", "token")
 	if got := c.ok("context", "show"); !strings.Contains(got, "certificates  "+dir+"\n") || !strings.Contains(got, filepath.Join(filepath.Dir(dir), "token")+"\n") {

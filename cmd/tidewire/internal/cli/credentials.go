@@ -136,7 +136,7 @@ func (s ProofSource) overrides(p *Proof) bool {
 	return s.explicit && (hasCertificate || s.TokenFile != "" || s.token != "")
 }
 
-func badProof(what, origin string, err error) error {
+func badProof(what, origin string, err error) *problem.Error {
 	return &problem.Error{ID: explain.BadProof, What: what + " of " + origin + " cannot be used", Err: err, Code: problem.ExitUsage}
 }
 
@@ -153,7 +153,9 @@ func (s ProofSource) Open() (*Proof, error) {
 		p.origin = "`tidewire login`"
 		p.follow(s.login.token)
 	} else if err := s.readToken(p); err != nil {
-		return nil, badProof("the token", s.Origin, err)
+		bad := badProof("the token", s.Origin, err)
+		bad.Todo = "Give one whole token and nothing else: a JWT from your issuer, or what `tidewire token create NAME` prints. Or leave it out, and use `tidewire login`."
+		return nil, bad
 	}
 	return p, nil
 }
