@@ -33,6 +33,7 @@ type Snapshot struct {
 	Seen           Seen
 	NoRecovery     bool // the data format that recoveries need is held back
 	NoKafkaFormat  bool // so is the one with which nodes enforce the configs of Kafka topics
+	NoJWTFormat    bool // and the one with which they accept JWTs
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
 	byConsumer map[string]*consumerFailures // the same for failing

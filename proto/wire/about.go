@@ -39,6 +39,7 @@ const (
 	DetailTokenIssuer     Detail = "TOKEN_ISSUER"     // the issuer of the JWT is not in the settings
 	DetailTokenEarly      Detail = "TOKEN_EARLY"      // the JWT is from the future, so a clock is wrong
 	DetailTokenEnded      Detail = "TOKEN_ENDED"      // the JWT has expired during a call of gRPC or HTTP: call again with a new one
+	DetailNeedsUpgrade    Detail = "NEEDS_UPGRADE"    // the cluster takes JWTs only after `tidewire cluster upgrade`
 	DetailIssuerDown      Detail = "ISSUER_DOWN"      // the node lacks the key of the JWT, and cannot get it now
 	DetailShutOut         Detail = "SHUT_OUT"         // an ACL denies the holder of the JWT everything
 	DetailIdentityChanged Detail = "IDENTITY_CHANGED" // the new JWT has another name, or other groups

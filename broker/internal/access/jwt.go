@@ -34,7 +34,8 @@ func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, er
 	if err := state.AllRead(cluster.FormatIssuers); err != nil && gd.Rules() == nil {
 		return errNoRules
 	} else if err != nil {
-		return &wire.Error{Code: wire.CodeAuth, Message: "the cluster does not accept the tokens of issuers yet: " + err.Error()}
+		return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailNeedsUpgrade},
+			Message: "the cluster does not accept the tokens of issuers yet: " + err.Error()}
 	}
 	holder.Remote, holder.Key = id.Remote, id.Key
 	if err := gd.shutOut(state.CurrentAccess(), &holder); err != nil {

@@ -88,6 +88,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	}
 	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil
 	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
+	l.NoJWTFormat = catalog.AllRead(cluster.FormatIssuers) != nil
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalog, &l.info, v.sees)
 	l.Unmirrored = v.unmirrored()

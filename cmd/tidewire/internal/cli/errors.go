@@ -128,6 +128,7 @@ var tokenAdvice = map[wire.Detail]string{
 	wire.DetailTokenAudience: "Ask the issuer for a token with the audience that the setting auth.issuers has. In Kubernetes, set `audience` of the projected token.",
 	wire.DetailTokenIssuer:   "Use a token of an issuer that this cluster trusts, or let the operator add this one to the setting auth.issuers.",
 	wire.DetailTokenEarly:    "Correct the clock of the node or of the issuer.",
+	wire.DetailNeedsUpgrade:  "Let an administrator run `tidewire cluster upgrade` when all nodes have the new version. Until then, use a certificate or a token of `tidewire token create`.",
 	wire.DetailIssuerDown:    "Try again later. `tidewire why` tells an administrator why the node does not reach the issuer.",
 	wire.DetailShutOut:       "Ask an administrator, who can remove the ACL with `tidewire acl rm`. A new token does not help.",
 }

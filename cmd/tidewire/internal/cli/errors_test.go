@@ -10,8 +10,10 @@ import (
 	"strings"
 	"testing"
 
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestUnknownErrors(t *testing.T) {
@@ -24,5 +26,12 @@ func TestUnknownErrors(t *testing.T) {
 	}
 	if _, err := os.Stat("../../../../docs/reference/errors.md"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAdviceBeforeTheUpgrade(t *testing.T) {
+	err := &client.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailNeedsUpgrade}}
+	if got := Advice(err); !strings.Contains(got, "cluster upgrade") {
+		t.Error(got)
 	}
 }
