@@ -41,6 +41,7 @@ func (a *adapter) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failur
 func (a *adapter) As(id auth.Identity) nats.Caller                                 { return caller{a.Node, a.Rights(id), id} }
 func (a *adapter) LastingRights(id auth.Identity) nats.Rights                      { return a.Rights(id) }
 func (*adapter) Announced() (cluster, inside, outside string)                      { return "", "", "" }
+func (a *adapter) Version() uint64                                                 { return a.Catalog().CurrentAccess().Version }
 func (*adapter) HeardVersion(uint64)                                               {}
 func (*adapter) CatchUp() error                                                    { return nil }
 func (*adapter) Outside(net.Addr) bool                                             { return false }

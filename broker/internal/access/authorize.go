@@ -47,7 +47,7 @@ type Rules struct {
 }
 
 // AccessChanged takes over the rules and tokens from the catalog. The state machine calls it before the caller that changed them gets its
-// answer, so this node decides by them from then on. Open connections notice it in their next sweep.
+// answer, so this node decides by them from then on. Open connections notice it before their next record, or in their next sweep.
 func (gd *Guard) AccessChanged() {
 	select {
 	case <-gd.CatalogOpen:

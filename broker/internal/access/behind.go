@@ -13,9 +13,13 @@ import (
 // Records and changes of the catalog reach a node on different connections. After a freeze or a partition, a record
 // could arrive before the revocation that preceded it. So nodes send the version of their Rules ahead of their records:
 // in raft.Mux, and on the routes of NATS. A node that has heard of newer Rules passes on no record until it has them.
+// A node that was frozen has heard nothing yet, so it first asks the catalog's leader.
 
 // catchUpTime is how long a record waits for newer Rules. After a wait in vain, none waits for as long.
 const catchUpTime = 2 * time.Second
+
+// frozenAfter is the shortest pause that a node notices. It is less than a change waits for the node's confirmation.
+const frozenAfter = time.Second
 
 var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
 	Message: "this node has missed a change of the ACLs or tokens, and serves no records until it has it: ask another node"}
@@ -24,6 +28,7 @@ var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 type newerRules struct {
 	version atomic.Uint64             // the highest that a node has told
 	gaveUp  atomic.Pointer[time.Time] // when the last wait in vain ended
+	awake   atomic.Pointer[time.Time] // when WatchPauses last ran; nil if it does not
 }
 
 // Version returns that of the Rules, or 0 if there are none.
@@ -41,8 +46,31 @@ func (gd *Guard) HeardVersion(version uint64) {
 	}
 }
 
-// Behind reports whether another node has newer Rules.
-func (gd *Guard) Behind() bool { return gd.lacks(gd.newer.version.Load()) }
+// WatchPauses notices when the process was frozen, until the node stops.
+func (gd *Guard) WatchPauses() {
+	defer gd.newer.awake.Store(nil)
+	for range gd.Every(frozenAfter / 4) {
+		if gd.thawed() {
+			_ = gd.confirm() // if it fails, the node is as good as cut off
+		}
+		gd.newer.awake.Store(new(time.Now()))
+	}
+}
+
+// thawed reports whether the process was frozen, and WatchPauses has not asked for the newest Rules since.
+func (gd *Guard) thawed() bool {
+	awake := gd.newer.awake.Load()
+	return awake != nil && time.Since(*awake) > frozenAfter
+}
+
+func (gd *Guard) confirm() error {
+	ctx, cancel := context.WithTimeout(gd.Ctx, catchUpTime)
+	defer cancel()
+	return gd.Catalog.Confirm(ctx)
+}
+
+// Behind reports whether another node has newer Rules, or may have made some during a freeze.
+func (gd *Guard) Behind() bool { return gd.lacks(gd.newer.version.Load()) || gd.thawed() }
 
 func (gd *Guard) lacks(version uint64) bool {
 	rules := gd.Rules()
@@ -52,6 +80,9 @@ func (gd *Guard) lacks(version uint64) bool {
 // CatchUp waits until the node has the Rules under which other nodes have sent it records. The caller checks the
 // permissions of the reader afterwards. The error is retriable.
 func (gd *Guard) CatchUp() error {
+	if gd.thawed() {
+		_ = gd.confirm() // as in WatchPauses
+	}
 	version := gd.newer.version.Load()
 	if !gd.lacks(version) {
 		return nil
@@ -60,10 +91,7 @@ func (gd *Guard) CatchUp() error {
 	if gaveUp != nil && time.Since(*gaveUp) < catchUpTime {
 		return errBehind
 	}
-	ctx, cancel := context.WithTimeout(gd.Ctx, catchUpTime)
-	defer cancel()
-	err := gd.Catalog.Confirm(ctx)
-	switch {
+	switch err := gd.confirm(); {
 	case !gd.lacks(version):
 	case err == nil: // the catalog has lost that version, in a recovery
 		gd.newer.version.CompareAndSwap(version, 0)

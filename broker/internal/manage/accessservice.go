@@ -95,7 +95,7 @@ func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) 
 		unconfirmed = a.spread(ctx)
 	}
 	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.manager.guard.ByRules(),
-		Warning: cmp.Or(a.manager.guard.Issuers.Doubt(rule.Who), unconfirmed)}, nil
+		Warning: strings.Trim(a.manager.guard.Issuers.Doubt(rule.Who)+"; "+unconfirmed, "; ")}, nil
 }
 
 // spread waits for a moment until the other nodes have a change that ends access. From then on, they announce it ahead
@@ -114,7 +114,8 @@ func (a *accessService) spread(ctx context.Context) (warning string) {
 	if late == nil {
 		return ""
 	}
-	return "no confirmation from " + strings.Join(late, ", ") + ": a node that is running but cut off keeps its old ACLs until it reaches the others"
+	return "no confirmation from " + strings.Join(late, ", ") + ": a node that is running but cut off keeps its old ACLs and tokens " +
+		"until it reaches the others, so stop it if that cannot wait"
 }
 
 // RemoveRule implements adminv1.AccessServiceServer.
@@ -122,7 +123,9 @@ func (a *accessService) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleReq
 	removed, err := a.manager.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, a.by(ctx)...)
 	out := &adminv1.RemoveRuleResponse{}
 	if len(removed) > 0 {
-		out.Rule = ruleToProto(&removed[0])
+		if out.Rule = ruleToProto(&removed[0]); removed[0].Effect != auth.Deny {
+			out.Warning = a.spread(ctx)
+		}
 	}
 	return out, err
 }
@@ -233,7 +236,7 @@ func (a *accessService) RevokeToken(ctx context.Context, r *adminv1.RevokeTokenR
 	out := &adminv1.RevokeTokenResponse{}
 	if revoked != nil {
 		out.Token = tokenToProto(revoked)
-		a.spread(ctx)
+		out.Warning = a.spread(ctx)
 	}
 	return out, err
 }
@@ -263,8 +266,7 @@ func (a *accessService) RevokeCertificate(ctx context.Context, r *adminv1.Revoke
 	if err != nil {
 		return nil, err
 	}
-	a.spread(ctx)
-	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked)}, nil
+	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked), Warning: a.spread(ctx)}, nil
 }
 
 // ListRevocations implements adminv1.AccessServiceServer.

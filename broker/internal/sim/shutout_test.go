@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"slices"
@@ -40,11 +41,21 @@ func newSignIns(t *testing.T, change ...func(*env.Config)) *signIns {
 }
 
 // A node misses a shut-out, and then gets later records from the others.
-func TestShutOutAtAFrozenNode(t *testing.T) { checkShutOut(t, func(m *machine) { m.pause(true) }) }
-func TestShutOutAtACutOffNode(t *testing.T) { checkShutOut(t, (*machine).isolate) }
-func TestShutOutAtAHungDisk(t *testing.T)   { checkShutOut(t, func(m *machine) { m.hangDisk(true) }) }
+func TestShutOutAtAFrozenNode(t *testing.T) { checkShutOut(t, freeze, false) }
+func TestShutOutAtACutOffNode(t *testing.T) { checkShutOut(t, (*machine).isolate, false) }
+func TestShutOutAtAHungDisk(t *testing.T) {
+	checkShutOut(t, func(m *machine) { m.hangDisk(true) }, false)
+}
 
-func checkShutOut(t *testing.T, fault func(*machine)) {
+// The later records wait in the sockets of the node's own clients.
+func TestShutOutAtAFrozenPublisher(t *testing.T) { checkShutOut(t, freeze, true) }
+
+func freeze(m *machine) { m.pause(true) }
+
+// denials are what the rounds deny: admin shuts a user out, and read only ends the subscriptions.
+var denials = []auth.Right{auth.RightAdmin, auth.RightRead}
+
+func checkShutOut(t *testing.T, fault func(*machine), publishThere bool) {
 	s := newSignIns(t)
 	for round := range 4 {
 		leader := s.leader("stored")
@@ -53,11 +64,15 @@ func checkShutOut(t *testing.T, fault func(*machine)) {
 		shut, other := s.readOnlyAt(victim, user), s.readOnlyAt(victim, "other")
 		shut.addNATS(s.natsAt(victim, user))
 		other.addNATS(s.natsAt(victim, "other"))
-		stop := s.publishTimes(leader)
+		entry := leader
+		if publishThere {
+			entry = victim
+		}
+		stop := s.publishTimes(entry)
 		s.await("first records", patience, func() error { return errors.Join(shut.allHave(0), other.allHave(0)) })
 
 		fault(victim)
-		if warning := s.shutOut(leader, "corp:"+user); !strings.Contains(warning, fmt.Sprint("no confirmation from node ", victim.id, ":")) {
+		if warning := s.deny(leader, "corp:"+user, denials[round%2]); !strings.Contains(warning, fmt.Sprint("no confirmation from node ", victim.id, ":")) {
 			t.Errorf("the warning is %q", warning)
 		}
 		denied := time.Now().UnixNano()
@@ -82,27 +97,93 @@ func TestShutOutAtADistantNode(t *testing.T) {
 	s := newSignIns(t, func(c *env.Config) { c.NATSAddress = "" })
 	near := s.leader("stored")
 	victim, far := s.machines[near.id%3], s.machines[(near.id+1)%3]
-	s.await("the catalog's leader", patience, func() error {
-		if from := s.leaderOfCatalog(); from != far {
-			return cmp.Or(from.node().Catalog.Group().Transfer(s.ctx, far.node().Self), errors.New("it has just moved"))
-		}
-		return nil
-	})
-	shut, other := s.readOnlyAt(victim, "ann"), s.readOnlyAt(victim, "other")
-	publisher := s.connect()
+	s.leadCatalogAt(far)
+	other, publisher := s.readOnlyAt(victim, "other"), s.connect()
 	publish := func() int64 {
 		now := time.Now().UnixNano()
 		must(publisher.Publish(s.ctx, client.Message{Subject: "stored", Value: fmt.Append(nil, now+1)}))
 		return now
 	}
-	publish()
-	s.await("first records", patience, func() error { return errors.Join(shut.allHave(0), other.allHave(0)) })
 	s.net.SetRoute(victim.ip, far.ip, Link{Delay: 200 * time.Millisecond, Jitter: LAN.Jitter, BytesPerSecond: LAN.BytesPerSecond})
-	must(near.node().Catalog.AddRules(s.ctx, []auth.Rule{{Effect: auth.Deny, Who: "corp:ann", Rights: []auth.Right{auth.RightAdmin}, Subject: ">"}}))
-	denied := publish()
-	s.await("the record for the others", patience, func() error { return other.allHave(denied) })
-	time.Sleep(time.Second)
+	for _, right := range denials {
+		shut, first := s.readOnlyAt(victim, string(right)), publish()
+		s.await("first records", patience, func() error { return errors.Join(shut.allHave(first), other.allHave(first)) })
+		must(near.node().Catalog.AddRules(s.ctx, []auth.Rule{{Effect: auth.Deny, Who: "corp:" + string(right), Rights: []auth.Right{right}, Subject: ">"}}))
+		denied := publish()
+		s.await("the record for the others", patience, func() error { return other.allHave(denied) })
+		time.Sleep(time.Second)
+		shut.checkNoneSince(t, denied)
+	}
+}
+
+// Workers and members read at the leader, and its sweep comes only each second.
+func TestDenyEndsDeliveriesAtOnce(t *testing.T) {
+	s := newSignIns(t)
+	leader := s.leader("stored")
+	shut := s.readOnlyAt(leader, "ann")
+	shut.addNATS(s.natsAt(leader, "ann"))
+	shut.got["a queue"] = nil
+	go func() {
+		for d, err := range must(shut.client.Queue(s.ctx, "work", "stored")).All(s.ctx) {
+			if err == nil {
+				shut.add("a queue", d.Value)
+				d.Ack()
+			}
+		}
+	}()
+	defer s.publishTimes(leader)()
+	s.await("first records", patience, func() error { return shut.allHave(0) })
+	time.Sleep(rand.N(time.Second))
+	if warning := s.deny(leader, "corp:ann", auth.RightRead); warning != "" {
+		t.Errorf("the warning is %q", warning)
+	}
+	denied := time.Now().UnixNano()
+	time.Sleep(2 * time.Second)
 	shut.checkNoneSince(t, denied)
+}
+
+// A node cannot reach the catalog's leader while the ACLs change. Its subscribers get each message, or are disconnected.
+func TestMessagesWaitForNewerACLs(t *testing.T) {
+	s := newSignIns(t)
+	from, victim, far := s.machines[0], s.machines[1], s.machines[2]
+	s.leadCatalogAt(far)
+	reader, writer, got := s.natsAt(victim, "ann"), s.natsAt(from, "bob"), 0
+	must(reader.Subscribe("passed", func(*nats.Msg) { got++ }))
+	s.ok(reader.Flush(), "flush")
+	send := func(count int) {
+		for range count {
+			s.ok(writer.Publish("passed", nil), "publish")
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+	change := func(who string) {
+		must(from.node().Catalog.AddRules(s.ctx, []auth.Rule{{Effect: auth.Allow, Who: who, Rights: []auth.Right{auth.RightRead}, Subject: "other"}}))
+	}
+	s.net.Cut(victim.ip, far.ip)
+	s.net.Cut(far.ip, victim.ip)
+	change("one")
+	send(100)
+	if got != 100 && reader.Stats().Reconnects == 0 {
+		t.Errorf("without a link, the subscriber gets %d of 100 messages", got)
+	}
+	s.heal()
+	s.await("recovery", patience, s.settled)
+	victim.hangDisk(true)
+	change("two")
+	send(100) // the node disconnects its clients when it notices the disk
+	before := reader.Stats().Reconnects
+	if send(100); reader.Stats().Reconnects == before {
+		t.Error("with a hung disk, the subscriber stays connected")
+	}
+}
+
+func (s *signIns) leadCatalogAt(m *machine) {
+	s.await("the catalog's leader", patience, func() error {
+		if from := s.leaderOfCatalog(); from != m {
+			return cmp.Or(from.node().Catalog.Group().Transfer(s.ctx, m.node().Self), errors.New("it has just moved"))
+		}
+		return nil
+	})
 }
 
 // The node has heard of ACLs that its catalog does not get: at first because it is cut off, and then because a recovery
@@ -132,11 +213,11 @@ func TestReadsWaitForNewerACLs(t *testing.T) {
 	}
 }
 
-// shutOut denies everything to a user, and returns the warning.
-func (s *signIns) shutOut(at *machine, who string) (warning string) {
+// deny denies a right on all subjects to a user, and returns the warning.
+func (s *signIns) deny(at *machine, who string, right auth.Right) (warning string) {
 	s.await("deny", patience, func() error {
 		return s.admin(at, func(ctx context.Context, c *grpc.ClientConn) error {
-			rule := &adminv1.Rule{Effect: "deny", Who: who, Rights: []string{"admin"}, Subject: ">"}
+			rule := &adminv1.Rule{Effect: "deny", Who: who, Rights: []string{string(right)}, Subject: ">"}
 			added, err := adminv1.NewAccessServiceClient(c).AddRule(ctx, &adminv1.AddRuleRequest{Rule: rule})
 			warning = added.GetWarning()
 			return err
@@ -221,6 +302,7 @@ func (s *signIns) publishTimes(at *machine) (stop func()) {
 type readers struct {
 	got     map[string][]int64 // the times in the records, by reader
 	offsets []uint64           // of the Go client's records
+	client  *client.Client
 	end     func()
 }
 
@@ -229,6 +311,7 @@ func (s *signIns) readOnlyAt(m *machine, user string) *readers {
 	token := s.issuer.Token(user, time.Hour, "apps")
 	c := must(client.Connect(s.ctx, m.address(), client.WithDialer(onlyTo{m, s.newHost()}.DialContext), client.WithCA(filepath.Join(s.certs, "ca.crt")),
 		client.WithTokenSource(func(context.Context) (string, error) { return token, nil })))
+	r.client = c
 	sub := must(c.Subscribe(s.ctx, "stored", client.FromFirst()))
 	go func() {
 		for rec, err := range sub.All(s.ctx) {

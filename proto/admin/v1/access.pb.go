@@ -381,7 +381,9 @@ func (x *RemoveRuleRequest) GetRuleId() uint64 {
 type RemoveRuleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The removed ACL. Absent if it was removed before.
-	Rule          *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Rule *Rule `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	// Names the nodes that have not confirmed the change. Empty if all have.
+	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +423,13 @@ func (x *RemoveRuleResponse) GetRule() *Rule {
 		return x.Rule
 	}
 	return nil
+}
+
+func (x *RemoveRuleResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type ExplainRequest struct {
@@ -1030,7 +1039,9 @@ func (x *RevokeTokenRequest) GetTokenId() string {
 type RevokeTokenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The revoked token. Absent if there is none with that id: it may have expired or have been revoked before.
-	Token         *Token `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	Token *Token `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// Names the nodes that have not confirmed the change. Empty if all have.
+	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1070,6 +1081,13 @@ func (x *RevokeTokenResponse) GetToken() *Token {
 		return x.Token
 	}
 	return nil
+}
+
+func (x *RevokeTokenResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // Revocation makes all certificates with one key invalid.
@@ -1238,7 +1256,9 @@ func (x *RevokeCertificateRequest) GetForce() bool {
 type RevokeCertificateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The revocation. If the key was revoked before, it is the earlier one.
-	Revocation    *Revocation `protobuf:"bytes,1,opt,name=revocation,proto3" json:"revocation,omitempty"`
+	Revocation *Revocation `protobuf:"bytes,1,opt,name=revocation,proto3" json:"revocation,omitempty"`
+	// Names the nodes that have not confirmed the change. Empty if all have.
+	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1278,6 +1298,13 @@ func (x *RevokeCertificateResponse) GetRevocation() *Revocation {
 		return x.Revocation
 	}
 	return nil
+}
+
+func (x *RevokeCertificateResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type ListRevocationsRequest struct {
@@ -1386,9 +1413,10 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"\benforced\x18\x02 \x01(\bR\benforced\x12\x18\n" +
 	"\awarning\x18\x03 \x01(\tR\awarning\",\n" +
 	"\x11RemoveRuleRequest\x12\x17\n" +
-	"\arule_id\x18\x01 \x01(\x04R\x06ruleId\"A\n" +
+	"\arule_id\x18\x01 \x01(\x04R\x06ruleId\"[\n" +
 	"\x12RemoveRuleResponse\x12+\n" +
-	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\"j\n" +
+	"\x04rule\x18\x01 \x01(\v2\x17.tidewire.admin.v1.RuleR\x04rule\x12\x18\n" +
+	"\awarning\x18\x02 \x01(\tR\awarning\"j\n" +
 	"\x0eExplainRequest\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12\x14\n" +
 	"\x05right\x18\x02 \x01(\tR\x05right\x12\x18\n" +
@@ -1428,9 +1456,10 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"\x12ListTokensResponse\x120\n" +
 	"\x06tokens\x18\x01 \x03(\v2\x18.tidewire.admin.v1.TokenR\x06tokens\"/\n" +
 	"\x12RevokeTokenRequest\x12\x19\n" +
-	"\btoken_id\x18\x01 \x01(\tR\atokenId\"E\n" +
+	"\btoken_id\x18\x01 \x01(\tR\atokenId\"_\n" +
 	"\x13RevokeTokenResponse\x12.\n" +
-	"\x05token\x18\x01 \x01(\v2\x18.tidewire.admin.v1.TokenR\x05token\"\x9a\x01\n" +
+	"\x05token\x18\x01 \x01(\v2\x18.tidewire.admin.v1.TokenR\x05token\x12\x18\n" +
+	"\awarning\x18\x02 \x01(\tR\awarning\"\x9a\x01\n" +
 	"\n" +
 	"Revocation\x12\x15\n" +
 	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12\x12\n" +
@@ -1444,11 +1473,12 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
 	"\x03who\x18\x03 \x01(\tR\x03who\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\x04R\x04node\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\bR\x05force\"Z\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"t\n" +
 	"\x19RevokeCertificateResponse\x12=\n" +
 	"\n" +
 	"revocation\x18\x01 \x01(\v2\x1d.tidewire.admin.v1.RevocationR\n" +
-	"revocation\"\x18\n" +
+	"revocation\x12\x18\n" +
+	"\awarning\x18\x02 \x01(\tR\awarning\"\x18\n" +
 	"\x16ListRevocationsRequest\"Z\n" +
 	"\x17ListRevocationsResponse\x12?\n" +
 	"\vrevocations\x18\x01 \x03(\v2\x1d.tidewire.admin.v1.RevocationR\vrevocations2\xa6\a\n" +

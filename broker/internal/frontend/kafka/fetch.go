@@ -172,8 +172,8 @@ func (f *fetching) round() {
 		}
 		if s.err == nil && s.preferred == 0 {
 			err := f.look(s, allowed)
-			if invalid == nil && s.batch.count > 0 { // the read may have waited for a revocation
-				invalid = f.valid()
+			if invalid == nil && s.batch.count > 0 { // the read may have waited for newer ACLs
+				invalid, err = f.valid(), cmp.Or(f.mayRead(s.part), err)
 			}
 			s.err = cmp.Or(invalid, err)
 		}

@@ -198,7 +198,9 @@ func (m *consumption) Warn(err *wire.Error) {
 func (m *consumption) Deliver(frame []byte, records uint64) {
 	m.post(func() {
 		s := m.session
-		if !s.writeLarge(frame) {
+		if s.lost(m.corr) {
+			return
+		} else if !s.writeLarge(frame) {
 			s.write(frame)
 			memory.ReuseFrame(frame)
 		}

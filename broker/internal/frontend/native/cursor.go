@@ -181,6 +181,8 @@ func (c *cursor) feed() {
 		if !hot || frame.CutNeeded(chunk) {
 			c.read(room)
 			return
+		} else if s.lost(c.corr) {
+			return
 		}
 		at := len(s.output())
 		var err error
@@ -449,7 +451,7 @@ func (c *cursor) readDone() {
 		}
 	case !c.located:
 		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
-	case len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
+	case c.session.lost(c.corr), len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
 	default:
 		c.sendFrame()
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"sync/atomic"
 
 	"github.com/panjf2000/gnet/v2"
@@ -14,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/detach"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
@@ -25,7 +25,7 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 	if c.OutboundBuffered() != 0 {
 		return nil, errors.New("the node has already written to it")
 	}
-	nc, err := duplicate(c)
+	nc, err := detach.Duplicate(c)
 	if err != nil {
 		srv.port.CountUnserved(c.RemoteAddr(), err)
 		return nil, err
@@ -35,20 +35,6 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 		remote = a
 	}
 	return srv.port.NewDetached(nc, bytes.Clone(first), remote, access.Anonymous(remote), speaks), nil // gnet's connection is subtracted when it closes
-}
-
-// duplicate returns a second handle of the socket of c.
-func duplicate(c gnet.Conn) (net.Conn, error) {
-	if d, ok := c.(interface{ Detach() net.Conn }); ok { // a simulated socket has no descriptor
-		return d.Detach(), nil
-	}
-	fd, err := c.Dup()
-	if err != nil {
-		return nil, err
-	}
-	f := os.NewFile(uintptr(fd), "detached")
-	defer f.Close()
-	return net.FileConn(f) // has a duplicate of its own, which joins Go's poller
 }
 
 // handOver detaches the session's connection and gives it to the server behind h. The session ends.

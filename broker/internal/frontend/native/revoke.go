@@ -43,6 +43,15 @@ func (s *session) endIfRevoked() {
 	}
 }
 
+// lost ends a conversation ahead of the next sweep if its client may not read any more, and reports whether it did.
+func (s *session) lost(corr uint32) bool {
+	suspect := s.checked != s.server.guard.Rules() && s.server.guard.ByRules() && s.conversations[corr] != nil
+	if suspect {
+		s.recheckAll([]uint32{corr})
+	}
+	return suspect && s.conversations[corr] == nil
+}
+
 // recheckAll ends those of the conversations that the client has lost the right to. There may be tens of thousands, so other connections
 // have their turns in between.
 func (s *session) recheckAll(corrs []uint32) {

@@ -199,7 +199,8 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 // do serves one operation. An error ends the connection.
 func (c *conn) do(o *protocol.Operation) error {
 	if isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed; isMessage && c.server.node.CatchUp() != nil {
-		return errEnded // the node has logged why. Clients connect to another one
+		c.server.sendAllAway() // otherwise subscribers would miss messages without a sign
+		return errEnded
 	}
 	if c.route != nil {
 		c.routed(o)
@@ -408,10 +409,7 @@ func (c *conn) recheck() {
 	subs := slices.Collect(maps.Values(c.subs))
 	c.mu.Unlock()
 	for _, s := range subs {
-		if protocol.Private(s.filter) || protocol.ShortInbox(s.filter) {
-			continue
-		}
-		if err := c.may(auth.Read, "", s.filter); err != nil {
+		if err := c.maySubscribe(s.filter); err != nil {
 			c.violates("Subscription", s.filter, err)
 			c.unsubscribe(s)
 		}

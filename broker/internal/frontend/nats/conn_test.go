@@ -52,6 +52,7 @@ func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failu
 func (n *fakeNode) Announced() (_, _, _ string) { return "", "", "" }
 func (n *fakeNode) Outside(net.Addr) bool       { return false }
 func (n *fakeNode) Limits() Limits              { return n.limits }
+func (n *fakeNode) Version() uint64             { return uint64(n.rules.Load()) }
 func (n *fakeNode) HeardVersion(uint64)         {}
 func (n *fakeNode) CatchUp() error              { return nil }
 func (n *fakeNode) MaxPayload() int             { return 0 }

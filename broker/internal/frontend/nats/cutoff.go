@@ -11,9 +11,12 @@ import (
 // SetCutOff tells the server whether its node is cut off from the other nodes. When that begins, the server disconnects all clients. Those
 // that connect again may have no other node, so they can stay and talk to each other until they need a stream.
 func (s *Server) SetCutOff(is bool) {
-	if s.cutOff.Swap(is) || !is {
-		return
+	if !s.cutOff.Swap(is) && is {
+		s.sendAllAway()
 	}
+}
+
+func (s *Server) sendAllAway() {
 	for _, c := range s.all() {
 		c.sendAway()
 	}

@@ -69,7 +69,8 @@ type Node interface {
 	Identify(ctx context.Context, id *auth.Identity, token string) error
 	// Valid returns an error if the client's proof of who it is has expired or was revoked. rules is another value after the rules have changed.
 	Valid(id *auth.Identity) (rules any, err error)
-	// HeardVersion notes the version of another node's ACLs and tokens. CatchUp waits for it; see access.Guard.CatchUp.
+	// Version is that of the ACLs and tokens. CatchUp waits for what HeardVersion has got; see access.Guard.CatchUp.
+	Version() uint64
 	HeardVersion(version uint64)
 	CatchUp() error
 	// Rights returns a function that returns an error if the client may not do something; nil if every client may do everything. Only one goroutine at

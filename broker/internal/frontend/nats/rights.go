@@ -50,20 +50,28 @@ func (c *conn) mayLookAt(k *consumer) error {
 	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
-// revoked reports whether the client's token or certificate is revoked or has expired. Such a client gets no message while it waits
-// for recheck to end its connection. The clients of another node are checked there.
+// revoked reports whether the client's credential has ended, or its permission for the filter. The subscription gets no
+// message while it waits for recheck to end it. The clients of another node are checked there.
 func (s *subscription) revoked() bool {
 	c := s.conn
 	if c.open || c.inside || c.route != nil {
 		return false
 	}
-	if now := c.server.node.Catalog().CurrentAccess(); s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
-		if _, err := c.server.node.Valid(&c.identity); err != nil {
+	if now := c.server.node.Version() + 1; s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
+		if _, err := c.server.node.Valid(&c.identity); err != nil || c.maySubscribe(s.filter) != nil {
 			return true
 		}
 		s.validBy.Store(now)
 	}
 	return false
+}
+
+// maySubscribe returns an error if the client may not use a filter. For inboxes, mayGet decides about each message.
+func (c *conn) maySubscribe(filter string) error {
+	if protocol.Private(filter) || protocol.ShortInbox(filter) {
+		return nil
+	}
+	return c.may(auth.Read, "", filter)
 }
 
 // mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request

@@ -10,15 +10,14 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/pings"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/subscribers"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
 // route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
 // checks their rights, and counts their messages.
 type route struct {
-	ended    chan struct{}              // closed when the route has ended
-	accounts map[string]*memory.Account // subscriptions, by the name of the client; only the reading goroutine uses it
+	ended    chan struct{}        // closed when the route has ended
+	accounts subscribers.Accounts // only the reading goroutine uses it
 
 	peer      discovery.Peer
 	sent, got subscribers.Table // mesh.mu guards sent; only the reading goroutine uses got
@@ -34,25 +33,10 @@ const (
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
-	c.route, c.open = &route{ended: make(chan struct{}), accounts: make(map[string]*memory.Account)}, true
+	c.route, c.open = &route{ended: make(chan struct{}), accounts: make(subscribers.Accounts)}, true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
 	return c
-}
-
-// take counts bytes for a client of the other node, so that it has one share for all nodes. A negative number gives
-// bytes back.
-func (r *route) take(from *memory.Budget, owner string, bytes int64) error {
-	a := r.accounts[owner]
-	if a == nil {
-		a = from.OpenForPeer().For(owner)
-		r.accounts[owner] = a
-	}
-	err := a.Take(bytes)
-	if a.Held() == 0 {
-		delete(r.accounts, owner)
-	}
-	return err
 }
 
 // routed serves a frame from the other node.
@@ -87,7 +71,7 @@ func (c *conn) routed(o *protocol.Operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
-	if !c.route.pings.Told(c.server.node.Catalog().CurrentAccess().Version) { // the message must not overtake a revocation
+	if !c.route.pings.Told(c.server.node.Version()) { // the message must not overtake a revocation
 		c.ping()
 	}
 	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
@@ -106,7 +90,7 @@ func (c *conn) frame(o *protocol.Operation) {
 
 // ping returns a channel that is closed when the other node has served all frames so far.
 func (c *conn) ping() <-chan struct{} {
-	return c.route.pings.Send(c.server.self.Ping(), c.server.node.Catalog().CurrentAccess().Version, c.frame)
+	return c.route.pings.Send(c.server.self.Ping(), c.server.node.Version(), c.frame)
 }
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.

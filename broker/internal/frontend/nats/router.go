@@ -29,7 +29,7 @@ type subscription struct {
 	owner   string                 // on a route: the name of the client
 	told    atomic.Bool            // see withheld
 
-	validBy atomic.Value // the *cluster.Access by which the client's identity was last valid
+	validBy atomic.Uint64 // 1 + the Node.Version by which it was last allowed
 }
 
 // find appends the subscriptions that want a message to found.

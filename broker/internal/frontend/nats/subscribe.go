@@ -43,8 +43,8 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		return true
 	case !protocol.ValidFilter(s.filter):
 		err = errFilter
-	case !protocol.Private(s.filter) && !protocol.ShortInbox(s.filter): // see mayGet
-		err = c.may(auth.Read, "", s.filter)
+	default:
+		err = c.maySubscribe(s.filter)
 	}
 	if later := env.Retriable(err); later != nil { // clients repeat a subscription only when they reconnect
 		if !c.closing {
@@ -89,7 +89,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 // reserve counts a subscription in the quotas and in memory, until release. The connection has so many others.
 func (c *conn) reserve(s *subscription, others int) (err error) {
 	if c.route != nil {
-		return c.route.take(&c.server.memory.State, s.owner, s.size())
+		return c.route.accounts.Take(&c.server.memory.State, s.owner, s.size())
 	}
 	if others >= mostSubscriptions {
 		return errSubscriptions
@@ -104,7 +104,7 @@ func (c *conn) reserve(s *subscription, others int) (err error) {
 
 func (c *conn) release(s *subscription) {
 	if c.route != nil {
-		_ = c.route.take(&c.server.memory.State, s.owner, -s.size())
+		_ = c.route.accounts.Take(&c.server.memory.State, s.owner, -s.size())
 		return
 	}
 	c.state.Add(-s.size())

@@ -253,8 +253,24 @@ func (a natsNode) Valid(id *auth.Identity) (rules any, err error) {
 // HeardVersion implements nats.Node.
 func (a natsNode) HeardVersion(version uint64) { a.np.guard.HeardVersion(version) }
 
+// Version implements nats.Node.
+func (a natsNode) Version() uint64 { return a.np.guard.Version() }
+
+// messagePatience is how long a message waits for newer ACLs. Unlike a record, it cannot be read again elsewhere. It
+// outlasts an election, and ends before the other node gives the route up.
+const messagePatience = 7 * time.Second
+
 // CatchUp implements nats.Node.
-func (a natsNode) CatchUp() error { return a.np.guard.CatchUp() }
+func (a natsNode) CatchUp() error {
+	if !a.np.guard.Behind() {
+		return nil
+	}
+	for began := time.Now(); ; {
+		if err := a.np.guard.CatchUp(); err == nil || time.Since(began) > messagePatience || !a.np.Pause(100*time.Millisecond) {
+			return err
+		}
+	}
+}
 
 // Rights implements nats.Node.
 func (a natsNode) Rights(id auth.Identity) nats.Rights {

@@ -140,9 +140,7 @@ func addRule(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, r au
 		return err
 	}
 	noteOpen(a, added.Enforced)
-	if added.Warning != "" {
-		fmt.Fprintln(a.Err, "warning:", prose.Printable(added.Warning))
-	}
+	a.PassWarning(added.Warning)
 	out := toRuleJSON(added.Rule)
 	return v.Print(out, func() { fmt.Fprintln(a.Out, out) })
 }
@@ -259,6 +257,7 @@ func aclRmCommand(a *cli.App) *cobra.Command {
 			if got.Rule == nil {
 				return v.Print(ruleJSON{ID: id}, func() { fmt.Fprintf(a.Out, "ACL %d was already removed\n", id) })
 			}
+			a.PassWarning(got.Warning)
 			out := toRuleJSON(got.Rule)
 			return v.Print(out, func() { fmt.Fprintln(a.Out, "removed", out) })
 		},

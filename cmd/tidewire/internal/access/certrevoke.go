@@ -87,6 +87,7 @@ remove revokes the certificate of the node that leaves.`,
 			if err != nil {
 				return err
 			}
+			a.PassWarning(got.Warning)
 			out := toRevocationJSON(got.Revocation)
 			return v.Print(out, func() {
 				if out.holder() == "" {

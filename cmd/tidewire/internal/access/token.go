@@ -211,6 +211,7 @@ ID is the one that tidewire token ls shows, not the token itself.`,
 			if got.Token == nil {
 				return &problem.Error{ID: explain.UnknownToken, What: "no token was revoked", Err: fmt.Errorf("there is no token %s", args[0])}
 			}
+			a.PassWarning(got.Warning)
 			out := toTokenJSON(got.Token)
 			return v.Print(out, func() { fmt.Fprintf(a.Out, "token %s for %s is revoked\n", out.ID, out.holder()) })
 		},

@@ -33,16 +33,18 @@ func makeStep(ctx context.Context, cn *cli.Connection, what string, s *applyplan
 	case s.Kind == applyplan.KindConsumer:
 		return putConsumer(ctx, cn, what, s)
 	case s.Kind == applyplan.KindRule:
-		return cn.Access(ctx, what, func(ctx context.Context, api adminv1.AccessServiceClient) (err error) {
+		return cn.Access(ctx, what, func(ctx context.Context, api adminv1.AccessServiceClient) error {
 			if s.Action == applyplan.Remove {
-				_, err = api.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: s.Rule.ID})
+				removed, err := api.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: s.Rule.ID})
+				cn.App.PassWarning(removed.GetWarning())
 				return err
 			}
 			rule := &adminv1.Rule{Effect: string(s.Rule.Effect), Who: s.Rule.Who, Subject: s.Rule.Subject, Role: s.Rule.Role}
 			for _, right := range s.Rule.Rights {
 				rule.Rights = append(rule.Rights, string(right))
 			}
-			_, err = api.AddRule(ctx, &adminv1.AddRuleRequest{Rule: rule})
+			added, err := api.AddRule(ctx, &adminv1.AddRuleRequest{Rule: rule})
+			cn.App.PassWarning(added.GetWarning())
 			return err
 		})
 	}

@@ -530,6 +530,13 @@ func (a *App) WarnUnreachable(cl *client.Client) {
 	}
 }
 
+// PassWarning shows the warning in a node's answer, if it has one.
+func (a *App) PassWarning(text string) {
+	if text != "" {
+		fmt.Fprintln(a.Err, "warning:", prose.Printable(text))
+	}
+}
+
 // WatchLeaders tells the user while a leader stays out of reach, or refuses the token. A reader continues without its partitions meanwhile.
 // unreachable is that method of the reader's client.
 func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {

@@ -1,4 +1,4 @@
-// Package subscribers encodes the identities that go with the subscriptions on a route, as JSON.
+// Package subscribers encodes the identities that go with the subscriptions on a route, as JSON. It also counts their memory.
 //
 // The groups of a JWT can have 32 KiB, and a client can have 65,536 subscriptions. So a route carries the groups once,
 // and both of its ends remember them by the client's name. Later identities have "=" in their place.
