@@ -18,10 +18,10 @@ const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{
-	"memory", "sys", "filecache", "sniff", "frontend/httprules", "failures", "clienterror", "issuers", "roster", "quota", "prefetch", "subjectindex", "timeindex", "unusual", "outlook",
+	"memory", "sys", "filecache", "sniff", "frontend/httprules", "failures", "clienterror", "issuers", "roster", "quota", "prefetch", "subjectindex", "timeindex", "unusual", "steps", "outlook",
 	"traffic", "streamnotes", "streamrules", "scope", "api", "frontend/calls", "frontend/h2flow", "external",
 	"natscodec/protocol", "natscodec/jsapi", "coordinator",
-	"env", "disk", "access", "peer", "replica",
+	"env", "disk", "access", "peer", "replica", "recorder",
 	"consume/deliver", "consume/scan", "consume/letters", "consume/refuse", "consume/settings", "consume",
 	"consume/legacy", "consume/define", "consume/kafkaoffsets", "consume/saving", "consume/redrive",
 	"upkeep", "placement", "engine", "port",
