@@ -71,6 +71,9 @@ type CatalogConfig struct {
 
 	// Published is called after any change of State, on the state machine's goroutine. It must not block.
 	Published func()
+	// Applied is called for each command that changes State, with its time and its user, if that is known. It runs on the state
+	// machine's goroutine and must not block. A start applies the latest commands again, and a snapshot skips some.
+	Applied func(before, after *State, at time.Time, user string)
 }
 
 // Catalog is this node's replica of the catalog. Its methods are safe for concurrent use.
@@ -124,6 +127,7 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	if cfg.Published != nil {
 		c.machine.published = cfg.Published
 	}
+	c.machine.applied = cfg.Applied
 	if cfg.Upgraded != nil {
 		c.machine.upgraded = cfg.Upgraded
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/definitions"
@@ -139,6 +140,9 @@ type command struct {
 	Probation health.Probation    `json:"probation,omitzero"`
 	Mirrors   []MirrorNews        `json:"mirrors,omitempty"`
 
+	// User is who has asked for the change, for the timeline. It is in every format. Older nodes drop it, so no result depends on it.
+	User string `json:"user,omitempty"`
+
 	term      storage.Term // of the entry
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
@@ -176,6 +180,7 @@ type machine struct {
 	accessChanged func()
 	upgraded      func()
 	published     func()
+	applied       func(before, after *State, at time.Time, user string) // may be nil
 	fatal         func(error)
 	broken        error // why a command could not be applied; no later command is applied
 }
@@ -215,6 +220,9 @@ func (m *machine) Apply(e storage.Entry) any {
 		next.Index = e.Index
 		next.noteFormat(cmd.Format)
 		next.beginConsumers()
+		if m.applied != nil {
+			m.applied(m.current, next, time.UnixMilli(cmd.Now), cmd.User)
+		}
 		m.current = next
 		if before := m.state.Load(); next.Index > before.Index {
 			m.publish(next)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -119,7 +120,7 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	}
 	id, answer := c.machine.proposals.begin()
 	defer c.machine.proposals.end(id)
-	cmd.Proposal = id
+	cmd.Proposal, cmd.User = id, actor.Of(ctx)
 	data, err := json.Marshal(cmd)
 	if err != nil {
 		return result{}, err

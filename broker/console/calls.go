@@ -34,6 +34,7 @@ func (c *Console) allCalls() map[string]call {
 		"GetClusterForecast": callOf(adminv1.ForecastService_GetClusterForecast_FullMethodName, c.admin.GetClusterForecast),
 		"GetCluster":         callOf(adminv1.ClusterService_GetCluster_FullMethodName, c.admin.GetCluster),
 		"Examine":            callOf(adminv1.FindingService_Examine_FullMethodName, c.admin.Examine),
+		"ListEvents":         callOf(adminv1.EventService_ListEvents_FullMethodName, c.admin.ListEvents),
 		"ListMoves":          callOf(adminv1.ClusterService_ListMoves_FullMethodName, c.admin.ListMoves),
 		"GetAutopilot":       callOf(adminv1.AutopilotService_GetAutopilot_FullMethodName, c.admin.GetAutopilot),
 		"ListStreams":        callOf(adminv1.StreamService_ListStreams_FullMethodName, c.admin.ListStreams),

@@ -10,7 +10,7 @@ import (
 
 // arriving is how many records the streams of a consumer get in a second.
 func (s *Snapshot) arriving(c *adminv1.Consumer) (rate float64) {
-	for _, st := range s.streamsOf(c) {
+	for _, st := range s.StreamsOf(c) {
 		rate += st.Activity.PublishedRecords
 	}
 	return rate

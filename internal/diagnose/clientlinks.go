@@ -120,7 +120,7 @@ func (s *Snapshot) examineChurn(found *Findings) {
 	}
 	t := slices.MaxFunc(all, func(a, b *tally) int { return cmp.Compare(a.within(leastPause), b.within(leastPause)) })
 	f := found.add(levelWarning, "client-reconnects", "cluster", "The %s has opened and closed %s in 30 seconds.",
-		Sender{t.Protocol, t.Words, t.User, t.Client}, prose.Plural(t.within(leastPause), "connection")).
+		Sender{Door: t.Protocol, Name: t.Words, User: t.User, Host: t.Client}, prose.Plural(t.within(leastPause), "connection")).
 		because("Each one costs round trips and CPU time, and new connections of other clients wait for it.").
 		do("Have the application keep one client instead of creating one for each request, or look in its log why it reconnects.")
 	if t.within(leastPause) < manyShortLived {

@@ -144,7 +144,7 @@ func examineImported(found *Findings, c *adminv1.Consumer) {
 
 // waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that trouble is then the cause.
 func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
-	return slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool { return s.holdsUp(st, len(c.Members) > 0) })
+	return slices.ContainsFunc(s.StreamsOf(c), func(st *Stream) bool { return s.holdsUp(st, len(c.Members) > 0) })
 }
 
 // holdsUp reports whether a stream cannot be read, or cannot store the commits and acks of a consumer with members.

@@ -140,7 +140,7 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		if incomplete {
 			f.because("It may have dropped more: a node is down, or has lost its last counts in a crash.")
 		}
-		for _, st := range s.streamsOf(c) { // one by one, because another team may have a queue with this name
+		for _, st := range s.StreamsOf(c) { // one by one, because another team may have a queue with this name
 			s.adviseRewind(f, c, st, failures.droppedSince[st.Id], incomplete)
 		}
 	}

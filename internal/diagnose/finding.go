@@ -56,6 +56,11 @@ func (all *Findings) add(level, kind, about, format string, args ...any) *Findin
 	return &(*all)[len(*all)-1]
 }
 
+// Note returns an empty finding of the lowest level.
+func Note(kind, about string) Finding {
+	return Finding{Level: levelNote, Kind: kind, About: about, Do: []Remedy{}}
+}
+
 // because adds sentences to the explanation.
 func (f *Finding) because(format string, args ...any) *Finding {
 	f.Why = strings.TrimSpace(f.Why + " " + prose.Printable(fmt.Sprintf(format, args...)))

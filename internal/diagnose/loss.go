@@ -118,7 +118,7 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 	if since, lost := sinceLost(c); lost && since < freshLoss {
 		return // examineLost says more
 	}
-	for _, st := range s.streamsOf(c) {
+	for _, st := range s.StreamsOf(c) {
 		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && longestDelay(c, st) >= age { // the limit was lowered
 			f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Queue %s will lose delayed records of stream %s before they are due.", c.Name, st.Name).
 				because("The stream %s, and the longest delay is %s.", st.keeps(), prose.Duration(longestDelay(c, st)))

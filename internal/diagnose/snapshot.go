@@ -209,7 +209,7 @@ func NewSnapshot(state *adminv1.ClusterState) *Snapshot {
 		}
 	}
 	for _, c := range s.Consumers {
-		for _, st := range s.streamsOf(c) {
+		for _, st := range s.StreamsOf(c) {
 			st.Consumers = append(st.Consumers, c)
 		}
 	}
@@ -259,8 +259,8 @@ func (s *Snapshot) Node(id uint64) *Node {
 	return nil
 }
 
-// streamsOf returns the streams that a consumer reads.
-func (s *Snapshot) streamsOf(c *adminv1.Consumer) (all []*Stream) {
+// StreamsOf returns the streams that a consumer reads.
+func (s *Snapshot) StreamsOf(c *adminv1.Consumer) (all []*Stream) {
 	for _, name := range c.Streams {
 		if st := s.Named[name]; st != nil {
 			all = append(all, st)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/timeline"
 )
 
 const (
@@ -30,20 +31,7 @@ type Traffic struct {
 }
 
 // Sender identifies a client across its connections.
-type Sender struct {
-	Door string `json:"door"`
-	Name string `json:"name,omitempty"` // what the client says about itself
-	User string `json:"user,omitempty"`
-	Host string `json:"host"`
-}
-
-func (c Sender) String() string {
-	who := fmt.Sprintf("%s client %q at %s", c.Door, c.Name, c.Host)
-	if c.User != "" {
-		who += fmt.Sprintf(" (user %s)", c.User)
-	}
-	return who
-}
+type Sender = timeline.Client
 
 // Publisher is a client that has published to a stream through a node.
 type Publisher struct {

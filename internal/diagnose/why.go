@@ -30,10 +30,10 @@ func (s *Snapshot) examine(t Target) *Report {
 		s.whySubject(r, t.Name)
 	case KindConsumer:
 		if i := slices.IndexFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name }); i >= 0 {
-			r.State = s.describeConsumer(s.Consumers[i]) + s.describeMirrors(s.streamsOf(s.Consumers[i])...)
+			r.State = s.describeConsumer(s.Consumers[i]) + s.describeMirrors(s.StreamsOf(s.Consumers[i])...)
 			s.examineConsumer(found, s.Consumers[i])
 			s.examineMembers(found, s.Consumers[i])
-			s.examineStreams(found, s.streamsOf(s.Consumers[i]))
+			s.examineStreams(found, s.StreamsOf(s.Consumers[i]))
 		} else if slices.Contains(s.Targets(), t) {
 			r.State = "a Kafka group with members; no committed offset is known"
 		}

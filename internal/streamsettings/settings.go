@@ -85,6 +85,22 @@ func (s Setting) Flag() string { return cmp.Or(s.flag, strings.ReplaceAll(s.Key,
 // Mask returns the path that an update names to change the setting. Settings with the same path change together.
 func (s Setting) Mask() string { return cmp.Or(s.mask, s.path, s.Key) }
 
+// Harmless reports whether a change of the setting from one value to another is possible, and neither deletes a record
+// nor leaves it with fewer copies. It is false for a setting that it does not know.
+func (s Setting) Harmless(from, to uint64) bool {
+	switch s.Key {
+	case "max_age", "max_bytes", "max_records":
+		return to == 0 || from != 0 && to >= from
+	case "replicas":
+		return to >= from
+	case "keep_latest":
+		return from != 0 && to >= from
+	case "id_window", "max_record_bytes", "tier_after", "tier_bytes":
+		return true
+	}
+	return false
+}
+
 // Get returns the value of the setting in st.
 func (s Setting) Get(st *adminv1.Stream) uint64 {
 	m, field := s.find(st, protoreflect.Message.Get)

@@ -378,6 +378,7 @@ var grpcMatrix = map[string][]call{
 	"tidewire.admin.v1.ClusterService/UndrainNode":        {{"", Admins, static(&adminv1.UndrainNodeRequest{Node: 1})}},
 	"tidewire.admin.v1.ClusterService/RemoveNode":         {{"", Admins, static(&adminv1.RemoveNodeRequest{Node: 1})}},
 	"tidewire.admin.v1.ClusterService/KeepNode":           {{"", Admins, static(&adminv1.KeepNodeRequest{Node: 1})}},
+	"tidewire.admin.v1.EventService/ListEvents":           {{"", Clients, static(&adminv1.ListEventsRequest{})}},
 	"tidewire.admin.v1.UpgradeService/UpgradeCluster":     {{"", Admins, static(&adminv1.UpgradeClusterRequest{})}},
 	"tidewire.admin.v1.AutopilotService/SetAutopilot":     {{"", Admins, static(&adminv1.SetAutopilotRequest{Mode: "advise"})}},
 	"tidewire.admin.v1.ClusterService/Rebalance":          {{"", Admins, static(&adminv1.RebalanceRequest{})}},

@@ -6,6 +6,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/timeline"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -46,6 +47,9 @@ func (c *Caller) Acted(action auth.Action, resource, details string, err error) 
 		c.engine.guard.Audit.Acted(&c.id, string(action), resource, details, err)
 	}
 }
+
+// user is the name of the client in the timeline.
+func (c *Caller) user() string { return timeline.UserOf(c.id.Name, c.id.Remote) }
 
 // ReadsAll reports whether the client may read every subject. That it may not is no refusal.
 func (c *Caller) ReadsAll() bool {

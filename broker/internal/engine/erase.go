@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/timeline"
 )
 
 // Erase begins to remove records of a stream from all replicas; see admin.Erasures. From then on, no reader gets them. It refuses a stream that
@@ -29,6 +30,7 @@ func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) 
 	begun, err := en.jobs.Erase(ctx, e)
 	if !e.Check {
 		c.Acted(auth.EraseRecords, st.Name, eraseDetails(&e, begun), err)
+		c.recordErasure(st, len(begun) > 0)
 	}
 	return begun, err
 }
@@ -57,7 +59,16 @@ func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, detai
 		c.engine.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
 	c.Acted(auth.EraseRecords, st.Name, details, err)
+	c.recordErasure(st, err == nil)
 	return err
+}
+
+// recordErasure adds an event if records were erased. It names neither their key nor their subject.
+func (c *Caller) recordErasure(st *cluster.Stream, did bool) {
+	if did {
+		c.engine.Timeline.Add(timeline.Event{Kind: timeline.RecordsErased, User: c.user(), Name: st.Name,
+			Streams: []timeline.Stream{{ID: st.ID, Name: st.Name}}})
+	}
 }
 
 // Jobs returns the part that deletes what retention does not keep.

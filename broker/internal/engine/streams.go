@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -26,14 +27,14 @@ import (
 // change authorizes a change of a stream, makes it, and audits it. concerns returns the name of the stream, and the subjects to which the
 // client needs the right.
 func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool, concerns func(*cluster.State) (string, []string),
-	do func() (*cluster.Stream, error)) (st *cluster.Stream, err error) {
-	catalog := c.engine.Catalog
+	do func(context.Context) (*cluster.Stream, error)) (st *cluster.Stream, err error) {
+	ctx, catalog := actor.With(ctx, c.user()), c.engine.Catalog
 	name, subjects := concerns(catalog.State())
 	if err := c.May(action, name, subjects...); err != nil {
 		return nil, err
 	}
 	if check {
-		return do()
+		return do(ctx)
 	}
 	// A node that lags may not know the stream, or not all its subjects. The leader of the catalog would change it nevertheless.
 	if err = catalog.Confirm(ctx); err == nil {
@@ -42,7 +43,7 @@ func (c *Caller) change(ctx context.Context, action auth.Action, details string,
 				return nil, err
 			}
 		}
-		st, err = do()
+		st, err = do(ctx)
 	}
 	c.Acted(action, name, details, err)
 	return st, err
@@ -78,6 +79,7 @@ func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details st
 	if err := c.May(auth.CreateStream, spec.Name, slices.Concat(access.NewSubjects(spec.Name, spec.Subjects), spec.Former)...); err != nil {
 		return nil, err
 	}
+	ctx = actor.With(ctx, c.user())
 	st, err := c.reserved(ctx, spec.Name, func() (*cluster.Stream, error) { return c.engine.create(ctx, spec, check, options) })
 	if !check {
 		c.Acted(auth.CreateStream, spec.Name, details, err)
@@ -133,7 +135,9 @@ func (c *Caller) UpdateStream(ctx context.Context, name string, update cluster.S
 		func(state *cluster.State) (string, []string) {
 			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects, update.Former)
 		},
-		func() (*cluster.Stream, error) { return c.engine.update(ctx, name, update, check, options) })
+		func(ctx context.Context) (*cluster.Stream, error) {
+			return c.engine.update(ctx, name, update, check, options)
+		})
 }
 
 // detailsOf says for the audit log what an update sets.
@@ -292,14 +296,14 @@ func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stre
 
 // DeleteStream deletes a stream. It can be undeleted until its grace time is over.
 func (c *Caller) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name), func() (*cluster.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name), func(ctx context.Context) (*cluster.Stream, error) {
 		return c.engine.Catalog.DeleteStream(ctx, name, withCheck(check, options)...)
 	})
 }
 
 // DeleteAndPurge deletes a stream for good. With an error it returns the stream if that is deleted.
 func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*cluster.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", false, named(name), func() (*cluster.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", false, named(name), func(ctx context.Context) (*cluster.Stream, error) {
 		st, err := c.engine.Catalog.DeleteStream(ctx, name)
 		if err != nil {
 			return nil, err
@@ -311,7 +315,7 @@ func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*cluster.Stre
 
 // PurgeStream removes the data of a deleted stream.
 func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id), func() (*cluster.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id), func(ctx context.Context) (*cluster.Stream, error) {
 		return c.engine.Catalog.PurgeStream(ctx, id, withCheck(check, options)...)
 	})
 }
@@ -319,7 +323,7 @@ func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options
 // UndeleteStream makes a deleted stream live again, if the node has room for it.
 func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	en := c.engine
-	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func() (*cluster.Stream, error) {
+	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func(ctx context.Context) (*cluster.Stream, error) {
 		known, name := func() {}, ""
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error

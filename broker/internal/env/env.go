@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/bulk"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/timeline"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -35,6 +36,7 @@ type Env struct {
 	Tracer   *telemetry.Tracer // nil: nothing is traced
 
 	Failures failures.Book
+	Timeline timeline.Book
 	Bulk     bulk.Gate
 
 	// Who the node is.

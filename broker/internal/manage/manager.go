@@ -26,7 +26,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/recorder"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/steps"
 	"github.com/tidewire/tidewire/broker/web"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -45,6 +47,7 @@ type Manager struct {
 	server    *native.Server
 	loopback  *inside.Loopback
 	nats      *natsport.Port
+	recorder  *recorder.Recorder
 
 	gate         *calls.Gate
 	web          *web.Server
@@ -52,6 +55,7 @@ type Manager struct {
 	LogAPI       *logapi.Service
 	pulses       pulses
 	traffic      trafficWatch
+	series       steps.History
 	serving      sync.WaitGroup // the goroutines of web and admin
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
@@ -61,14 +65,15 @@ type Manager struct {
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *natsport.Port) *Manager {
-	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, loopback: lb, nats: np}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *natsport.Port, rec *recorder.Recorder) *Manager {
+	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, loopback: lb, nats: np, recorder: rec}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})
 	mg.handleConsole()
 	peer.Handle(mg.peers, peer.AskClients, mg.answerClients)
 	peer.Handle(mg.peers, peer.AskOutlook, mg.answerOutlook)
+	peer.Handle(mg.peers, peer.AskSteps, func(context.Context, peer.Nothing) (steps.Found, error) { return mg.series.Steps(), nil })
 	return mg
 }
 
@@ -79,7 +84,8 @@ func (mg *Manager) StartHTTP() {
 	rs := records.New(logNode{node}, mg.Memory, mg.loopback.NewPool(records.ClientName))
 	mg.LogAPI = logapi.New(logNode{node}, rs)
 	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
-		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.Config().Settings})
+		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.recorder.Settings(),
+		Past: past{mg}})
 	mg.web = web.New(mg.webConfig(httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {

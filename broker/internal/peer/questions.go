@@ -86,6 +86,12 @@ const AskUncompact Question = 85
 // askIssuerKeys has the prefix of an issuer. Its answer is an issuers.Known, or null.
 const askIssuerKeys Question = 100
 
+// The questions for the timeline.
+const (
+	AskEvents Question = 110 // new events, and a cursor; the events after that cursor
+	AskSteps  Question = 111 // nothing; the steps in the series that the node keeps
+)
+
 // AskRestoreAhead has an api.Restore with After, as Raw: see engine.encodeAhead. Its answer is that of AskRestore.
 const AskRestoreAhead Question = 95
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -75,7 +76,7 @@ func (pl *Placer) pilot(ctx context.Context) error {
 		if step.Status != cluster.StatusDue {
 			continue
 		}
-		err := pl.Catalog.Act(ctx, step.Action)
+		err := pl.Catalog.Act(actor.With(ctx, actor.Autopilot), step.Action)
 		if errors.Is(err, cluster.ErrOutdated) {
 			return nil // the change of the catalog leads to another decision
 		}

@@ -114,6 +114,7 @@ func (c *Client) Remove() bool {
 	}
 	c.mu.Lock()
 	c.creditLocked(time.Now())
+	c.seeLocked(time.Now(), true)
 	c.mu.Unlock()
 	r := c.roster
 	r.mu.Lock()
@@ -159,6 +160,7 @@ func (c *Client) sample(now time.Time) {
 		c.active = now
 	}
 	c.creditLocked(now)
+	c.seeLocked(now, false)
 	copy(c.samples[:], c.samples[1:])
 	c.samples[samples-1] = s
 }

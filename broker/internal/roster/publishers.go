@@ -35,7 +35,7 @@ func (c *Client) creditLocked(now time.Time) {
 		}
 	}
 	p := diagnose.Publisher{First: now, Last: now, Shared: targets > 1 || c.moreUses,
-		Sender: diagnose.Sender{Door: c.door, Name: c.name, User: c.identity.Name, Host: c.identity.Remote.Addr().String()},
+		Sender: c.visitor(),
 		Rate:   float64(total-c.credited) / diagnose.PublisherWindow.Seconds()}
 	for _, u := range c.uses {
 		if u.Kind == Publish && u.Stream != "" {

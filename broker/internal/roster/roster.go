@@ -20,6 +20,7 @@ type Roster struct {
 	clients map[string]*Client // by key
 
 	Publishers Publishers
+	Visitors   Visitors
 	ShortLived failures.Book // the connections that ended soon after they began
 }
 
@@ -69,6 +70,7 @@ func (r *Roster) Sample(now time.Time) {
 	for _, c := range r.all() {
 		c.sample(now)
 	}
+	r.Visitors.review(now)
 }
 
 // Query selects clients. An empty field selects all. An older node ignores a field that it does not know, and would disconnect too many

@@ -172,6 +172,7 @@ func (r *trial) checkRecovery() {
 		check()
 	}
 	r.await("finding", patience, r.healthy)
+	r.await("timeline", patience, r.timelinesComplete)
 }
 
 // goWriter starts a goroutine that must end after the load has ended.

@@ -34,7 +34,7 @@ var apis = []api{
 		adminv1.File_admin_v1_consumeradmin_proto,
 		adminv1.File_admin_v1_finding_proto, adminv1.File_admin_v1_quota_proto, adminv1.File_admin_v1_backup_proto, adminv1.File_admin_v1_mirror_proto, adminv1.File_admin_v1_client_proto,
 		adminv1.File_admin_v1_autopilot_proto, adminv1.File_admin_v1_forecast_proto, adminv1.File_admin_v1_partition_proto,
-		adminv1.File_admin_v1_upgrade_proto}},
+		adminv1.File_admin_v1_upgrade_proto, adminv1.File_admin_v1_event_proto}},
 	{"../../log/v1", "tidewire.log.v1", "../../../docs/reference/log-api.md", []protoreflect.FileDescriptor{logv1.File_log_v1_log_proto}},
 }
 

@@ -12,14 +12,16 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/timeline"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Change implements consume.CatalogDefiner.
 func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume.Applicant) (moved []api.ConsumerState, err error) {
 	defer d.names.Claim(r.Name)()
-	err = d.apply(ctx, func(state *cluster.State) (*change, error) {
+	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *cluster.State) (*change, error) {
 		old := state.Consumers.Owner(r.Name, r.ID)
 		if old == nil && r.Remove {
 			return nil, nil

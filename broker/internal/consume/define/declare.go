@@ -13,7 +13,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/timeline"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -30,7 +32,7 @@ func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Appl
 		return "", err
 	}
 	var made func()
-	err = d.apply(ctx, func(state *cluster.State) (*change, error) {
+	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *cluster.State) (*change, error) {
 		x := declaration{Definer: d, state: state, q: new(*q), who: who}
 		c, err := x.plan(ctx)
 		if c != nil && x.next.ID == 0 && made == nil {

@@ -76,6 +76,8 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
 
+	"/tidewire.admin.v1.EventService/ListEvents": auth.DescribeNode, // without the events that the caller may not see
+
 	"/tidewire.admin.v1.AutopilotService/GetAutopilot": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.AutopilotService/SetAutopilot": auth.ChangeNodes,
 

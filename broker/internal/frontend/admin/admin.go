@@ -138,6 +138,7 @@ type Server struct {
 	adminv1.UnsafeClientServiceServer
 	adminv1.UnsafeForecastServiceServer
 	adminv1.UnsafeUpgradeServiceServer
+	adminv1.UnsafeEventServiceServer
 
 	node      Node
 	gate      *calls.Gate
@@ -157,6 +158,7 @@ type Services struct {
 	Mirrors  adminv1.MirrorServiceServer // nil: there is no MirrorService
 	Log      logv1.LogServiceServer      // nil: there is no LogService
 	Settings api.Settings                // nil: the node was not started from a configuration
+	Past     Past                        // nil: the timeline is empty
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
 }
@@ -186,7 +188,8 @@ func New(node Node, gate *calls.Gate, services Services) *Server {
 	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
 		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc,
 		adminv1.FindingService_ServiceDesc, adminv1.ForecastService_ServiceDesc, adminv1.AutopilotService_ServiceDesc,
-		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc, adminv1.UpgradeService_ServiceDesc} {
+		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc, adminv1.UpgradeService_ServiceDesc,
+		adminv1.EventService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/timeline"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -89,6 +91,16 @@ func (s *Server) DisconnectClients(ctx context.Context, r *adminv1.DisconnectCli
 	found, err := s.node.AskClients(ctx, &roster.Query{IDs: r.ClientIds, User: r.User, Limit: maxPage, Disconnect: true})
 	if err != nil {
 		return nil, err
+	}
+	if found.Count > 0 {
+		e := timeline.Event{Kind: timeline.ClientsDisconnected, Detail: "(" + prose.Plural(found.Count, "connection") + ")"}
+		if len(found.Clients) > 0 {
+			e.Holder = found.Clients[0].Identity.Name
+		}
+		if r.User != "" {
+			e.Detail = "of user " + r.User + " " + e.Detail
+		}
+		s.record(ctx, e)
 	}
 	return &adminv1.DisconnectClientsResponse{Clients: clientsOf(found), Count: uint64(found.Count), Unlisted: unlistedOf(found)}, nil
 }

@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -12,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/timeline"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -170,10 +174,12 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 			return nil, err
 		}
 	}
+	began := time.Now()
 	moved, err := to.Transfer(ctx, ask)
 	if err != nil {
 		return nil, err
 	}
+	s.record(ctx, transferEvent(&ask, began))
 	return &adminv1.TransferLeadershipResponse{Moved: uint32(moved)}, nil
 }
 
@@ -217,4 +223,19 @@ func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest)
 		return nil, err
 	}
 	return look.state.Activity, nil
+}
+
+func transferEvent(ask *api.TransferRequest, began time.Time) timeline.Event {
+	e := timeline.Event{Kind: timeline.LeadershipMoved, Time: began, Node: cmp.Or(ask.From, ask.To)}
+	var ways []string
+	if ask.From != 0 {
+		ways = append(ways, fmt.Sprint("from node ", ask.From))
+	}
+	if ask.To != 0 {
+		ways = append(ways, fmt.Sprint("to node ", ask.To))
+	}
+	if e.Detail = strings.Join(ways, " "); ask.Stream != nil {
+		e.Streams = []timeline.Stream{{ID: ask.Stream.ID, Name: ask.Stream.Name}}
+	}
+	return e
 }

@@ -25,7 +25,8 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 	case r.Kind != "" && r.Target == "":
 		return nil, badField("target", "is missing: a kind needs one")
 	}
-	l, err := s.look(ctx, s.viewerOf(ctx), s.allConsumers)
+	v := s.viewerOf(ctx)
+	l, err := s.look(ctx, v, s.allConsumers)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +36,9 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 			return nil, unresolved(err)
 		}
 	}
-	out := &adminv1.ExamineResponse{Report: l.Why(t).Proto()}
+	report := l.Why(t)
+	s.explain(ctx, v, l, t, report)
+	out := &adminv1.ExamineResponse{Report: report.Proto()}
 	if r.WithState {
 		out.State = l.state
 		for _, c := range out.State.Consumers {

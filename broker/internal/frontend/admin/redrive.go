@@ -8,6 +8,8 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/timeline"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -67,6 +69,13 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 		if err != nil && out.Published == 0 { // otherwise the next call says what is wrong
 			return nil, err
 		}
+	}
+	if out.Published > 0 && !r.ValidateOnly {
+		e := timeline.Event{Kind: timeline.ConsumerRedriven, Name: r.Consumer, Detail: "(" + prose.Plural(out.Published, "record") + ")"}
+		for _, one := range from {
+			e.Filters = union(e.Filters, one.Filters)
+		}
+		s.record(ctx, e)
 	}
 	slices.SortFunc(out.Letters, func(a, b api.DeadLetters) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Subject, b.Subject))

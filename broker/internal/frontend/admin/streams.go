@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
@@ -36,31 +36,18 @@ func nameOf(request any) string {
 
 // toProto is a stream as callers see it. With partitions it includes their state, or the size of a deleted stream.
 func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
-	p := &adminv1.Stream{Name: st.Name, Id: st.ID, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
-		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
-		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
-	p.Sealed, p.FormerSubjects, p.MaxRecordBytes = st.Sealed, st.Former, uint32(st.RecordLimit)
+	p := api.SettingsOf(st)
+	p.Id, p.Etag, p.CreateTime = st.ID, st.ETag(), timestamppb.New(time.UnixMilli(st.Created))
+	p.Restoring, p.FormerSubjects = st.Restoring, st.Former
 	describeRole(s.node.State(), st, p)
 	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
 	streamnotes.Export(st, p)
 	if rules := streamrules.RulesOf(st); rules.Consumed() {
 		p.RemovesFinished = rules.Policy
 	}
-	if age := st.Retention.MaxAge; age != 0 {
-		p.Retention.MaxAge = durationpb.New(age)
-	}
-	if st.IDWindow != 0 {
-		p.IdWindow = durationpb.New(st.IDWindow)
-	}
 	if st.Deleted != 0 {
 		at := time.UnixMilli(st.Deleted)
 		p.DeleteTime, p.PurgeTime = timestamppb.New(at), timestamppb.New(at.Add(s.node.DeleteGrace()))
-	}
-	if t := st.Tiering; t != nil {
-		p.Tiering = &adminv1.Tiering{LocalBytes: t.Bytes}
-		if t.After > 0 {
-			p.Tiering.After = durationpb.New(t.Age())
-		}
 	}
 	if partitions && st.Deleted != 0 {
 		p.DeletedBytes = s.node.DeletedBytes(st)

@@ -20,6 +20,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/actor"
+	"github.com/tidewire/tidewire/internal/timeline"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -150,6 +152,9 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	defer g.checkLater(ctx, c, end).Stop()
 	if c.id, err = g.allow(ctx, c); err != nil {
 		return err
+	}
+	if !AboutRecords(c.Method) {
+		ctx = actor.With(ctx, timeline.UserOf(c.id.Name, c.id.Remote))
 	}
 	if c.Lasts {
 		defer context.AfterFunc(g.ending, func() { end(errEnding) })()

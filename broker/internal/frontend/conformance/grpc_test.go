@@ -41,7 +41,7 @@ var grpcDoor = &adapter[*rpc]{
 		beside: map[string]string{
 			"they describe, and return no record": "GetStream ListStreams ListErasures ListConsumers GetConsumer WatchNode",
 			"they concern nodes": "GetNode GetForecast GetClusterForecast GetCluster GetActivity Examine CanStop TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
-				"Rebalance ListMoves GetConfig ReloadConfig",
+				"Rebalance ListMoves GetConfig ReloadConfig ListEvents",
 			"they concern rules and tokens":                  "ListRules AddRule RemoveRule Explain WhoAmI CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern the autopilot":                     "GetAutopilot SetAutopilot",
 			"they concern backups":                           "SavePartition RestoreConsumer AddCopy ListCopies ForgetCopy",

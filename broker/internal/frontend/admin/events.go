@@ -1,0 +1,203 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/steps"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/timeline"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Past is what a node knows of what has happened. Its methods do not authorize.
+type Past interface {
+	// Book returns the node's timeline.
+	Book() *timeline.Book
+	// Exchange gets the latest events of the other nodes, and returns those that have not answered.
+	Exchange(context.Context) (unanswered []uint64)
+	// Steps returns the steps in the series of the cluster.
+	Steps(context.Context) []steps.Step
+	// Could reports whether a client may do something to the whole cluster. That it may not is no refusal.
+	Could(*auth.Identity, auth.Action) bool
+}
+
+// ListEvents implements adminv1.EventServiceServer.
+func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (*adminv1.ListEventsResponse, error) {
+	out := &adminv1.ListEventsResponse{Time: timestamppb.Now()}
+	if s.services.Past == nil {
+		return out, nil
+	}
+	v := s.viewerOf(ctx)
+	wanted, err := s.selection(v, r)
+	if err != nil {
+		return nil, err
+	}
+	out.UnansweredNodes = s.services.Past.Exchange(ctx)
+	size := min(int(r.PageSize), maxPage)
+	if size == 0 {
+		size = defaultEvents
+	}
+	last := ""
+	for _, e := range slices.Backward(s.eventsFor(ctx, v)) {
+		if place := placeOf(&e); (r.PageToken == "" || place < r.PageToken) && wanted(&e) {
+			if len(out.Events) == size {
+				out.NextPageToken = last
+				break
+			}
+			out.Events, last = append(out.Events, eventToProto(&e)), place
+		}
+	}
+	return out, nil
+}
+
+const defaultEvents = 100
+
+// placeOf is the page token after an event. Tokens sort as their events do.
+func placeOf(e *timeline.Event) string {
+	return fmt.Sprintf("%s%016d.%x", pageTokenPrefix, max(e.Time.UnixMilli(), 0), e.ID)
+}
+
+const pageTokenPrefix = "event."
+
+// selection checks a request, and returns a function that reports whether it asks for an event.
+func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timeline.Event) bool, error) {
+	for _, given := range r.Kinds {
+		if !timeline.IsKind(given) {
+			return nil, badField("kinds", "%.40q is none of %s", given, strings.Join(timeline.Kinds(), ", "))
+		}
+	}
+	switch {
+	case r.Since != nil && r.Since.CheckValid() != nil:
+		return nil, badField("since", "is not a valid time")
+	case r.Until != nil && r.Until.CheckValid() != nil:
+		return nil, badField("until", "is not a valid time")
+	case r.Since != nil && r.Until != nil && !r.Since.AsTime().Before(r.Until.AsTime()):
+		return nil, badField("until", "is not after since")
+	case r.PageToken != "" && !strings.HasPrefix(r.PageToken, pageTokenPrefix):
+		return nil, badField("page_token", "is not from an answer of this call")
+	}
+	var scopes []*timeline.Scope
+	if r.Stream != "" {
+		scope := s.scopeOf(v, func(st *cluster.Stream) bool { return st.Name == r.Stream })
+		scope.Streams = append(scope.Streams, timeline.Stream{Name: r.Stream}) // it may be deleted
+		scopes = append(scopes, scope)
+	}
+	if r.Consumer != "" {
+		scope := s.scopeOf(v, func(st *cluster.Stream) bool {
+			return v.catalog.Consumers != nil && v.catalog.Consumers.Reading(r.Consumer, st.ForConsumers()) != nil && v.seesConsumer(st, r.Consumer)
+		})
+		scope.Consumer = r.Consumer
+		scopes = append(scopes, scope)
+	}
+	return func(e *timeline.Event) bool {
+		inTime := (r.Since == nil || !e.Time.Before(r.Since.AsTime())) && (r.Until == nil || e.Time.Before(r.Until.AsTime()))
+		ofKind := len(r.Kinds) == 0 || slices.ContainsFunc(r.Kinds, e.Kind.Is)
+		return inTime && ofKind && (!r.ChangesOnly || e.Kind.IsChange()) && (r.Node == 0 || e.HasNode(r.Node)) &&
+			!slices.ContainsFunc(scopes, func(scope *timeline.Scope) bool { return !scope.Has(e) })
+	}, nil
+}
+
+// scopeOf returns the scope of some of the streams that the viewer sees.
+func (s *Server) scopeOf(v *viewer, wanted func(*cluster.Stream) bool) *timeline.Scope {
+	streams, uses := only(only(v.catalog.Living(), wanted), v.sees), s.usesIn(v.catalog)
+	scope := &timeline.Scope{UsedBy: func(holder string) bool {
+		return slices.ContainsFunc(streams, func(st *cluster.Stream) bool { return uses(holder, st.ID) })
+	}}
+	for _, st := range streams {
+		scope.Streams, scope.Subjects = append(scope.Streams, timeline.Stream{ID: st.ID, Name: st.Name}), append(scope.Subjects, st.AllSubjects()...)
+	}
+	return scope
+}
+
+// usesIn returns a function that reports whether a client, or a member of a role, has a permission for a stream.
+func (s *Server) usesIn(catalog *cluster.State) func(holder string, stream uint64) bool {
+	known := make(map[string][]func(*cluster.Stream) bool)
+	return func(holder string, stream uint64) bool {
+		if known[holder] == nil {
+			for _, name := range auth.Holders(catalog.CurrentAccess().Rules, holder) {
+				known[holder] = append(known[holder], s.node.Sees(&auth.Identity{Name: name}))
+			}
+		}
+		st := catalog.Streams[stream]
+		return st != nil && slices.ContainsFunc(known[holder], func(sees func(*cluster.Stream) bool) bool { return sees(st) })
+	}
+}
+
+// eventsFor returns what the viewer may know of the timeline, the oldest event first. It is an allow list.
+func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Event) {
+	past, id := s.services.Past, calls.Caller(ctx)
+	seesAccess, seesConfig, readsAll := past.Could(id, auth.DescribeAccess), past.Could(id, auth.DescribeConfig), v.lists([]string{">"})
+	seesStream := func(of timeline.Stream) bool {
+		if st := v.catalog.Streams[of.ID]; st != nil {
+			return v.sees(st)
+		}
+		return readsAll // nobody knows the subjects of a purged stream
+	}
+	for _, e := range past.Book().Read() {
+		had := len(e.Streams)
+		e.Streams = only(e.Streams, seesStream)
+		sees := false
+		switch e.Kind.Topic() {
+		case timeline.OfCluster, timeline.OfNode:
+			sees = had == len(e.Streams)
+		case timeline.OfSettings:
+			sees = seesConfig
+		case timeline.OfLeaders:
+			sees = had == 0 || len(e.Streams) > 0
+		case timeline.OfStream:
+			sees = len(e.Streams) > 0
+		case timeline.OfConsumer:
+			sees = len(e.Filters) > 0 && v.lists(e.Filters)
+		case timeline.OfQuota:
+			sees = v.seesQuota(diagnose.Reached{Who: e.Holder})
+		case timeline.OfAccess:
+			sees = seesAccess
+		case timeline.OfClient:
+			sees = v.seesUser(e.Client.User)
+		}
+		if e.User != actor.Autopilot && !v.seesUser(e.User) {
+			e.User = ""
+		}
+		if sees {
+			shown = append(shown, e)
+		}
+	}
+	return shown
+}
+
+func eventToProto(e *timeline.Event) *adminv1.Event {
+	out := &adminv1.Event{Time: timestamppb.New(e.Time), Kind: string(e.Kind), About: e.About(), User: e.User, Text: e.Text(),
+		IsChange: e.Kind.IsChange(), Undo: e.UndoCommand()}
+	for _, c := range e.Changes {
+		out.Changes = append(out.Changes, &adminv1.FieldChange{Field: c.Field, Before: c.Before, After: c.After})
+	}
+	for _, st := range e.Streams {
+		out.Streams = append(out.Streams, st.Name)
+	}
+	return out
+}
+
+// explain adds the steps and the recent changes to a report.
+func (s *Server) explain(ctx context.Context, v *viewer, l *look, t diagnose.Target, r *diagnose.Report) {
+	if past := s.services.Past; past != nil {
+		ev := steps.Evidence{Snapshot: l.Snapshot, Steps: past.Steps(ctx), Events: s.eventsFor(ctx, v), Uses: s.usesIn(v.catalog)}
+		ev.Explain(r, t)
+	}
+}
+
+// record adds an event for a call whose change is not in the catalog.
+func (s *Server) record(ctx context.Context, e timeline.Event) {
+	if s.services.Past != nil {
+		e.User = actor.Of(ctx)
+		s.services.Past.Book().Add(e)
+	}
+}

@@ -1,0 +1,113 @@
+package recorder
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/timeline"
+)
+
+// Applied adds the events of one command of the catalog. It runs on the goroutine of the state machine, also when a
+// restart applies the command again.
+func (r *Recorder) Applied(before, after *cluster.State, at time.Time, user string) {
+	events := slices.Concat(streamEvents(before, after), consumerEvents(before, after), accessEvents(before, after),
+		nodeEvents(before, after), clusterEvents(before, after))
+	for i := range events {
+		e := &events[i]
+		e.ID, e.Time = fmt.Sprintf("%012d-%s%d", after.Index, e.Name, e.Node), at
+		if e.Kind.IsChange() {
+			e.User = user
+		}
+	}
+	r.Timeline.Add(events...)
+}
+
+func streamOf(st *cluster.Stream) timeline.Stream { return timeline.Stream{ID: st.ID, Name: st.Name} }
+
+// yes is the value of a switch.
+func yes(is bool) string {
+	if is {
+		return "yes"
+	}
+	return ""
+}
+
+// number is the value of a number, of which 0 is not set.
+func number[N int64 | uint32 | uint64](n N) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprint(n)
+}
+
+func nodeEvents(before, after *cluster.State) (all []timeline.Event) {
+	for _, id := range slices.Sorted(maps.Keys(before.Nodes)) {
+		if after.Nodes[id] == nil {
+			all = append(all, timeline.Event{Kind: timeline.NodeRemoved, Node: id})
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(after.Nodes)) {
+		was, is := before.Nodes[id], after.Nodes[id]
+		switch {
+		case was == is:
+			continue
+		case was == nil && len(before.Nodes) == 0: // the first node begins the cluster
+			continue
+		case was == nil:
+			all = append(all, timeline.Event{Kind: timeline.NodeAdded, Node: id})
+			continue
+		case was.Incarnation != is.Incarnation:
+			all = append(all, timeline.Event{Kind: timeline.NodeAdded, Node: id, Detail: "with a new data directory"})
+			continue
+		}
+		if is.Probation.Active() && was.Probation != is.Probation {
+			all = append(all, timeline.Event{Kind: timeline.ProbationBegan, Node: id, Detail: fmt.Sprintf("(cause: %s)", is.Probation.Cause)})
+		} else if was.Probation.Active() && !is.Probation.Active() {
+			all = append(all, timeline.Event{Kind: timeline.ProbationEnded, Node: id})
+		}
+		if changes := timeline.Differences(valuesOfNode(was), valuesOfNode(is)); len(changes) > 0 {
+			e := timeline.Event{Kind: timeline.NodeChanged, Node: id, Changes: changes}
+			if is.Drained && !was.Drained && !is.Removing {
+				e.Undo = []string{"cluster", "undrain", fmt.Sprint(id)}
+			}
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+// valuesOfNode has what operators set in the catalog. The address and the zone are in the node's configuration.
+func valuesOfNode(n *cluster.Node) map[string]string {
+	return map[string]string{"drained": yes(n.Drained), "removing": yes(n.Removing), "successor": number(n.Successor)}
+}
+
+func clusterEvents(before, after *cluster.State) (all []timeline.Event) {
+	was, is := before.CurrentAutopilot(), after.CurrentAutopilot()
+	var changes []timeline.Change
+	var undo []string
+	switch upgraded := after.Uses(cluster.FormatUpgrade) && !before.Uses(cluster.FormatUpgrade); {
+	case was.Mode != is.Mode:
+		changes, undo = []timeline.Change{{Field: "autopilot", Before: string(was.Mode), After: string(is.Mode)}}, []string{"autopilot", string(was.Mode)}
+	case before.Rebalance != after.Rebalance:
+		changes = []timeline.Change{{Field: "rebalancing", Before: yes(before.Rebalance), After: yes(after.Rebalance)}}
+	case upgraded && (len(before.Nodes) > 1 || len(before.Streams) > 0): // a new cluster begins with the format
+		changes = []timeline.Change{{Field: "data_format", Before: fmt.Sprint(before.Format), After: fmt.Sprint(after.Format)}}
+	}
+	if changes != nil {
+		all = append(all, timeline.Event{Kind: timeline.ClusterChanged, Changes: changes, Undo: undo})
+	}
+	if n := len(is.Actions); n > 0 && (len(was.Actions) == 0 || !sameAction(&was.Actions[len(was.Actions)-1], &is.Actions[n-1])) {
+		a := &is.Actions[n-1]
+		all = append(all, timeline.Event{Kind: timeline.AutopilotActed, Node: a.Node,
+			Detail: fmt.Sprintf("(%s): %s %s", a.Kind, a.Reason, strings.TrimSuffix(a.Change, "."))})
+	}
+	return all
+}
+
+func sameAction(a, b *cluster.Action) bool {
+	return a.Time == b.Time && a.Kind == b.Kind && a.Node == b.Node && a.Change == b.Change
+}

@@ -1,0 +1,128 @@
+// Package steps finds what has changed without a rule for it. It keeps a short history of the streams, consumers and nodes
+// of a cluster, finds the steps in it with one change-point detector, and joins them to the timeline. It does no I/O.
+//
+// A step is only a note: load varies for good reasons. And an event before a step need not be its cause, so the findings
+// say "after".
+package steps
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// A step needs leastBefore points of the old level, and leastAfter of the new one up to the present.
+	leastBefore, leastAfter = 6, 3
+	mostBefore              = 30 // points that count as the old level
+
+	// outliers is the share of each level's points that may lie on the wrong side.
+	outliers = 0.1
+	// margin is the least gap between the two levels, as a share of the step.
+	margin = 0.25
+)
+
+// point is a known value of a series.
+type point struct {
+	at    time.Time
+	value float64
+}
+
+// sensitivity says which steps of a series matter.
+type sensitivity struct {
+	least float64 // difference
+	ratio float64 // of the higher level to the lower one
+}
+
+// shift is a step in a series of points.
+type shift struct {
+	first    int // the first point of the new level
+	from, to float64
+}
+
+// lastShift returns the newest step that still holds.
+//
+// It is binary segmentation (Scott and Knott, 1974) on the logarithms, so that a halving counts as much as a doubling: it
+// splits where the means differ most. A split counts if the points on its two sides hardly overlap, and the level moves
+// there. So noise, bursts and slow ramps give no step, whatever their distribution is.
+func lastShift(all []point, s sensitivity) (found shift, ok bool) {
+	for start := 0; len(all)-start > leastAfter; {
+		k := start + bestSplit(all[start:], s.least)
+		if one, holds := shiftAt(all[start:], k-start, s); holds {
+			found, ok = shift{k, one.from, one.to}, true
+		}
+		start = k
+	}
+	return found, ok
+}
+
+// bestSplit returns the index that divides the points into the two most even parts. It is at least 1.
+func bestSplit(all []point, floor float64) (best int) {
+	logs, total := make([]float64, len(all)), 0.0
+	for i, p := range all {
+		logs[i] = math.Log(p.value + floor)
+		total += logs[i]
+	}
+	sum, most := 0.0, -1.0
+	for k := 1; k < len(all); k++ {
+		sum += logs[k-1]
+		before, after := float64(k), float64(len(all)-k)
+		difference := sum/before - (total-sum)/after
+		if explained := difference * difference * before * after; explained > most {
+			best, most = k, explained
+		}
+	}
+	return best
+}
+
+// shiftAt tests whether the points from k on have another level than those just before.
+func shiftAt(all []point, k int, s sensitivity) (shift, bool) {
+	if k < leastBefore || len(all)-k < leastAfter {
+		return shift{}, false
+	}
+	before, after := sortedValues(all[max(k-mostBefore, 0):k-1]), sortedValues(all[k+1:]) // these two can lie on the slope
+	found := shift{k, quantile(before, .5), quantile(after, .5)}
+	low, high := before, after
+	if found.to < found.from {
+		low, high = after, before
+	}
+	lower, higher := min(found.from, found.to), max(found.from, found.to)
+	large := higher-lower >= s.least && higher >= s.ratio*lower
+	// In logarithms, a level that is far above the other one may vary widely.
+	distance := func(a, b float64) float64 { return math.Log((b + s.least) / (a + s.least)) }
+	apart := distance(quantile(low, 1-outliers), quantile(high, outliers)) >= margin*distance(lower, higher)
+	near := func(points []point) float64 { return quantile(sortedValues(points), .5) }
+	nearby := distance(near(all[k-leastBefore:k]), near(all[k:min(k+leastBefore, len(all))]))
+	sudden := nearby/distance(found.from, found.to) >= margin
+	latest := all[len(all)-1].value
+	holds := math.Abs(distance(latest, found.to)) < math.Abs(distance(latest, found.from))
+	return found, large && apart && sudden && holds
+}
+
+func sortedValues(all []point) []float64 {
+	values := make([]float64, len(all))
+	for i, p := range all {
+		values[i] = p.value
+	}
+	slices.Sort(values)
+	return values
+}
+
+func quantile(sorted []float64, q float64) float64 {
+	return sorted[int(math.Round(q*float64(len(sorted)-1)))]
+}
+
+// onset estimates when a step began. Each value is a mean over the window before its point. latest is the first point that
+// shows the step for certain.
+func onset(all []point, s shift, window time.Duration) (at, latest time.Time) {
+	k := s.first
+	done := func(i int) float64 { return min(max((all[i].value-s.from)/(s.to-s.from), 0), 1) }
+	for k > 1 && s.first-k < 2 && done(k-1) > margin {
+		k--
+	}
+	if share := done(k); share < 1-outliers && window > 0 { // the window of this point has both levels
+		return all[k].at.Add(-time.Duration(share * float64(window))), all[k].at
+	}
+	between := all[k-1].at.Add(all[k].at.Sub(all[k-1].at) / 2)
+	return between.Add(-window / 2), all[k].at
+}

@@ -1,0 +1,294 @@
+package steps
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/timeline"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// The kinds of findings.
+const (
+	KindSuddenChange = "sudden-change"
+	KindRecentChange = "recent-change"
+)
+
+const (
+	// An event belongs to a step that begins within reach after it. If some are near, only these do.
+	reach, near = time.Minute, 20 * time.Second
+
+	// plainRatio is how large a step without an event must be in a report about the whole cluster.
+	plainRatio = 2
+
+	mostNamed    = 3 // events or other steps in one finding
+	mostFindings = 5
+)
+
+// Evidence is what one user may know of a cluster.
+type Evidence struct {
+	Snapshot *diagnose.Snapshot
+	Steps    []Step           // also of objects that the snapshot lacks; these are ignored
+	Events   []timeline.Event // the oldest first
+
+	// Uses reports whether a client, or a member of a role, has a permission for a stream.
+	Uses func(holder string, stream uint64) bool
+}
+
+// explained is a step with the events before it, the most likely first.
+type explained struct {
+	Step
+	*metric
+	rank   int // of its metric
+	events []*timeline.Event
+}
+
+// Explain adds notes to the report about a target: its steps with the events before them, and its other recent changes.
+func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
+	objects, scope := ev.partsOf(t)
+	var all []explained
+	for _, step := range ev.Steps {
+		rank := slices.IndexFunc(metrics[step.Object.Kind], func(m metric) bool { return m.name == step.Metric })
+		scopeOf, wanted := objects[step.Object]
+		if rank < 0 || !wanted { // another version may have other metrics
+			continue
+		}
+		x := explained{Step: step, metric: &metrics[step.Object.Kind][rank], rank: rank}
+		x.events = ev.before(&x, scopeOf())
+		if len(x.events) > 0 || t.Kind != "" || max(x.From, x.To) >= plainRatio*min(x.From, x.To) {
+			all = append(all, x)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b explained) int { return slices.Compare(a.order(), b.order()) })
+
+	var notes diagnose.Findings
+	named := make(map[*timeline.Event]bool)
+	for len(all) > 0 && len(notes) < mostFindings {
+		lead, others := all[0], []explained{}
+		all = slices.DeleteFunc(all[1:], func(x explained) bool {
+			if lead.sharesCause(&x) {
+				others = append(others, x)
+			}
+			return lead.sharesCause(&x)
+		})
+		notes = append(notes, lead.finding(others))
+		for _, e := range lead.events {
+			named[e] = true
+		}
+	}
+	if f, has := ev.recentChanges(t, scope, named, r.OK && t.Kind == ""); has {
+		notes = append(notes, f)
+	}
+	r.Findings = slices.Insert(r.Findings, len(r.Findings.Serious()), notes...)
+	r.Checked = append(r.Checked, "changes: steps in rates, latencies and readers, and the timeline, in the last 20 minutes")
+}
+
+// partsOf returns the objects whose steps matter for a target, each with a function for its scope, and the scope of the
+// target. That is nil for the whole cluster.
+func (ev *Evidence) partsOf(t diagnose.Target) (objects map[Object]func() *timeline.Scope, scope *timeline.Scope) {
+	s, objects := ev.Snapshot, make(map[Object]func() *timeline.Scope)
+	var streams []*diagnose.Stream
+	for _, st := range s.Streams {
+		captures := t.Kind == diagnose.KindSubject && slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, t.Name) })
+		read := t.Kind == diagnose.KindConsumer && slices.ContainsFunc(st.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name })
+		if t.Kind == "" || t.String() == st.About() || captures || read {
+			streams = append(streams, st)
+			objects[streamObject(st)] = func() *timeline.Scope { return ev.scopeOf("", st) }
+		}
+	}
+	for _, c := range s.Consumers {
+		read := s.StreamsOf(c)
+		ofStreams := slices.ContainsFunc(read, func(st *diagnose.Stream) bool { return objects[streamObject(st)] != nil })
+		if ofStreams && (t.Kind != diagnose.KindConsumer || t.Name == c.Name) {
+			objects[consumerObject(c)] = func() *timeline.Scope { return ev.scopeOf(c.Name, read...) }
+		}
+	}
+	switch t.Kind {
+	case diagnose.KindStream:
+		scope = ev.scopeOf("", streams...)
+		scope.Streams = append(scope.Streams, timeline.Stream{Name: t.Name}) // it may be deleted
+	case diagnose.KindSubject:
+		scope = ev.scopeOf("", streams...)
+		scope.Subjects = []string{t.Name}
+	case diagnose.KindConsumer:
+		scope = ev.scopeOf(t.Name, streams...)
+	case diagnose.KindNode:
+		scope = new(timeline.Scope)
+	}
+	for _, n := range s.Nodes {
+		if t.String() == n.About() {
+			scope.Nodes = []uint64{n.Id}
+		}
+		if scope == nil || slices.Contains(scope.Nodes, n.Id) {
+			objects[nodeObject(n)] = func() *timeline.Scope { return &timeline.Scope{Nodes: []uint64{n.Id}} }
+		}
+	}
+	return objects, scope
+}
+
+func (ev *Evidence) scopeOf(consumer string, streams ...*diagnose.Stream) *timeline.Scope {
+	scope := &timeline.Scope{Consumer: consumer, UsedBy: func(holder string) bool {
+		return slices.ContainsFunc(streams, func(st *diagnose.Stream) bool { return ev.Uses(holder, st.Id) })
+	}}
+	for _, st := range streams {
+		scope.Streams = append(scope.Streams, timeline.Stream{ID: st.Id, Name: st.Name})
+		scope.Subjects, scope.Nodes = append(scope.Subjects, st.Subjects...), append(scope.Nodes, st.Activity.Nodes...)
+	}
+	return scope
+}
+
+// before returns the events of a scope that came shortly before a step, the most likely cause first.
+func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeline.Event) {
+	for i := range ev.Events {
+		if e := &ev.Events[i]; x.At.Sub(e.Time) <= reach && !e.Time.After(x.Latest) && x.mayFollow(e) && scope.Has(e) {
+			found = append(found, e)
+		}
+	}
+	far := func(e *timeline.Event) bool { return x.At.Sub(e.Time) > near }
+	if len(found) > 0 && !far(found[len(found)-1]) {
+		found = slices.DeleteFunc(found, far)
+	}
+	// A node's trouble makes leaders and clients move, and a change can make anything happen. So of the events around the
+	// step, the earlier link of that chain comes first.
+	order := func(e *timeline.Event) []int {
+		gap, link := x.At.Sub(e.Time).Abs(), 0
+		switch topic := e.Kind.Topic(); {
+		case e.Kind.IsChange():
+		case topic == timeline.OfNode:
+			link = 1
+		case topic == timeline.OfClient:
+			link = 2
+		default:
+			link = 3
+		}
+		return []int{link, int(gap / time.Millisecond)}
+	}
+	slices.SortStableFunc(found, func(a, b *timeline.Event) int { return slices.Compare(order(a), order(b)) })
+	return found[:min(len(found), mostNamed)]
+}
+
+// mayFollow reports whether an event is on the same side as a step. What readers do does not change what is published.
+func (x *explained) mayFollow(e *timeline.Event) bool {
+	ofReaders := e.Kind.Topic() == timeline.OfConsumer || e.Reads && !e.Publishes
+	switch x.Metric {
+	case publishRate, recordSize:
+		return !ofReaders
+	case subscriptions:
+		return e.Reads || !e.Publishes
+	}
+	return true
+}
+
+// order ranks a step: for the worse first, then those with an event, then streams before their consumers, then by size.
+func (x *explained) order() []int {
+	isNot := func(is bool) int {
+		if is {
+			return 0
+		}
+		return 1
+	}
+	size := math.Abs(math.Log((x.To + x.least) / (x.From + x.least)))
+	return []int{isNot(len(x.events) > 0), isNot(x.Object.Kind == diagnose.KindStream && x.Metric == publishRate), isNot(x.worse()),
+		x.rank, -int(100 * size)}
+}
+
+func (x *explained) worse() bool { return cmp.Compare(x.To, x.From) == x.worseIf }
+
+// sharesCause reports whether another step has the same first event, or came at the same time without one.
+func (x *explained) sharesCause(other *explained) bool {
+	if len(x.events) == 0 || len(other.events) == 0 {
+		return len(x.events) == len(other.events) && x.At.Sub(other.At).Abs() <= near
+	}
+	return x.events[0] == other.events[0]
+}
+
+func (x *explained) text() string {
+	verb := "rose"
+	if x.To < x.From {
+		verb = "fell"
+	}
+	return fmt.Sprintf("%s %s from %s to %s", fmt.Sprintf(x.subject, x.Object), verb, x.format(x.From), x.format(x.To))
+}
+
+func clock(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
+
+func (x *explained) finding(others []explained) diagnose.Finding {
+	f := diagnose.Note(KindSuddenChange, x.Object.String())
+	var why []string
+	if len(x.events) == 0 {
+		f.What = fmt.Sprintf("%s at %s.", x.text(), clock(x.At))
+		why = append(why, "The timeline has no event before it that you may see, so look outside the cluster: at the clients, the machines and the network.")
+	} else {
+		at, gap := x.At, "just"
+		if first := x.events[0].Time; at.Sub(first) >= 2*time.Second {
+			gap = prose.Roughly(at.Sub(first))
+		} else if first.After(at) {
+			at = first
+		}
+		f.What = fmt.Sprintf("%s at %s, %s after %s.", x.text(), clock(at), gap, x.events[0].Text())
+	}
+	for _, other := range others[:min(len(others), mostNamed)] {
+		why = append(why, other.text()+".")
+	}
+	if more := len(others) - mostNamed; more > 0 {
+		why = append(why, prose.Numbered(more, "more series has", "more series have")+" changed with them.")
+	}
+	for i, e := range x.events {
+		if i > 0 {
+			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
+		}
+		addUndo(&f, e)
+	}
+	f.What, f.Why = prose.Printable(f.What), prose.Printable(strings.Join(why, " "))
+	if name := prose.QuoteArg(x.Object.Name); len(x.events) == 0 && x.Object.Kind == diagnose.KindStream {
+		f.Do = append(f.Do, diagnose.Remedy{Text: "If that is not intended, see its clients:", Command: "tidewire client ls --stream " + name})
+	} else {
+		f.Do = append(f.Do, diagnose.Remedy{Text: "See all that happened:", Command: "tidewire events --" + x.Object.Kind + " " + name})
+	}
+	return f
+}
+
+func addUndo(f *diagnose.Finding, e *timeline.Event) {
+	if command := e.UndoCommand(); command != "" {
+		f.Do = append(f.Do, diagnose.Remedy{Text: "If the change to " + e.Object() + " is not intended, undo it:", Command: command})
+	}
+}
+
+// recentChanges returns a note about the changes that no step names. Something new does not disturb what existed.
+// A brief note offers no undo.
+func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, named map[*timeline.Event]bool,
+	brief bool) (diagnose.Finding, bool) {
+	var found []*timeline.Event
+	for i := range slices.Backward(ev.Events) {
+		e := &ev.Events[i]
+		creates := e.Kind == timeline.StreamCreated || e.Kind == timeline.ConsumerCreated || e.Kind == timeline.TokenCreated
+		recent := ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
+		if recent && e.Kind.IsChange() && !creates && !named[e] && (scope == nil || scope.Has(e)) {
+			found = append(found, e)
+		}
+	}
+	if len(found) == 0 {
+		return diagnose.Finding{}, false
+	}
+	f := diagnose.Note(KindRecentChange, t.String())
+	f.What = fmt.Sprintf("At %s, %s.", clock(found[0].Time), found[0].Text())
+	var why []string
+	for i, e := range found[:min(len(found), mostNamed)] {
+		if i > 0 {
+			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
+		}
+		if !brief {
+			addUndo(&f, e)
+		}
+	}
+	f.Why = strings.Join(why, " ")
+	f.Do = append(f.Do, diagnose.Remedy{Text: "See all recent changes, and how to undo them:", Command: "tidewire events --changes --since 20m -o wide"})
+	return f, true
+}
