@@ -15,6 +15,7 @@ import { Store, Stores } from './pages/stores.jsx'
 import { Stream } from './pages/stream.jsx'
 import { EditStream, NewStream } from './pages/streamform.jsx'
 import { Streams } from './pages/streams.jsx'
+import { Timeline } from './pages/timeline.jsx'
 import { Groups, signedInAs } from './parts/identity.jsx'
 import { Keys } from './parts/keys.jsx'
 import { Role } from './parts/mirrors.jsx'
@@ -34,6 +35,7 @@ const sections = [
   { page: 'publish', label: 'Publish', View: Publish },
   { page: 'clients', label: 'Clients', View: Clients },
   { page: 'stores', label: 'KV buckets', View: Stores },
+  { page: 'events', label: 'Events', View: Timeline },
 ]
 const pages = [...sections, { page: 'stream', section: 'streams', View: Stream }, { page: 'consumer', section: 'consumers', View: Consumer },
   { page: 'client', section: 'clients', View: Client }, { page: 'store', section: 'stores', View: Store },

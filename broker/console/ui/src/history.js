@@ -1,7 +1,7 @@
 // The points of the charts. Each has a time in ms by the browser's clock. A point with nothing else is a gap.
 import { call } from './api.js'
 
-const keptMs = 30 * 60_000 // as long as the nodes remember (consolehistory.go)
+export const keptMs = 30 * 60_000 // as long as the nodes remember (consolehistory.go)
 const holeMs = 30_000 // no line connects points that are further apart
 
 // join returns the points and then the later ones of more, without those that are too old for a chart.

@@ -5,6 +5,7 @@ import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { kindOf, lagColumns } from '../parts/consumertable.jsx'
 import { DeadLetters } from '../parts/deadletters.jsx'
+import { useMarks } from '../parts/events.jsx'
 import { Findings, useTroubles } from '../parts/findings.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Seek } from '../parts/seek.jsx'
@@ -33,6 +34,7 @@ const latest = (times) => (times.every(Boolean) ? times.sort().at(-1) : undefine
 const pauseText = (end) => (end.startsWith('9999') ? 'until it is resumed' : `for another ${span(Math.max(until(end), 0))}`)
 
 export function Consumer({ params: { name = '' }, pulses }) {
+  const marks = useMarks({ consumer: name })
   const got = usePoll(async (signal, previous) => {
     const { consumer } = await call('GetConsumer', { consumer: name }, signal)
     const value = Number(consumer.lag?.records ?? 0)
@@ -41,7 +43,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
   const troubles = useTroubles()
   const forecasts = (pulses.data?.latest ?? []).flatMap((p) => p.forecast.consumers).filter((f) => f.consumer === name)
   return (
-    <Page kind="Consumer" title={name}>
+    <Page kind="Consumer" title={name} actions={got.data && <a class="button" href={href('events', { consumer: name })}>Events</a>}>
       <Loaded from={got}>
         {({ consumer: c, looks }) => (
           <>
@@ -67,7 +69,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   c.expire && ['Forgotten after', `${span(parseFloat(c.expire))} without members`],
                 ]} />
               </div>
-              <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records', values: looks.map((l) => l.value ?? null) }]} />
+              <Chart title="Lag" marks={marks} times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records', values: looks.map((l) => l.value ?? null) }]} />
             </div>
             <Section title="Partitions">
               <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty={c.unknownPartitions > 0 ? 'No partition answers.' : 'The consumer reads no stream.'} />

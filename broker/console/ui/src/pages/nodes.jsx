@@ -4,6 +4,7 @@ import { age, count, counted, rate, size, sizeRate, span } from '../format.js'
 import { Autopilot } from '../parts/autopilot.jsx'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
+import { useMarks } from '../parts/events.jsx'
 import { OlderNodes } from '../parts/oldernodes.jsx'
 import { Badge, Field, Loaded, Page, Prose, Section } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
@@ -63,6 +64,7 @@ const partitionColumns = [
 ]
 
 export function Nodes({ pulses }) {
+  const marks = useMarks()
   const status = usePoll(async (signal) => {
     const [{ cluster }, moving] = await Promise.all([call('GetCluster', {}, signal), call('ListMoves', {}, signal)])
     return { ...cluster, ...moving }
@@ -85,9 +87,9 @@ export function Nodes({ pulses }) {
               </Section>
             )}
             <div class="charts">
-              <Chart title="Records in" times={times} format={rate} lines={lines(perSecond, 'published')} />
-              <Chart title="Fsync latency, p50" times={times} format={span} lines={lines(p50, 'fsync')} />
-              <Chart title="Fsync latency, p99" times={times} format={span} lines={lines(p99, 'fsync')} />
+              <Chart title="Records in" marks={marks} times={times} format={rate} lines={lines(perSecond, 'published')} />
+              <Chart title="Fsync latency, p50" marks={marks} times={times} format={span} lines={lines(p50, 'fsync')} />
+              <Chart title="Fsync latency, p99" marks={marks} times={times} format={span} lines={lines(p99, 'fsync')} />
             </div>
             <OlderNodes pulses={pulses.data?.latest} />
             <Autopilot />

@@ -2,6 +2,7 @@ import { call } from '../api.js'
 import { clock, count, rate, size, sizeRate, span, sum } from '../format.js'
 import { Chart } from '../parts/chart.jsx'
 import { ClusterForecast } from '../parts/clusterforecast.jsx'
+import { useMarks } from '../parts/events.jsx'
 import { Findings } from '../parts/findings.jsx'
 import { Forecasts } from '../parts/forecasts.jsx'
 import { OlderNodes } from '../parts/oldernodes.jsx'
@@ -10,6 +11,7 @@ import { usePoll } from '../poll.js'
 import { lacking, p50, p99, perSecond, steps } from '../rates.js'
 
 export function Overview({ pulses }) {
+  const marks = useMarks()
   const examined = usePoll((signal) => call('Examine', { withState: true }, signal), 'examined', 5000)
   const { samples = [], latest = [] } = pulses.data ?? {}
   const error = examined.error ?? pulses.error
@@ -37,10 +39,10 @@ export function Overview({ pulses }) {
       </Section>
       <Section title="Now">
         <div class="charts pairs">
-          <Chart title="Records" times={times} format={rate} lines={[line('in', perSecond, 'published'), line('out', perSecond, 'delivered')]} />
-          <Chart title="Bytes" times={times} format={sizeRate} lines={[line('in', perSecond, 'publishedBytes'), line('out', perSecond, 'deliveredBytes')]} />
-          <Chart title="Ack latency" times={times} format={span} lines={[line('p50', p50, 'ack'), line('p99', p99, 'ack')]} />
-          <Chart title="Fsync latency" times={times} format={span} lines={[line('p50', p50, 'fsync'), line('p99', p99, 'fsync')]} />
+          <Chart title="Records" marks={marks} times={times} format={rate} lines={[line('in', perSecond, 'published'), line('out', perSecond, 'delivered')]} />
+          <Chart title="Bytes" marks={marks} times={times} format={sizeRate} lines={[line('in', perSecond, 'publishedBytes'), line('out', perSecond, 'deliveredBytes')]} />
+          <Chart title="Ack latency" marks={marks} times={times} format={span} lines={[line('p50', p50, 'ack'), line('p99', p99, 'ack')]} />
+          <Chart title="Fsync latency" marks={marks} times={times} format={span} lines={[line('p50', p50, 'fsync'), line('p99', p99, 'fsync')]} />
         </div>
         <OlderNodes pulses={latest} />
         {lacks.length > 0 && <p class="muted">The charts lack the figures of {lacks.join(', ')}.</p>}

@@ -4,6 +4,7 @@ import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { ConsumerTable } from '../parts/consumertable.jsx'
+import { useMarks } from '../parts/events.jsx'
 import { RoleFindings, roleFacts } from '../parts/mirrors.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
@@ -37,6 +38,7 @@ function keeps({ retention: r, keepLatest }) {
 }
 
 export function Stream({ params: { name = '' } }) {
+  const marks = useMarks({ stream: name })
   const got = usePoll(async (signal, previous) => {
     const { stream } = await call('GetStream', { name }, signal)
     const look = { time: Date.now(), ...totals(stream) }
@@ -50,6 +52,7 @@ export function Stream({ params: { name = '' } }) {
       <a class="button primary" href={href('records', { stream: name })}>Browse records</a>
       {got.data && isStore(got.data.stream) && <a class="button" href={href('store', { name })}>Browse keys</a>}
       <a class="button" href={href('publish', { subject })}>Publish</a>
+      <a class="button" href={href('events', { stream: name })}>Events</a>
       <a class="button" href={href('edit-stream', { name })}>Edit</a>
     </>
   )
@@ -74,7 +77,7 @@ export function Stream({ params: { name = '' } }) {
                   ['Created', clock(stream.createTime).slice(0, 16)],
                 ]} />
               </div>
-              <Chart title="Records" times={rates.map((p) => p.time)} format={rate} lines={[{ label: 'in', values: rates.map((p) => p.value ?? null) }]} />
+              <Chart title="Records" marks={marks} times={rates.map((p) => p.time)} format={rate} lines={[{ label: 'in', values: rates.map((p) => p.value ?? null) }]} />
             </div>
             <Section title="Partitions and replicas">
               <Table label="Partitions" columns={columns(name)} rows={stream.partitionStates} id={(p) => p.number} />

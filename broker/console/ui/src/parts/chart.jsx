@@ -7,6 +7,7 @@ const colours = ['#1690ad', '#d1700f', '#9a6bdb', '#3a9a4a', '#d4558b']
 const dashes = [[], [7, 4], [2, 3]]
 const byteSteps = Array.from({ length: 45 }, (_, i) => 2 ** i) // so that the axis has round numbers of KiB or MiB
 const height = 170 // px
+const mostNamed = 4 // events near the pointer
 const leastSeconds = 60 // that the axis of time spans
 
 // Chart draws lines over times, which are in ms. A line has a label and values, with null for one that is not known. The caption has the last
@@ -14,10 +15,14 @@ const leastSeconds = 60 // that the axis of time spans
 //
 // A chart with a range shows the future too. It shades the room between range.low and range.high, which belong to the last line, and marks the
 // present. Its caption has values only under the pointer.
-export function Chart({ title, times, lines, format, range, children }) {
+//
+// marks are events, each with a time and a text. The chart draws a line at each, and names those near the pointer below it.
+export function Chart({ title, times, lines, format, range, marks = [], children }) {
   const box = useRef()
   const plot = useRef()
   const [pointed, setPointed] = useState(null)
+  const marked = useRef()
+  marked.current = marks
   const data = [times.map((t) => t / 1000), ...lines.map((line) => line.values), ...(range ? [range.low, range.high] : [])]
   const shade = `${colours[(lines.length - 1) % colours.length]}33`
   const labels = lines.map((line) => line.label).join()
@@ -44,7 +49,7 @@ export function Chart({ title, times, lines, format, range, children }) {
         ? { stroke: 'transparent', points: { show: false } }
         : { stroke: colours[i % colours.length], dash: dashes[i % dashes.length], width: 2, points: { show: true, size: 4, filter: alone } }))],
       bands: range ? [{ series: [lines.length + 2, lines.length + 1], fill: shade }] : [],
-      hooks: { setCursor: [(self) => setPointed(self.cursor.idx)], draw: range ? [(self) => markNow(self, ink())] : [] },
+      hooks: { setCursor: [(self) => setPointed(self.cursor.idx)], draw: [(self) => (range ? markNow(self, ink()) : markEvents(self, marked.current, ink()))] },
     }, data, box.current)
     plot.current = u
     const resized = new ResizeObserver(([entry]) => u.setSize({ width: entry.contentRect.width, height }))
@@ -57,10 +62,12 @@ export function Chart({ title, times, lines, format, range, children }) {
       u.destroy()
     }
   }, [labels])
-  useEffect(() => plot.current.setData(data), [labels, times.at(-1), range && `${data} ${clock(Date.now()).slice(0, 16)}`])
+  useEffect(() => plot.current.setData(data), [labels, times.at(-1), marks.length, range && `${data} ${clock(Date.now()).slice(0, 16)}`])
 
   const at = pointed ?? (range ? null : times.length - 1)
   const shown = (values) => (values[at] == null ? '–' : format(values[at]))
+  const reach = Math.max(times.at(-1) - times[0], 1000 * leastSeconds) / 50
+  const near = pointed == null ? [] : marks.filter((m) => Math.abs(m.time - times[pointed]) <= Math.max(reach, 5000)).sort((a, b) => b.change - a.change)
   return (
     <figure class="card">
       <figcaption>
@@ -79,6 +86,7 @@ export function Chart({ title, times, lines, format, range, children }) {
         </span>
       </figcaption>
       <div class="plot" ref={box} aria-hidden="true" />
+      {near.length > 0 && <ul class="marks">{near.slice(0, mostNamed).map((m) => <li>{clock(m.time).slice(11, 19)} <bdi>{m.text}</bdi></li>)}</ul>}
     </figure>
   )
 }
@@ -94,6 +102,21 @@ function markNow({ ctx, bbox, valToPos }, ink) {
   Object.assign(ctx, { fillStyle: ink, font: `${12 * devicePixelRatio}px system-ui, sans-serif`, textAlign: 'center', textBaseline: 'bottom' })
   ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height)
   ctx.fillText('now', x, bbox.top - devicePixelRatio)
+  ctx.restore()
+}
+
+// markEvents draws a thin line at each event, with a triangle on top if it is an administrative change.
+function markEvents({ ctx, bbox, valToPos }, marks, ink) {
+  const side = 4 * devicePixelRatio
+  ctx.save()
+  ctx.fillStyle = ink
+  for (const { time, change } of marks) {
+    const x = Math.round(valToPos(time / 1000, 'x', true))
+    if (!(x >= bbox.left && x <= bbox.left + bbox.width)) continue
+    ctx.globalAlpha = change ? 0.8 : 0.3
+    ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height)
+    if (change) ctx.fill(new Path2D(`M${x + devicePixelRatio / 2} ${bbox.top} l${-side} ${-2 * side} h${2 * side} z`))
+  }
   ctx.restore()
 }
 
