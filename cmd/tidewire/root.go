@@ -134,7 +134,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 		copies.MirrorCommand(a), access.ACLCommand(a), access.QuotaCommand(a), access.TokenCommand(a),
 		access.LoginCommand(a), access.LogoutCommand(a), access.WhoAmICommand(a), apply.Command(a), apply.ExportCommand(a))
 	add("look",
-		examine.HealthCommand(a), examine.WhyCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
+		examine.HealthCommand(a), examine.WhyCommand(a), examine.EventsCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
 		records.BenchCommand(a), examine.LogCommand(a), explainCommand(a), serve.GenerateCommand(a),
 		serve.DemoCommand(a))
 	root.AddCommand(versionCommand(a), manCommand(root))

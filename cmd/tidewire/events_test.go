@@ -1,0 +1,110 @@
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/timeline"
+)
+
+type shownEvent struct{ Kind, Text, Undo string }
+
+func (c *shell) lastChange() shownEvent {
+	c.t.Helper()
+	var got struct{ Events []shownEvent }
+	if err := json.Unmarshal([]byte(c.ok("events", "--changes", "--limit", "1", "--json")), &got); err != nil || len(got.Events) != 1 {
+		c.t.Fatalf("%+v, %v", got, err)
+	}
+	return got.Events[0]
+}
+
+// Each change is an event with its values. Its undo brings back what export, and the other commands, showed before.
+func TestEventsAndTheirUndo(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	c.ok("stream", "create", "orders", "--max-age", "7d", "--subject", "orders", "--subject", "returns")
+	c.ok("pub", "orders", "a")
+	c.ok("sub", "orders", "--as", "billing", "--count", "1", "--from", "first")
+	c.ok("quota", "set", "shop", "--publish-bytes", "10MiB", "--streams", "5")
+	c.ok("acl", "allow", "shop", "publish,read", "orders.**")
+	c.ok("acl", "member", "alice", "shop")
+	state := func() string {
+		return c.ok("export") + c.ok("autopilot")[:16] + c.ok("consumer", "ls", "--json")
+	}
+	for _, x := range []struct {
+		args, says string
+		undoes     bool
+	}{
+		{"quota set shop --publish-bytes 1000 --connections 3", "changed the quota of shop: connections from none to 3, publish_bytes from 10MiB to 1000", true},
+		{"quota rm shop", "publish_bytes from 10MiB to none, streams from 5 to none", true},
+		{"quota set bank --streams 1", "streams from none to 1", true},
+		{"stream edit orders --max-age 90m --max-bytes 1GB --yes", "changed stream orders: max_age from 7d to 90m, max_bytes from none to 1000000000", true},
+		{"stream edit orders --id-window 1h --max-record-bytes 2MiB", "id_window from none to 1h, max_record_bytes from none to 2MiB", true},
+		{"stream edit orders --remove-subject returns --add-subject refunds --yes", "subjects from orders returns to orders refunds", true},
+		{"stream rm orders --yes", "deleted stream orders", true},
+		{"consumer pause billing", "paused consumer billing", true},
+		{"acl deny shop read orders", "added ACL 4 (deny shop read orders)", true},
+		{"acl rm 2", "removed ACL 2 (allow shop publish,read orders.**)", true},
+		{"acl rm 3", "removed ACL 3 (alice has role shop)", true},
+		{"autopilot off", "changed the cluster: autopilot from advise to off", true},
+
+		{"stream edit orders --max-age 30d", "max_age from 7d to 30d", false}, // its undo would delete records
+		{"stream edit orders --partitions 2 --yes", "partitions from 1 to 2", false},
+		{"consumer seek billing first --yes", "reset the position of consumer billing to the first record", false},
+		{"consumer seek billing 1 --yes", "reset the position of consumer billing to offset 1", false},
+		{"consumer rm billing --yes", "removed consumer billing", false},
+		{"stream purge orders --subject orders --yes", "erased data in stream orders", false},
+	} {
+		before := state()
+		c.ok(strings.Fields(x.args)...)
+		e := c.lastChange()
+		if !strings.HasPrefix(e.Text, "anonymous@127.0.0.1 ") || !strings.Contains(e.Text, x.says) || (e.Undo != "") != x.undoes {
+			t.Errorf("%s gives %+v", x.args, e)
+		}
+		if e.Undo != "" {
+			c.ok(strings.Fields(strings.ReplaceAll(e.Undo, "'", ""))[1:]...)
+			if after := state(); after != before {
+				t.Errorf("%s and then %s turn\n%s\ninto\n%s", x.args, e.Undo, before, after)
+			}
+		}
+	}
+}
+
+func TestEventsCommand(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	c.ok("stream", "create", "orders")
+	c.ok("stream", "edit", "orders", "--max-records", "9", "--yes")
+	if out := c.ok("events", "--since", "1h", "--stream", "orders", "-o", "wide"); !strings.Contains(out, "[stream-created]") ||
+		!strings.Contains(out, "undo: tidewire stream edit orders --max-records 0") || strings.Contains(out, "node 1 started") {
+		t.Errorf("events says %s", out)
+	}
+	if out := c.ok("events", "--until", "1h"); out != "" {
+		t.Errorf("events of the past: %s", out)
+	}
+	for args, says := range map[string]string{
+		"--since 17":            "is not a time",
+		"--since first":         "is not a time",
+		"--until soon":          "is not a time",
+		"--since=":              "--since",
+		"--stream=":             "--stream is empty",
+		"--kind=":               "--kind is empty",
+		"--kind streams":        "is none of acl-added",
+		"--node 0":              "numbers begin at 1",
+		"--limit 0":             "give at least 1",
+		"--since 1h --until 2h": "is not after",
+	} {
+		c.fails(problem.ExitUsage, strings.Fields("events "+args), says)
+	}
+}
+
+func TestReferenceHasAllEvents(t *testing.T) {
+	text, err := os.ReadFile("../../docs/reference/events.md")
+	for _, kind := range timeline.Kinds() {
+		if !strings.Contains(string(text), "`"+kind+"`") {
+			t.Errorf("the reference lacks %s: %v", kind, err)
+		}
+	}
+}
