@@ -115,12 +115,12 @@ func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
 		if t.Low <= t.Quiet {
 			f.because("The silence includes times at which it usually gets records.")
 		}
-		s.nameStopped(f, s.publishersOf(st), t.Since)
+		s.nameStopped(f, s.PublishersOf(st), t.Since)
 		f.do("Check that its publishers run, and read their errors. To see which are connected:", "client", "ls", "--stream", st.Name)
 		return
 	}
 	f := found.add(levelNote, "stream-flood", st.About(), "Stream %s has had far more traffic than usual %s.", st.Name, since).because("%s", rates)
-	s.nameFlooding(f, s.publishersOf(st), t.Since)
+	s.nameFlooding(f, s.PublishersOf(st), t.Since)
 	f.do("If that is not intended, stop or fix the publisher. To see the busiest clients:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes").
 		do("See whether the disks have room for it:", "forecast")
 }
@@ -129,8 +129,8 @@ func perSecond(bytes float64) string { return prose.Size(uint64(math.Round(bytes
 
 func (s *Snapshot) elapsed(since time.Time) string { return prose.Roughly(max(s.Now.Sub(since), 0)) }
 
-// publishersOf returns each publisher of a stream once, however many nodes it uses.
-func (s *Snapshot) publishersOf(st *Stream) (all []Publisher) {
+// PublishersOf returns each publisher of a stream once, however many nodes it uses.
+func (s *Snapshot) PublishersOf(st *Stream) (all []Publisher) {
 	for _, n := range s.Nodes {
 		for _, p := range n.Publishers {
 			if p.Stream != st.Name {

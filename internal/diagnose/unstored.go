@@ -48,7 +48,7 @@ func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 // namePublishers returns a sentence about the current publishers of a stream, after a space; "" if none is known.
 func (s *Snapshot) namePublishers(st *Stream) string {
 	var names []string
-	for _, p := range s.publishersOf(st) {
+	for _, p := range s.PublishersOf(st) {
 		if s.Now.Sub(p.Last) < leastPause {
 			names = append(names, p.Sender.String())
 		}

@@ -40,8 +40,8 @@ func (mg *Manager) judge() {
 		return
 	}
 	mg.placer.Observe(mg.observations(s, began))
-	mg.noteTraffic(s)
 	mg.series.Add(s)
+	mg.noteTraffic(s)
 	found, seen := s.Watch()
 	j, named := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}, make(map[string]bool)
 	for _, f := range found.Serious() {

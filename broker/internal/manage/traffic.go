@@ -27,12 +27,17 @@ type trafficWatch struct {
 
 // noteTraffic takes from a snapshot what a node cannot know alone. Clients also publish through nodes without a replica.
 func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
-	w, watched, unstored := &mg.traffic, make(map[string]bool), s.Unstored()
+	w, watched, changed := &mg.traffic, make(map[string]bool), s.Unstored()
+	for _, step := range mg.series.Steps().Steps {
+		if step.OfPublishers() {
+			changed = append(changed, step.Object.Name)
+		}
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.suspects = nil
 	for _, st := range s.Streams {
-		suspect := slices.Contains(unstored, st.Name)
+		suspect := slices.Contains(changed, st.Name)
 		for _, n := range s.Nodes {
 			t := n.Traffic[st.Name]
 			watched[st.Name], suspect = watched[st.Name] || t.Learned, suspect || t.Silent || t.Flood

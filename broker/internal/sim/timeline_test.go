@@ -59,8 +59,8 @@ func (m *machine) wantEvents(patterns ...string) {
 	}
 }
 
-// publishSteadily publishes ten records a second until stop is called.
-func (w *world) publishSteadily(name, subject string) (stop func()) {
+// publishSteadily publishes ten records a second until hang or stop is called. stop also disconnects.
+func (w *world) publishSteadily(name, subject string) (hang, stop func()) {
 	c, done := w.connect(client.WithName(name)), make(chan struct{})
 	ctx, cancel := context.WithCancel(w.ctx)
 	go func() {
@@ -69,14 +69,15 @@ func (w *world) publishSteadily(name, subject string) (stop func()) {
 			_, _ = c.PublishAll(ctx, slices.Repeat([]client.Message{{Subject: subject, Value: []byte("x")}}, 10)...)
 		}
 	}()
-	return func() { cancel(); <-done; _ = c.Close() }
+	return cancel, func() { cancel(); <-done; _ = c.Close() }
 }
 
 func TestTimelineOutlastsNodes(t *testing.T) {
 	w := newCluster(t, 3)
 	w.create(&adminv1.Stream{Name: "a", Partitions: 3})
 	w.change(&adminv1.Stream{Name: "a", Retention: &adminv1.Retention{MaxRecords: 1000}}, "retention.max_records")
-	stop, lost := w.publishSteadily("shop", "a"), w.machines[0]
+	lost := w.machines[0]
+	_, stop := w.publishSteadily("shop", "a")
 	time.Sleep(20 * time.Second)
 	w.ok(w.admin(lost, func(ctx context.Context, c *grpc.ClientConn) error {
 		_, err := adminv1.NewStreamServiceClient(c).EraseRecords(ctx, &adminv1.EraseRecordsRequest{Name: "a", Subject: "a"})
@@ -173,9 +174,9 @@ func TestWhyJoinsStepsToEvents(t *testing.T) {
 	for _, name := range []string{"a", "b", "other"} {
 		w.create(&adminv1.Stream{Name: name, Subjects: []string{name, name + ".>"}})
 	}
-	stopShop := w.publishSteadily("shop", "a")
-	defer w.publishSteadily("bank", "b.new")()
-	defer w.publishSteadily("steady", "other")()
+	_, stopShop := w.publishSteadily("shop", "a")
+	w.publishSteadily("bank", "b.new")
+	hangMail, _ := w.publishSteadily("mail", "other")
 	time.Sleep(2 * time.Minute)
 	w.machines[0].wantSudden(`^$`)
 
@@ -197,4 +198,9 @@ func TestWhyJoinsStepsToEvents(t *testing.T) {
 	if text, _ := w.machines[1].sudden(); strings.Contains(text, "other") {
 		t.Errorf("a change of another stream is named: %s", text)
 	}
+
+	time.Sleep(2 * time.Minute)
+	hangMail()
+	time.Sleep(time.Minute)
+	w.machines[0].wantSudden(`stream other fell from \S+ to 0.00/s at \S+ UTC. The native client "mail.*" at \S+ stopped publishing at that time`)
 }

@@ -78,7 +78,7 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 			}
 			return lead.sharesCause(&x)
 		})
-		notes = append(notes, lead.finding(others))
+		notes = append(notes, lead.finding(others, ev.publishers(&lead)))
 		for _, e := range lead.events {
 			named[e] = true
 		}
@@ -177,10 +177,10 @@ func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeli
 // mayFollow reports whether an event is on the same side as a step. What readers do does not change what is published.
 func (x *explained) mayFollow(e *timeline.Event) bool {
 	ofReaders := e.Kind.Topic() == timeline.OfConsumer || e.Reads && !e.Publishes
-	switch x.Metric {
-	case publishRate, recordSize:
+	switch {
+	case x.OfPublishers():
 		return !ofReaders
-	case subscriptions:
+	case x.Metric == subscriptions:
 		return e.Reads || !e.Publishes
 	}
 	return true
@@ -219,9 +219,28 @@ func (x *explained) text() string {
 
 func clock(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 
-func (x *explained) finding(others []explained) diagnose.Finding {
+// publishers names the clients behind a step in the publishes that no event explains: those that have fallen silent, or
+// else the busiest one.
+func (ev *Evidence) publishers(x *explained) (sentences []string) {
+	st, now := ev.Snapshot.Named[x.Object.Name], ev.Snapshot.Now
+	if !x.OfPublishers() || len(x.events) > 0 {
+		return nil
+	}
+	all := slices.DeleteFunc(ev.Snapshot.PublishersOf(st), func(p diagnose.Publisher) bool { return x.At.Sub(p.Last) > near })
+	slices.SortStableFunc(all, func(a, b diagnose.Publisher) int { return cmp.Compare(b.RateAt(now), a.RateAt(now)) })
+	for _, p := range all {
+		if stopped := p.Last.Sub(x.Latest) <= near && now.Sub(p.Last) > near; stopped && len(sentences) < mostNamed {
+			sentences = append(sentences, fmt.Sprintf("The %s stopped publishing at that time.", p.Sender))
+		}
+	}
+	if len(all) > 0 && (sentences == nil || x.To > x.From) {
+		return []string{fmt.Sprintf("The %s has published most in the last minutes.", all[0].Sender)}
+	}
+	return sentences
+}
+
+func (x *explained) finding(others []explained, why []string) diagnose.Finding {
 	f := diagnose.Note(KindSuddenChange, x.Object.String())
-	var why []string
 	if len(x.events) == 0 {
 		f.What = fmt.Sprintf("%s at %s.", x.text(), clock(x.At))
 		why = append(why, "The timeline has no event before it that you may see, so look outside the cluster: at the clients, the machines and the network.")

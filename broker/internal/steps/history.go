@@ -96,6 +96,9 @@ type Step struct {
 	Latest time.Time `json:"latest"` // it had begun by then
 }
 
+// OfPublishers reports whether the step is in what clients publish to a stream.
+func (s *Step) OfPublishers() bool { return s.Metric == publishRate || s.Metric == recordSize }
+
 // Found is the steps in the history of one node.
 type Found struct {
 	Steps  []Step `json:"steps"`
@@ -244,5 +247,6 @@ func (m *metric) stepIn(all []point, now time.Time) (Step, bool) {
 	}
 	step := Step{Metric: m.name, From: s.from, To: s.to}
 	step.At, step.Latest = onset(all, s, m.window)
+	step.At = step.At.Round(time.Second)
 	return step, now.Sub(step.At) <= Recent
 }

@@ -1,0 +1,110 @@
+package steps
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/timeline"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func second(n int) time.Time { return noon.Add(time.Duration(n) * time.Second) }
+
+// snapshot has the stream orders, which billing reads, and the stream logs, all on node 1.
+func snapshot(now time.Time, orders, logs float64) *diagnose.Snapshot {
+	state := &adminv1.ClusterState{Nodes: []*adminv1.Member{{Id: 1}, {Id: 2}}, Activity: &adminv1.GetActivityResponse{Time: timestamppb.New(now)},
+		Consumers: []*adminv1.Consumer{{Name: "billing", Streams: []string{"orders"}, Speed: orders}}}
+	for i, name := range []string{"orders", "logs"} {
+		state.Streams = append(state.Streams, &adminv1.Stream{Id: uint64(i + 1), Name: name, Subjects: []string{name + ".>"}})
+		rate := []float64{orders, logs}[i]
+		state.Activity.Streams = append(state.Activity.Streams,
+			&adminv1.StreamActivity{Name: name, PublishedRecords: rate, PublishedBytes: 100 * rate, Nodes: []uint64{1}})
+	}
+	return diagnose.NewSnapshot(state)
+}
+
+func TestExplain(t *testing.T) {
+	var h History
+	var now *diagnose.Snapshot
+	for _, p := range sampled(5, levels(100, 204, 10)) {
+		now = snapshot(p.at, p.value, 50)
+		h.Add(now)
+	}
+	orders, logs := []timeline.Stream{{ID: 1, Name: "orders"}}, []timeline.Stream{{ID: 2, Name: "logs"}}
+	quota := func(at int, who string) timeline.Event {
+		return timeline.Event{Time: second(at), Kind: timeline.QuotaChanged, User: "admin", Name: who, Holder: who,
+			Changes: []timeline.Change{{Field: "publish_bytes", Before: "10MiB", After: "1KiB"}}, Undo: []string{"quota", "set", who, "--publish-bytes", "10MiB"}}
+	}
+	left := func(at int, streams []timeline.Stream, publishes bool) timeline.Event {
+		return timeline.Event{Time: second(at), Kind: timeline.ClientLeft, SeenBy: []uint64{1}, Streams: streams, Publishes: publishes, Reads: !publishes,
+			Client: timeline.Client{Door: "nats", Name: "app", Host: "127.0.0.1"}}
+	}
+	const fell = "sudden-change: Publishes to stream orders fell from 100/s to 10.0/s at 12:03:24 UTC"
+	for name, c := range map[string]struct {
+		target diagnose.Target
+		events []timeline.Event
+		want   []string // the beginning of each finding
+		lacks  string
+	}{
+		"a change": {events: []timeline.Event{quota(200, "shop")}, want: []string{fell +
+			", 4s after admin changed the quota of shop: publish_bytes from 10MiB to 1KiB. The processing rate of consumer billing fell from 100/s to 10.0/s. " +
+			"If the change to the quota of shop is not intended, undo it: `tidewire quota set shop --publish-bytes 10MiB`."}, lacks: "because"},
+		"no event":                {want: []string{fell + ". The timeline has no event"}},
+		"a change after the step": {events: []timeline.Event{quota(230, "shop")}, want: []string{fell + ". ", "recent-change: At 12:03:50 UTC, admin"}},
+		"a change long before":    {events: []timeline.Event{quota(100, "shop")}, want: []string{fell + ". ", "recent-change"}},
+		"a change of long ago":    {events: []timeline.Event{quota(-2000, "shop")}, want: []string{fell + ". "}},
+		"another team":            {events: []timeline.Event{quota(200, "bank"), left(202, logs, true)}, want: []string{fell + ". ", "recent-change"}, lacks: "left"},
+		"another node":            {events: []timeline.Event{{Time: second(200), Kind: timeline.NodeStarted, Node: 2}}, want: []string{fell + ". "}},
+		"a reader leaves":         {events: []timeline.Event{left(200, orders, false)}, want: []string{"sudden-change: The processing rate", fell + ". "}},
+		"a change before a departure": {events: []timeline.Event{quota(195, "shop"), left(203, orders, true)},
+			want: []string{fell + ", 9s after admin"}},
+		"a near event before a far one": {events: []timeline.Event{quota(150, "shop"), left(200, orders, true)},
+			want: []string{fell + ", 4s after the nats client", "recent-change"}},
+		"about another stream": {target: diagnose.Target{Kind: "stream", Name: "logs"}, events: []timeline.Event{quota(200, "shop")}},
+		"about a node":         {target: diagnose.Target{Kind: "node", Name: "1"}, events: []timeline.Event{quota(200, "shop")}},
+		"about the consumer":   {target: diagnose.Target{Kind: "consumer", Name: "billing"}, want: []string{fell}},
+		"about a subject":      {target: diagnose.Target{Kind: "subject", Name: "orders.new"}, want: []string{fell}},
+	} {
+		ev := Evidence{Snapshot: now, Steps: h.Steps().Steps, Events: c.events,
+			Uses: func(holder string, stream uint64) bool { return holder == "shop" && stream == 1 }}
+		var r diagnose.Report
+		ev.Explain(&r, c.target)
+		var got []string
+		for _, f := range r.Findings {
+			got = append(got, f.Kind+": "+f.Text())
+		}
+		if !slices.EqualFunc(got, c.want, strings.HasPrefix) || c.lacks != "" && strings.Contains(fmt.Sprint(got), c.lacks) || len(r.Findings.Serious()) > 0 {
+			t.Errorf("%s:\n%s", name, strings.Join(got, "\n"))
+		}
+	}
+
+	now.Hide(func(name string) bool { return name == "orders" })
+	var r diagnose.Report
+	(&Evidence{Snapshot: now, Steps: h.Steps().Steps}).Explain(&r, diagnose.Target{})
+	if len(r.Findings) > 0 {
+		t.Errorf("a user who may not see the stream gets %v", r.Findings)
+	}
+}
+
+func TestHistoryIsBounded(t *testing.T) {
+	var h History
+	for i := range 2 * mostPoints {
+		s := snapshot(second(10*i), 100, 0)
+		for j := range 20 { // these come and go
+			s.Consumers = append(s.Consumers, &adminv1.Consumer{Name: fmt.Sprint(i, "-", j), Speed: 1})
+		}
+		h.Add(s)
+	}
+	if found := h.Steps(); len(h.objects) > mostObjects || !found.Complete() || len(h.objects[Object{"stream", "orders", "1"}].points) != mostPoints {
+		t.Errorf("the history has %d objects and %d points", len(h.objects), found.Points)
+	}
+	if h.Add(snapshot(noon, 1, 0)); h.Steps().Points != 1 {
+		t.Error("the history continues after the clock was set back")
+	}
+}
