@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dev, field, inspect, open, phone, shownCommand } from './harness.js'
 
-const html = '<img/src=x/onerror=alert(1)>'
+const html = '<img/src=x/onerror=alert(1)//'
 
 test('events', async (t) => {
   const node = await dev(t)
