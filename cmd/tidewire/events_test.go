@@ -69,7 +69,21 @@ func TestEventsAndTheirUndo(t *testing.T) {
 			if after := state(); after != before {
 				t.Errorf("%s and then %s turn\n%s\ninto\n%s", x.args, e.Undo, before, after)
 			}
+			if all := c.ok("events", "-o", "wide", "--limit", "2"); strings.Contains(all, e.Undo+"\n") {
+				t.Errorf("after its undo, %s still has it: %s", x.args, all)
+			}
 		}
+	}
+}
+
+// The undo of an earlier stream with the same name would delete records of the new one.
+func TestUndoEndsWithItsStream(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	for _, args := range []string{"create orders --max-age 7d", "edit orders --max-age 1d --yes", "rm orders --yes", "create orders --max-age 1d"} {
+		c.ok(strings.Fields("stream " + args)...)
+	}
+	if out := c.ok("events", "-o", "wide"); strings.Contains(out, "--max-age 7d") {
+		t.Errorf("events says %s", out)
 	}
 }
 

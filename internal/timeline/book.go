@@ -63,6 +63,21 @@ func (b *Book) Add(events ...Event) {
 	}
 }
 
+// repeatsWithin is for how long AddUnlessRepeated leaves out an event like an earlier one.
+const repeatsWithin = 5 * time.Minute
+
+// AddUnlessRepeated adds an event, unless a recent one has its kind, name and user.
+func (b *Book) AddUnlessRepeated(e Event) {
+	b.mu.Lock()
+	repeats := slices.ContainsFunc(b.byKind[e.Kind], func(old entry) bool {
+		return old.Name == e.Name && old.User == e.User && time.Since(old.Time).Abs() < repeatsWithin
+	})
+	b.mu.Unlock()
+	if !repeats {
+		b.Add(e)
+	}
+}
+
 func (b *Book) addLocked(e Event, now time.Time) {
 	all := b.byKind[e.Kind]
 	at, has := slices.BinarySearchFunc(all, e, func(old entry, e Event) int { return byTime(old.Event, e) })
@@ -107,8 +122,7 @@ func (b *Book) Since(c Cursor) (events []Event, next Cursor) {
 // sameWithin is how far apart the reports of several nodes about one event can be.
 const sameWithin = 30 * time.Second
 
-// Read returns the events for people, the oldest first. It joins the reports of several nodes about one event, and removes
-// each undo that a later change has outdated.
+// Read returns the events for people, the oldest first. It joins the reports of several nodes about one event.
 func (b *Book) Read() (out []Event) {
 	type subject struct {
 		kind   Kind
@@ -126,15 +140,6 @@ func (b *Book) Read() (out []Event) {
 		}
 		first[key], out = len(out), append(out, e)
 	}
-	later := make(map[[2]string][]*Event) // by what they are about
-	for i := range slices.Backward(out) {
-		e := &out[i]
-		key := [2]string{e.About(), e.Name}
-		if e.Undo != nil && slices.ContainsFunc(later[key], e.outdatedBy) {
-			e.Undo = nil
-		}
-		later[key] = append(later[key], e)
-	}
 	return out
 }
 
@@ -147,12 +152,4 @@ func (e *Event) join(other *Event) {
 			e.Streams = append(e.Streams, st)
 		}
 	}
-}
-
-// outdatedBy reports whether a later event about the same thing has undone e, or has changed one of its fields again.
-func (e *Event) outdatedBy(later *Event) bool {
-	changedAgain := later.Kind == e.Kind && slices.ContainsFunc(e.Changes, func(c Change) bool {
-		return slices.ContainsFunc(later.Changes, func(l Change) bool { return l.Field == c.Field })
-	})
-	return changedAgain || slices.Contains(kinds[e.Kind].endedBy, later.Kind)
 }

@@ -80,26 +80,16 @@ func TestRead(t *testing.T) {
 	left := func(seconds int, node uint64, stream Stream) Event {
 		return Event{Kind: ClientLeft, Time: at(seconds), Client: shop, SeenBy: []uint64{node}, Publishes: true, Streams: []Stream{stream}}
 	}
-	quota := func(seconds int, who, field, before, after string) Event {
-		return Event{Kind: QuotaChanged, Time: at(seconds), User: "admin", Name: who, Changes: []Change{{field, before, after}},
-			Undo: []string{"quota", "set", who, "--" + field, before}}
-	}
 	var b Book
 	b.Add(left(0, 2, Stream{1, "orders"}), left(3, 1, Stream{2, "audit"}), left(10, 1, Stream{1, "orders"}), left(100, 3, Stream{1, "orders"}),
-		quota(200, "shop", "streams", "1", "2"), quota(201, "shop", "consumers", "1", "2"), quota(202, "shop", "streams", "2", "3"),
-		quota(203, "a b", "consumers", "5", ""),
-		Event{Kind: ConsumerPaused, Time: at(300), Name: "billing", Undo: []string{"consumer", "resume", "billing"}},
+		Event{Kind: QuotaChanged, Time: at(200), User: "admin", Name: "a b", Changes: []Change{{"streams", "5", ""}}, Undo: []string{"quota", "set", "a b"}},
 		Event{Kind: ConsumerResumed, Time: at(301), Name: "billing"},
 		Event{Kind: "of-a-later-version", Time: at(302)})
 	want := []string{
 		`the nats client "shop" at 127.0.0.1 left nodes 1, 2 (it publishes to orders, audit)`,
 		`the nats client "shop" at 127.0.0.1 left node 1 (it publishes to orders)`,
 		`the nats client "shop" at 127.0.0.1 left node 3 (it publishes to orders)`,
-		"admin changed the quota of shop: streams from 1 to 2",
-		"admin changed the quota of shop: consumers from 1 to 2 tidewire quota set shop --consumers 1",
-		"admin changed the quota of shop: streams from 2 to 3 tidewire quota set shop --streams 2",
-		"admin changed the quota of a b: consumers from 5 to none tidewire quota set 'a b' --consumers 5",
-		"consumer billing was paused",
+		"admin changed the quota of a b: streams from 5 to none tidewire quota set 'a b'",
 		"consumer billing was resumed",
 	}
 	for range 2 { // reading changes nothing

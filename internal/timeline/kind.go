@@ -21,6 +21,7 @@ const (
 	StreamUndeleted    Kind = "stream-undeleted"
 	StreamPurged       Kind = "stream-purged"
 	RecordsErased      Kind = "records-erased"
+	RecordsDeleted     Kind = "records-deleted"
 	PartitionRecovered Kind = "partition-recovered"
 
 	ConsumerCreated  Kind = "consumer-created"
@@ -78,50 +79,50 @@ type traits struct {
 	topic Topic
 	// A change has a verb and an object: "admin VERB OBJECT", or "OBJECT was VERB". Without a verb, text is the whole sentence.
 	verb, text string
-	endedBy    []Kind // after one of these, its undo makes no sense
 }
 
 var kinds = map[Kind]traits{
-	StreamCreated:      {OfStream, "created", "stream {name}", nil},
-	StreamChanged:      {OfStream, "changed", "stream {name}", []Kind{StreamDeleted}},
-	StreamDeleted:      {OfStream, "deleted", "stream {name}", []Kind{StreamUndeleted, StreamPurged}},
-	StreamUndeleted:    {OfStream, "undeleted", "stream {name}", nil},
-	StreamPurged:       {OfStream, "purged", "the deleted stream {name}", nil},
-	RecordsErased:      {OfStream, "erased", "data in stream {name}", nil},
-	PartitionRecovered: {OfStream, "recovered", "a partition of stream {name}", nil},
+	StreamCreated:      {OfStream, "created", "stream {name}"},
+	StreamChanged:      {OfStream, "changed", "stream {name}"},
+	StreamDeleted:      {OfStream, "deleted", "stream {name}"},
+	StreamUndeleted:    {OfStream, "undeleted", "stream {name}"},
+	StreamPurged:       {OfStream, "purged", "the deleted stream {name}"},
+	RecordsErased:      {OfStream, "erased", "data in stream {name}"},
+	RecordsDeleted:     {OfStream, "", "a NATS or Kafka client deleted records of stream {name}"},
+	PartitionRecovered: {OfStream, "recovered", "a partition of stream {name}"},
 
-	ConsumerCreated:  {OfConsumer, "created", "consumer {name}", nil},
-	ConsumerChanged:  {OfConsumer, "changed", "consumer {name}", nil},
-	ConsumerPaused:   {OfConsumer, "paused", "consumer {name}", []Kind{ConsumerResumed, ConsumerRemoved}},
-	ConsumerResumed:  {OfConsumer, "resumed", "consumer {name}", nil},
-	ConsumerMoved:    {OfConsumer, "reset", "the position of consumer {name}", nil},
-	ConsumerRedriven: {OfConsumer, "started", "a redrive of consumer {name}", nil},
-	ConsumerRemoved:  {OfConsumer, "removed", "consumer {name}", nil},
+	ConsumerCreated:  {OfConsumer, "created", "consumer {name}"},
+	ConsumerChanged:  {OfConsumer, "changed", "consumer {name}"},
+	ConsumerPaused:   {OfConsumer, "paused", "consumer {name}"},
+	ConsumerResumed:  {OfConsumer, "resumed", "consumer {name}"},
+	ConsumerMoved:    {OfConsumer, "reset", "the position of consumer {name}"},
+	ConsumerRedriven: {OfConsumer, "started", "a redrive of consumer {name}"},
+	ConsumerRemoved:  {OfConsumer, "removed", "consumer {name}"},
 
-	QuotaChanged:       {OfQuota, "changed", "the quota of {name}", nil},
-	ACLAdded:           {OfAccess, "added", "ACL {name}", []Kind{ACLRemoved}},
-	ACLRemoved:         {OfAccess, "removed", "ACL {name}", nil},
-	TokenCreated:       {OfAccess, "created", "token {name}", nil},
-	TokenRevoked:       {OfAccess, "revoked", "token {name}", nil},
-	CertificateRevoked: {OfAccess, "revoked", "certificate {name}", nil},
+	QuotaChanged:       {OfQuota, "changed", "the quota of {name}"},
+	ACLAdded:           {OfAccess, "added", "ACL {name}"},
+	ACLRemoved:         {OfAccess, "removed", "ACL {name}"},
+	TokenCreated:       {OfAccess, "created", "token {name}"},
+	TokenRevoked:       {OfAccess, "revoked", "token {name}"},
+	CertificateRevoked: {OfAccess, "revoked", "certificate {name}"},
 
-	SettingsChanged:     {OfSettings, "changed", "the configuration of {node}", nil},
-	ClusterChanged:      {OfCluster, "changed", "the cluster", nil},
-	AutopilotActed:      {OfCluster, "", "the autopilot acted", nil},
-	LeadershipMoved:     {OfLeaders, "transferred", "leadership", nil},
-	NodeAdded:           {OfNode, "", "{node} joined the cluster", nil},
-	NodeChanged:         {OfNode, "changed", "{node}", []Kind{NodeRemoved}},
-	NodeRemoved:         {OfNode, "", "{node} left the cluster", nil},
-	NodeStarted:         {OfNode, "", "{node} started", nil},
-	NodeStopped:         {OfNode, "", "{node} began to shut down", nil},
-	NodeLost:            {OfNode, "", "{seen} lost contact with {node}", nil},
-	NodeBack:            {OfNode, "", "{seen} reached {node} again", nil},
-	ProbationBegan:      {OfNode, "", "{node} was put on probation", nil},
-	ProbationEnded:      {OfNode, "", "the probation of {node} ended", nil},
-	LeaderElected:       {OfLeaders, "", "{node} became the leader", nil},
-	ClientCame:          {OfClient, "", "the {client} connected to {seen}", nil},
-	ClientLeft:          {OfClient, "", "the {client} left {seen}", nil},
-	ClientsDisconnected: {OfClient, "disconnected", "a set of clients", nil},
+	SettingsChanged:     {OfSettings, "changed", "the configuration of {node}"},
+	ClusterChanged:      {OfCluster, "changed", "the cluster"},
+	AutopilotActed:      {OfCluster, "", "the autopilot acted"},
+	LeadershipMoved:     {OfLeaders, "transferred", "leadership"},
+	NodeAdded:           {OfNode, "", "{node} joined the cluster"},
+	NodeChanged:         {OfNode, "changed", "{node}"},
+	NodeRemoved:         {OfNode, "", "{node} left the cluster"},
+	NodeStarted:         {OfNode, "", "{node} started"},
+	NodeStopped:         {OfNode, "", "{node} began to shut down"},
+	NodeLost:            {OfNode, "", "{seen} lost contact with {node}"},
+	NodeBack:            {OfNode, "", "{seen} reached {node} again"},
+	ProbationBegan:      {OfNode, "", "{node} was put on probation"},
+	ProbationEnded:      {OfNode, "", "the probation of {node} ended"},
+	LeaderElected:       {OfLeaders, "", "{node} became the leader"},
+	ClientCame:          {OfClient, "", "the {client} connected to {seen}"},
+	ClientLeft:          {OfClient, "", "the {client} left {seen}"},
+	ClientsDisconnected: {OfClient, "disconnected", "a set of clients"},
 }
 
 // Kinds returns the names of all kinds, sorted.

@@ -23,8 +23,8 @@ func (s *Scope) Has(e *Event) bool {
 	case OfStream:
 		return s.hasStreamOf(e)
 	case OfConsumer:
-		if s.Consumer != "" {
-			return e.Name == s.Consumer
+		if s.Consumer != "" { // consumers of different streams can have the same name
+			return e.Name == s.Consumer && (len(s.Subjects) == 0 || s.hasSubjectOf(e))
 		}
 		return s.hasSubjectOf(e)
 	case OfQuota, OfAccess:

@@ -63,11 +63,16 @@ func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, detai
 	return err
 }
 
-// recordErasure adds an event if records were erased. It names neither their key nor their subject.
+// recordErasure adds an event if records were erased. It names neither their key nor their subject. Outside the admin
+// API, clients delete records as part of their work.
 func (c *Caller) recordErasure(st *cluster.Stream, did bool) {
-	if did {
-		c.engine.Timeline.Add(timeline.Event{Kind: timeline.RecordsErased, User: c.user(), Name: st.Name,
-			Streams: []timeline.Stream{{ID: st.ID, Name: st.Name}}})
+	e := timeline.Event{Kind: timeline.RecordsErased, User: c.user(), Name: st.Name, Streams: []timeline.Stream{{ID: st.ID, Name: st.Name}}}
+	switch {
+	case did && c.unaudited:
+		c.engine.Timeline.Add(e)
+	case did:
+		e.Kind = timeline.RecordsDeleted
+		c.engine.Timeline.AddUnlessRepeated(e)
 	}
 }
 

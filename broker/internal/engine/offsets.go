@@ -19,7 +19,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/timeline"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -229,7 +232,9 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
-	if err := c.engine.removeOffsetsIf(ctx, name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
+	table := c.engine.Catalog.State().Consumers
+	inCatalog := table != nil && table.Named(name) != nil // then its change is the event
+	if err := c.engine.removeOffsetsIf(actor.With(ctx, c.user()), name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
 		if len(t.Subscribed(name, topics...)) > 0 {
 			return inUse
 		}
@@ -245,6 +250,10 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	}
 	for st, numbers := range partitions {
 		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partitions %v", name, numbers), failed[st])
+		if failed[st] == nil && !inCatalog {
+			c.engine.Timeline.Add(timeline.Event{Kind: timeline.ConsumerRemoved, User: c.user(), Name: name, Filters: st.AllSubjects(),
+				Detail: "from " + prose.Plural(len(numbers), "partition") + " of stream " + st.Name})
+		}
 	}
 	return nil
 }

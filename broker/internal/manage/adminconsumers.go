@@ -9,8 +9,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/redrive"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/recorder"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/actor"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -42,7 +44,11 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change api.ConsumerC
 	if change.ID != 0 {
 		return a.InCatalog.Change(ctx, &change, caller.Applicant())
 	}
-	return a.consumersPart.ChangeConsumer(ctx, change)
+	changed, err := a.consumersPart.ChangeConsumer(ctx, change)
+	if len(changed) > 0 && !change.Check && change.Reject == nil {
+		a.engine.Timeline.Add(recorder.LocalChange(&change, actor.Of(ctx)))
+	}
+	return changed, err
 }
 
 func (*adminNode) DeclaresConsumers() error { return nil }

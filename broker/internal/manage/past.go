@@ -14,7 +14,8 @@ import (
 // past implements admin.Past.
 type past struct{ manager *Manager }
 
-func (p past) Book() *timeline.Book { return &p.manager.Timeline }
+func (p past) Events() []timeline.Event { return p.manager.recorder.Events() }
+func (p past) Record(e timeline.Event)  { p.manager.Timeline.Add(e) }
 
 func (p past) Exchange(ctx context.Context) []uint64 { return p.manager.recorder.Exchange(ctx) }
 

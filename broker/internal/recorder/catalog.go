@@ -85,20 +85,22 @@ func valuesOfNode(n *cluster.Node) map[string]string {
 	return map[string]string{"drained": yes(n.Drained), "removing": yes(n.Removing), "successor": number(n.Successor)}
 }
 
+func valuesOfCluster(s *cluster.State) map[string]string {
+	return map[string]string{"autopilot": string(s.CurrentAutopilot().Mode), "rebalancing": yes(s.Rebalance)}
+}
+
 func clusterEvents(before, after *cluster.State) (all []timeline.Event) {
 	was, is := before.CurrentAutopilot(), after.CurrentAutopilot()
-	var changes []timeline.Change
-	var undo []string
-	switch upgraded := after.Uses(cluster.FormatUpgrade) && !before.Uses(cluster.FormatUpgrade); {
-	case was.Mode != is.Mode:
-		changes, undo = []timeline.Change{{Field: "autopilot", Before: string(was.Mode), After: string(is.Mode)}}, []string{"autopilot", string(was.Mode)}
-	case before.Rebalance != after.Rebalance:
-		changes = []timeline.Change{{Field: "rebalancing", Before: yes(before.Rebalance), After: yes(after.Rebalance)}}
-	case upgraded && (len(before.Nodes) > 1 || len(before.Streams) > 0): // a new cluster begins with the format
-		changes = []timeline.Change{{Field: "data_format", Before: fmt.Sprint(before.Format), After: fmt.Sprint(after.Format)}}
+	e := timeline.Event{Kind: timeline.ClusterChanged, Changes: timeline.Differences(valuesOfCluster(before), valuesOfCluster(after))}
+	if was.Mode != is.Mode {
+		e.Undo = []string{"autopilot", string(was.Mode)}
 	}
-	if changes != nil {
-		all = append(all, timeline.Event{Kind: timeline.ClusterChanged, Changes: changes, Undo: undo})
+	isNew := len(before.Nodes) < 2 && len(before.Streams) == 0 // a new cluster begins with the format
+	if after.Uses(cluster.FormatUpgrade) && !before.Uses(cluster.FormatUpgrade) && !isNew {
+		e.Changes = append(e.Changes, timeline.Change{Field: "data_format", Before: fmt.Sprint(before.Format), After: fmt.Sprint(after.Format)})
+	}
+	if e.Changes != nil {
+		all = append(all, e)
 	}
 	if n := len(is.Actions); n > 0 && (len(was.Actions) == 0 || !sameAction(&was.Actions[len(was.Actions)-1], &is.Actions[n-1])) {
 		a := &is.Actions[n-1]

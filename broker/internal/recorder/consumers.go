@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/internal/streamsettings"
@@ -23,7 +24,7 @@ func consumerEvents(before, after *cluster.State) (all []timeline.Event) {
 		for _, was := range old.Named(name) {
 			if now.Owner(name, was.ID) == nil {
 				e := consumerEvent(timeline.ConsumerRemoved, was, was)
-				if now.Expired(name, was.ID, was.Config.Expire) {
+				if before.MapVersion == after.MapVersion && now.Expired(name, was.ID, was.Config.Expire) { // or it went with its stream
 					e.Detail = "(it has expired)"
 				}
 				all = append(all, e)
@@ -64,7 +65,7 @@ func changesOfConsumer(state *cluster.State, was, is *definitions.Consumer) (all
 		}
 	}
 	for _, m := range is.Moves {
-		if m.Kind == definitions.Seek && m.Revision > was.Revision {
+		if m.Kind == definitions.Seek && m.Revision == is.Revision && is.Revision != was.Revision {
 			add(timeline.ConsumerMoved).Detail = "to " + placeOf(m.Start)
 		}
 	}
@@ -74,6 +75,27 @@ func changesOfConsumer(state *cluster.State, was, is *definitions.Consumer) (all
 func consumerEvent(kind timeline.Kind, was, is *definitions.Consumer) timeline.Event {
 	filters := slices.Compact(slices.Sorted(slices.Values(slices.Concat(was.Config.Filters, is.Config.Filters))))
 	return timeline.Event{Kind: kind, Name: is.Name, Filters: filters}
+}
+
+// LocalChange returns the event of a change that the partitions have made without the catalog.
+func LocalChange(c *api.ConsumerChange, user string) timeline.Event {
+	e := timeline.Event{Kind: timeline.ConsumerMoved, Name: c.Name, User: user}
+	for _, one := range c.Authorized {
+		e.Filters = append(e.Filters, one.Reads...)
+	}
+	switch {
+	case c.Remove:
+		e.Kind = timeline.ConsumerRemoved
+	case c.PauseUntil == nil && c.Partition != nil:
+		e.Detail = fmt.Sprintf("to %s in partition %d", placeOf(c.Start), *c.Partition)
+	case c.PauseUntil == nil:
+		e.Detail = "to " + placeOf(c.Start)
+	case *c.PauseUntil == 0:
+		e.Kind = timeline.ConsumerResumed
+	default:
+		e.Kind = timeline.ConsumerPaused
+	}
+	return e
 }
 
 func valuesOfConsumer(c *definitions.Consumer) map[string]string {

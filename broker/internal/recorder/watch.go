@@ -35,7 +35,7 @@ func (r *Recorder) Watch() {
 // firstTerm is the term of the first leader of a Raft group.
 const firstTerm = 2
 
-// watchElections adds one event for all that this node has begun to lead. A node that is alone has no elections.
+// watchElections adds one event for all partitions that this node has begun to lead. A node that is alone has no elections.
 func (r *Recorder) watchElections() {
 	if len(r.Catalog.State().Nodes) < 2 {
 		return
@@ -53,16 +53,12 @@ func (r *Recorder) watchElections() {
 			}
 		}
 	}
-	var led []string
 	if g := r.Catalog.Group(); g.IsLeader() && elected(cluster.CatalogGroup, uint64(g.Term())) {
-		led = append(led, "the catalog")
+		r.Timeline.Add(timeline.Event{Kind: timeline.LeaderElected, Node: r.Identity.Node, Detail: "of the catalog"})
 	}
-	if partitions > 0 {
-		led = append(led, prose.Plural(partitions, "partition"))
-	}
-	if r.terms = terms; len(led) > 0 {
+	if r.terms = terms; partitions > 0 {
 		slices.SortFunc(e.Streams, func(a, b timeline.Stream) int { return strings.Compare(a.Name, b.Name) })
-		e.Detail = "of " + strings.Join(led, " and ")
+		e.Detail = "of " + prose.Plural(partitions, "partition")
 		r.Timeline.Add(e)
 	}
 }

@@ -56,6 +56,9 @@ func (c *Client) seeLocked(now time.Time, ends bool) {
 			vs.all = make(map[timeline.Client]*visitor)
 		}
 		v = &visitor{first: c.since}
+		if now.Sub(c.since) > leastStay { // it was idle, or there was no room
+			v.first = now.Add(-shortestRate / 2)
+		}
 		vs.all[c.visitor()] = v
 	}
 	v.last = now

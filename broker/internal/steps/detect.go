@@ -46,8 +46,15 @@ type shift struct {
 // splits where the means differ most. A split counts if the points on its two sides hardly overlap, and the level moves
 // there. So noise, bursts and slow ramps give no step, whatever their distribution is.
 func lastShift(all []point, s sensitivity) (found shift, ok bool) {
-	for start := 0; len(all)-start > leastAfter; {
-		k := start + bestSplit(all[start:], s.least)
+	if !varies(all, s) {
+		return found, false
+	}
+	logs := make([]float64, len(all))
+	for i, p := range all {
+		logs[i] = math.Log(p.value + s.least)
+	}
+	for start := 0; len(all)-start > leastAfter && varies(all[start:], s); {
+		k := start + bestSplit(logs[start:])
 		if one, holds := shiftAt(all[start:], k-start, s); holds {
 			found, ok = shift{k, one.from, one.to}, true
 		}
@@ -56,17 +63,29 @@ func lastShift(all []point, s sensitivity) (found shift, ok bool) {
 	return found, ok
 }
 
-// bestSplit returns the index that divides the points into the two most even parts. It is at least 1.
-func bestSplit(all []point, floor float64) (best int) {
-	logs, total := make([]float64, len(all)), 0.0
-	for i, p := range all {
-		logs[i] = math.Log(p.value + floor)
-		total += logs[i]
+// varies reports whether the points differ enough for a step.
+func varies(all []point, s sensitivity) bool {
+	low, high := math.Inf(1), 0.0
+	for _, p := range all {
+		low, high = min(low, p.value), max(high, p.value)
+	}
+	return s.differ(low, high)
+}
+
+func (s sensitivity) differ(low, high float64) bool {
+	return high-low >= s.least && high >= s.ratio*low
+}
+
+// bestSplit returns the index that divides the values into the two most even parts. It is at least 1.
+func bestSplit(logs []float64) (best int) {
+	total := 0.0
+	for _, v := range logs {
+		total += v
 	}
 	sum, most := 0.0, -1.0
-	for k := 1; k < len(all); k++ {
+	for k := 1; k < len(logs); k++ {
 		sum += logs[k-1]
-		before, after := float64(k), float64(len(all)-k)
+		before, after := float64(k), float64(len(logs)-k)
 		difference := sum/before - (total-sum)/after
 		if explained := difference * difference * before * after; explained > most {
 			best, most = k, explained
@@ -87,7 +106,7 @@ func shiftAt(all []point, k int, s sensitivity) (shift, bool) {
 		low, high = after, before
 	}
 	lower, higher := min(found.from, found.to), max(found.from, found.to)
-	large := higher-lower >= s.least && higher >= s.ratio*lower
+	large := s.differ(lower, higher)
 	// In logarithms, a level that is far above the other one may vary widely.
 	distance := func(a, b float64) float64 { return math.Log((b + s.least) / (a + s.least)) }
 	apart := distance(quantile(low, 1-outliers), quantile(high, outliers)) >= margin*distance(lower, higher)

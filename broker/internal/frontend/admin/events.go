@@ -20,8 +20,9 @@ import (
 
 // Past is what a node knows of what has happened. Its methods do not authorize.
 type Past interface {
-	// Book returns the node's timeline.
-	Book() *timeline.Book
+	// Events returns the timeline, the oldest event first.
+	Events() []timeline.Event
+	Record(timeline.Event)
 	// Exchange gets the latest events of the other nodes, and returns those that have not answered.
 	Exchange(context.Context) (unanswered []uint64)
 	// Steps returns the steps in the series of the cluster.
@@ -142,7 +143,7 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 		}
 		return readsAll // nobody knows the subjects of a purged stream
 	}
-	for _, e := range past.Book().Read() {
+	for _, e := range past.Events() {
 		had := len(e.Streams)
 		e.Streams = only(e.Streams, seesStream)
 		sees := false
@@ -152,7 +153,9 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 		case timeline.OfSettings:
 			sees = seesConfig
 		case timeline.OfLeaders:
-			sees = had == 0 || len(e.Streams) > 0
+			if sees = had == 0 || len(e.Streams) > 0; had != len(e.Streams) {
+				e.Detail = "of some partitions"
+			}
 		case timeline.OfStream:
 			sees = len(e.Streams) > 0
 		case timeline.OfConsumer:
@@ -198,6 +201,6 @@ func (s *Server) explain(ctx context.Context, v *viewer, l *look, t diagnose.Tar
 func (s *Server) record(ctx context.Context, e timeline.Event) {
 	if s.services.Past != nil {
 		e.User = actor.Of(ctx)
-		s.services.Past.Book().Add(e)
+		s.services.Past.Record(e)
 	}
 }

@@ -49,7 +49,7 @@ type eventJSON struct {
 	IsChange bool         `json:"is_change" doc:"it is an administrative change"`
 	Changes  []changeJSON `json:"changes" doc:"the settings that changed"`
 	Streams  []string     `json:"streams" doc:"the streams that it names, at most 32"`
-	Undo     string       `json:"undo,omitempty" doc:"a command that undoes it, if that deletes no records and no later change has outdated it"`
+	Undo     string       `json:"undo,omitempty" doc:"a command that undoes it, if that deletes no records and the change still holds"`
 }
 
 type changeJSON struct {
