@@ -54,7 +54,7 @@ func TestEventsAndTheirUndo(t *testing.T) {
 		{"stream edit orders --max-age 30d", "max_age from 7d to 30d", false}, // its undo would delete records
 		{"stream edit orders --partitions 2 --yes", "partitions from 1 to 2", false},
 		{"consumer seek billing first --yes", "reset the position of consumer billing to the first record", false},
-		{"consumer seek billing 1 --yes", "reset the position of consumer billing to offset 1", false},
+		{"consumer seek billing 1 --stream orders --partition 0 --yes", "reset the position of consumer billing to offset 1 in partition 0", false},
 		{"consumer rm billing --yes", "removed consumer billing", false},
 		{"stream purge orders --subject orders --yes", "erased data in stream orders", false},
 	} {
