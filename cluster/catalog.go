@@ -74,6 +74,8 @@ type CatalogConfig struct {
 	// Applied is called for each command that changes State, with its time and its user, if that is known. It runs on the state
 	// machine's goroutine and must not block. A start applies the latest commands again, and a snapshot skips some.
 	Applied func(before, after *State, at time.Time, user string)
+	// BeforeSnapshot is called on that goroutine before the state is saved. It may write to the disk.
+	BeforeSnapshot func()
 }
 
 // Catalog is this node's replica of the catalog. Its methods are safe for concurrent use.
@@ -127,7 +129,7 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	if cfg.Published != nil {
 		c.machine.published = cfg.Published
 	}
-	c.machine.applied = cfg.Applied
+	c.machine.applied, c.machine.beforeSnapshot = cfg.Applied, cfg.BeforeSnapshot
 	if cfg.Upgraded != nil {
 		c.machine.upgraded = cfg.Upgraded
 	}

@@ -172,17 +172,18 @@ type result struct {
 // When the Raft group restarts, for example to install a snapshot, Raft sets the machine back to a snapshot and applies the later
 // entries again. Readers do not see this: the published state only moves forward.
 type machine struct {
-	state         atomic.Pointer[State] // the published state
-	current       *State                // the state that Raft has built; older than state while Raft applies entries again
-	proposals     proposals
-	changed       func(*Stream, bool)
-	nodesChanged  func()
-	accessChanged func()
-	upgraded      func()
-	published     func()
-	applied       func(before, after *State, at time.Time, user string) // may be nil
-	fatal         func(error)
-	broken        error // why a command could not be applied; no later command is applied
+	state          atomic.Pointer[State] // the published state
+	current        *State                // the state that Raft has built; older than state while Raft applies entries again
+	proposals      proposals
+	changed        func(*Stream, bool)
+	nodesChanged   func()
+	accessChanged  func()
+	upgraded       func()
+	published      func()
+	applied        func(before, after *State, at time.Time, user string) // may be nil
+	beforeSnapshot func()                                                // may be nil
+	fatal          func(error)
+	broken         error // why a command could not be applied; no later command is applied
 }
 
 func newMachine(changed func(*Stream, bool), fatal func(error)) *machine {
@@ -373,6 +374,9 @@ func skip(s *State, cmd *command) *State {
 func (m *machine) Snapshot() ([]byte, error) {
 	if m.broken != nil {
 		return nil, m.broken
+	}
+	if m.beforeSnapshot != nil {
+		m.beforeSnapshot()
 	}
 	return json.Marshal(m.current)
 }

@@ -156,6 +156,8 @@ func (e *Event) About() string {
 		return "stream " + e.Name
 	case topic == OfConsumer:
 		return "consumer " + e.Name
+	case topic == OfQuota:
+		return "quota " + e.Name
 	case e.Node != 0:
 		return fmt.Sprint("node ", e.Node)
 	}

@@ -13,8 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -26,7 +24,6 @@ import (
 const (
 	watchEvery    = time.Second      // elections, links and settings are noticed, and new events sent
 	exchangeEvery = 30 * time.Second // without new events
-	saveEvery     = 5 * time.Second
 )
 
 // Recorder keeps the timeline of a node, which is Env.Timeline.
@@ -43,6 +40,10 @@ type Recorder struct {
 	settingsMu sync.Mutex // guards the fields below; held during a reload
 	run        timeline.Run
 	compared   *env.Config // whose settings are in run
+
+	fileMu  sync.Mutex // guards the fields below; held during a write, and taken before settingsMu
+	saved   timeline.Cursor
+	failing bool // the last write failed, and the log says so
 
 	mu      sync.Mutex // guards the fields below; never held for long
 	cursors map[raft.ServerID]cursors
@@ -67,51 +68,6 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas) 
 		return out, nil
 	})
 	return r
-}
-
-// Load reads the stored timeline, and notes the start of the node.
-func (r *Recorder) Load() {
-	content, err := r.disk.Data.ReadTimeline()
-	stored, corrupt := timeline.Decode(content)
-	if err != nil || corrupt > 0 {
-		r.Log.Warn("the stored timeline is incomplete; other nodes supply what they have", zap.Int("corrupt lines", corrupt), zap.Error(err))
-	}
-	r.Timeline.Add(stored.Events...)
-	started := timeline.Event{Kind: timeline.NodeStarted, Node: r.Identity.Node, Detail: "with version " + r.Built}
-	if before := stored.Run.Version; before != "" && before != r.Built {
-		started.Detail, started.Changes = "with another version", []timeline.Change{{Field: "version", Before: before, After: r.Built}}
-	}
-	if last := r.disk.Restarts.Last; len(last) > 0 && last[0].Crashed {
-		started.Detail += ", after a crash, kill or power cut"
-	}
-	r.Timeline.Add(started)
-	r.settingsMu.Lock()
-	defer r.settingsMu.Unlock()
-	r.run = timeline.Run{Version: r.Built, Settings: stored.Run.Settings}
-	r.compareSettingsLocked("")
-}
-
-// Save stores the timeline whenever it has changed, and once more when the node stops.
-func (r *Recorder) Save() {
-	var saved timeline.Cursor
-	for runs, failed := true, false; runs; {
-		runs = r.Pause(saveEvery)
-		if fresh, _ := r.Timeline.Since(saved); len(fresh) == 0 {
-			continue
-		}
-		r.settingsMu.Lock()
-		file := timeline.File{Run: r.run}
-		r.settingsMu.Unlock()
-		var next timeline.Cursor
-		file.Events, next = r.Timeline.Since(timeline.Cursor{})
-		err := r.disk.Data.WriteTimeline(file.Encode())
-		if err == nil {
-			saved = next
-		} else if !failed {
-			r.Log.Warn("the timeline cannot be stored; the node keeps it in memory", zap.Error(err))
-		}
-		failed = err != nil
-	}
 }
 
 // Spread keeps the books of the other nodes and this one the same, until the node stops.

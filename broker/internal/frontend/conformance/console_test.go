@@ -28,7 +28,7 @@ var consoleDoor = &adapter[*browser]{
 		lacks: map[operation]string{put: notInConsole, restore: notInConsole, deleteStream: notInConsole, purge: notInConsole, erase: notInConsole,
 			removeConsumer: notInConsole, consume: "the console is no member of a consumer"},
 		beside: map[string]string{
-			"they describe, and return no record":             "Session Pulses Examine GetCluster ListMoves ListStreams GetStream StreamForm ListConsumers GetConsumer",
+			"they describe, and return no record":             "Session Pulses Examine ListEvents GetCluster ListMoves ListStreams GetStream StreamForm ListConsumers GetConsumer",
 			"they return figures, and no record":              "PastPulses StreamPast ConsumerPast GetClusterForecast GetAutopilot",
 			"they concern clients":                            "ListClients GetClient Disconnect",
 			"they are a Search that selects other records":    "ListKeys ListDeadLetters",
