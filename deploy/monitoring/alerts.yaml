@@ -141,7 +141,7 @@ groups:
           cluster:tidewire_findings:max{
             kind!~"no-quorum|streams-stopped|streams-electing|node-down|node-cut-off|node-behind|clock-distrusted|clocks-differ|certificate-expires",
             kind!~"disk-full|disk-filling|disk-hangs|disk-slow|records-damaged",
-            kind!~"stream-slow|node-overloaded|consumer-lost|consumer-losing|consumer-behind|consumer-absent|consumer-stuck|consumer-full",
+            kind!~"stream-slow|stream-flood|node-overloaded|consumer-lost|consumer-losing|consumer-behind|consumer-absent|consumer-stuck|consumer-full",
             kind!~"client-refused|clients-lost|topic-missing|memory-exhausted|node-restarting|node-flapping|consumer-dead-letters|consumer-failing|consumer-rebalancing",
             kind!~"consumer-dropping|mirror-stopped|mirror-behind",
           }
@@ -273,6 +273,15 @@ groups:
           summary: "publishers to {{ $labels.about }} of {{ $labels.job }} wait long for their acknowledgements"
           description: "`tidewire why {{ $labels.about }}` names the cause, and how to fix it."
           runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewireslowacks
+      # The finding is a warning only after two hours.
+      - alert: TidewireStreamFlood
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="stream-flood"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.about }} of {{ $labels.job }} has had far more traffic than usual for two hours"
+          description: "`tidewire why {{ $labels.about }}` has the rates, and the clients that send most."
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewirestreamflood
       # The nodes have a finding only for the memory for publishes.
       - alert: TidewireMemoryBudgetFull
         expr: |-

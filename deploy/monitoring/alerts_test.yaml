@@ -24,6 +24,7 @@ tests:
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="disk-slow", about="node 1"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="records-damaged", about="stream orders"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="stream-slow", about="stream orders"}', values: '1x120'}
+      - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="stream-flood", about="stream clicks"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="node-overloaded", about="node 1"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="problem", kind="consumer-lost", about="consumer a"}', values: '1x120'}
       - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="consumer-losing", about="consumer b"}', values: '1x120'}
@@ -68,6 +69,7 @@ tests:
           - {labels: '{alertname="TidewireSlowFsync", severity="warning", about="node 1"}', value: 1}
           - {labels: '{alertname="TidewireDamage", severity="critical", about="stream orders"}', value: 1}
           - {labels: '{alertname="TidewireSlowAcks", severity="warning", about="stream orders"}', value: 1}
+          - {labels: '{alertname="TidewireStreamFlood", severity="warning", about="stream clicks"}', value: 1}
           - {labels: '{alertname="TidewireMemoryBudgetFull", severity="warning", about="node 1"}', value: 1}
           - {labels: '{alertname="TidewireConsumerLosesRecords", severity="critical", about="consumer a"}', value: 1}
           - {labels: '{alertname="TidewireConsumerWillLoseRecords", severity="warning", about="consumer b"}', value: 1}

@@ -26,6 +26,7 @@ type Traffic struct {
 
 	Silent bool      `json:"silent,omitempty"`
 	Flood  bool      `json:"flood,omitempty"`
+	Long   bool      `json:"long,omitempty"` // the flood has lasted long enough for a warning; 0.2.0 does not say
 	Since  time.Time `json:"since,omitzero"` // of the silence or the flood
 }
 
@@ -72,12 +73,12 @@ func (s *Snapshot) Interrupted(st *Stream) bool {
 // trafficOf combines the reports of the nodes. Its rates are those of the whole stream.
 //
 // One node cannot decide: its replica may lag or catch up, and it may lack partitions. So a silence needs quiet on
-// all replicas. A flood needs most replicas of one partition, and a total above the usual range.
+// all replicas. A flood needs most replicas of one partition, and a total above the usual range. So does a long one.
 func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 	var learned, rate, busiest float64
 	var silent, flood []time.Time
 	for _, g := range st.Groups {
-		votes := 0
+		var voters, floods, long int
 		for _, r := range g.Replicas {
 			n := s.Node(r.Node)
 			if n == nil || r.Joining {
@@ -87,18 +88,19 @@ func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 			if busiest = max(busiest, t.Rate); !t.Learned {
 				continue
 			}
-			learned, rate = learned+1, rate+t.Rate
+			learned, voters, rate = learned+1, voters+1, rate+t.Rate
 			sum.Low, sum.High, sum.Quiet = sum.Low+t.Low, sum.High+t.High, max(sum.Quiet, t.Quiet)
 			if t.Silent {
 				silent = append(silent, t.Since)
 			}
 			if t.Flood {
-				votes, flood = votes+1, append(flood, t.Since)
-			} else {
-				votes--
+				floods, flood = floods+1, append(flood, t.Since)
+			}
+			if t.Long {
+				long++
 			}
 		}
-		sum.Flood = sum.Flood || votes > 0
+		sum.Flood, sum.Long = sum.Flood || 2*floods > voters, sum.Long || 2*long > voters
 	}
 	partitions := float64(len(st.Groups))
 	scale := partitions / max(learned, 1)
@@ -113,8 +115,8 @@ func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 	return sum
 }
 
-// examineTraffic finds a stream that has gone silent, or gets a flood. Both are notes: a warning may have at most one
-// false alarm in a month (docs/guides/unusual-traffic.md).
+// examineTraffic finds a stream that has gone silent, or gets a flood. Only a long flood is a warning: that may have at
+// most one false alarm in a month (docs/benchmarks.md).
 func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
 	t := s.trafficOf(st)
 	if !t.Silent && !t.Flood || st.Sealed || s.Interrupted(st) {
@@ -132,6 +134,9 @@ func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
 		return
 	}
 	f := found.add(levelNote, "stream-flood", st.About(), "Stream %s has had far more traffic than usual %s.", st.Name, since).because("%s", rates)
+	if t.Long {
+		f.Level = levelWarning
+	}
 	s.nameFlooding(f, s.publishersOf(st), t.Since)
 	f.do("If that is not intended, stop or fix the publisher. To see the busiest clients:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes").
 		do("See whether the disks have room for it:", "forecast")

@@ -137,5 +137,5 @@ func (h *history) trafficOf(s *streamHere, now time.Time) (diagnose.Traffic, boo
 		}
 	}
 	return diagnose.Traffic{Rate: r.Rate / s.arrived, Learned: r.Learned, Low: r.Low / s.arrived, High: r.High / s.arrived,
-		Quiet: r.Quiet / s.arrived, Silent: r.Silent, Flood: r.Flood, Since: r.Since}, true
+		Quiet: r.Quiet / s.arrived, Silent: r.Silent, Flood: r.Flood, Long: r.Long, Since: r.Since}, true
 }

@@ -54,7 +54,7 @@ func plantRates(t *testing.T, n *node.Node, store string, end time.Time, rates m
 func unusualIn(r *diagnose.Report) (text string) {
 	for _, f := range r.Findings {
 		if f.Kind == "stream-silent" || f.Kind == "stream-flood" {
-			text += f.Kind + " " + f.About + ": " + f.Why + "\n"
+			text += f.Level + " " + f.Kind + " " + f.About + ": " + f.Why + "\n"
 		}
 	}
 	return text
@@ -104,9 +104,9 @@ func TestUnusualTrafficOnThreeNodes(t *testing.T) {
 			return strings.Count(text, "\n") == 2 && !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(text, p) })
 		})
 	}
-	const silent = "stream-silent stream orders: It stores 0 B/s. Its usual range at this hour is 800 B/s to 800 B/s."
+	const silent = "note stream-silent stream orders: It stores 0 B/s. Its usual range at this hour is 800 B/s to 800 B/s."
 	for _, n := range nodes {
-		await(n, silent, "stream-flood stream clicks: It stores 9")
+		await(n, silent, "warning stream-flood stream clicks: It stores 9")
 	}
 
 	other := nodes[without(clicks)-1]

@@ -25,10 +25,10 @@ const (
 	eventEvery = 17*hourSteps + 1 // so that events begin at all times of day
 )
 
-// realSeries returns half of the series.
-func realSeries(t *testing.T, half int) (all []*trace) {
+// realSeries returns every nth series, beginning with the one at the index from.
+func realSeries(t *testing.T, from, nth int) (all []*trace) {
 	names := testenv.SeriesFiles(t)
-	for i := half; i < len(names); i += 2 {
+	for i := from; i < len(names); i += nth {
 		text, err := os.ReadFile(names[i])
 		if err != nil {
 			t.Fatal(err)
@@ -155,8 +155,11 @@ func measure(series []*trace, events []event, alarm detector) (s score) {
 
 // TestTune prints for each detector the parameters with the least cost at up to 0.5 false alarms a month. If there are
 // none, it prints those with the fewest false alarms.
+//
+// It also prints how each duration does for the warning. That gets the shortest with at most 0.25 false alarms a month,
+// which leaves a factor of four for other series.
 func TestTune(t *testing.T) {
-	series := realSeries(t, tuning)
+	series := realSeries(t, tuning, 2)
 	type key struct {
 		base  *trace
 		slots int
@@ -170,7 +173,11 @@ func TestTune(t *testing.T) {
 				l = s.levels()
 				cache[k] = l
 			}
-			return flood && s.flood(by, l) > 0 || !flood && s.silence(by, l.quiet) > 0
+			if !flood {
+				return s.silence(by, l.quiet) > 0
+			}
+			_, long := s.flood(by, l) // without longSteps, every flood is long
+			return long
 		}
 	}
 	for _, flood := range []bool{false, true} {
@@ -197,7 +204,7 @@ func TestTune(t *testing.T) {
 			for _, factor := range []float64{1.5, 2, 3, 4} {
 				rules := []rule{{silentSteps: steps, pauses: factor}}
 				if flood {
-					rules = []rule{{0, 0, 12, 2, steps, factor}, {0, 0, 18, 2, steps, factor}, {0, 0, 12, 3, steps, factor}}
+					rules = []rule{{0, 0, 12, 2, steps, factor, 0}, {0, 0, 18, 2, steps, factor, 0}, {0, 0, 12, 3, steps, factor, 0}}
 				}
 				for _, by := range rules {
 					try("learned", learned(flood, by), by)
@@ -208,27 +215,50 @@ func TestTune(t *testing.T) {
 			t.Logf("flood %t, %s: %s", flood, name, result)
 		}
 	}
+	floods, by := addEvents(series, true), tuned
+	for by.longSteps = 12; by.longSteps <= 30; by.longSteps += 6 {
+		t.Logf("warning after %d steps: %v", by.longSteps, measure(series, floods, learned(true, by)))
+	}
 }
 
-// TestHeldOut measures the figures in docs/benchmarks.md, with the parameters from TestTune.
-func TestHeldOut(t *testing.T) {
-	series := realSeries(t, heldOut)
-	for _, c := range []struct {
-		flood            bool
-		detected, alarms float64
-		fixed, yesterday detector
-	}{
-		{false, .89, 29, threshold(false, false, true, .25, 3), threshold(false, true, true, 1e-6, 18)},
-		{true, .75, 14, threshold(true, false, true, 1.25, 9), threshold(true, true, true, 4, 18)},
-	} {
-		events := addEvents(series, c.flood)
-		got := measure(series, events, func(tr, _ *trace, n int) bool {
+// compare prints how each finding and the simple detectors do, with the parameters from TestTune.
+func compare(t *testing.T, series []*trace) (silence, note, warning score) {
+	found := func(is func(Result) bool) detector {
+		return func(tr, _ *trace, n int) bool {
 			r, _ := tr.after(n).Detect()
-			return c.flood && r.Flood || !c.flood && r.Silent
-		})
-		t.Logf("flood %t\nlearned: %v\nfixed: %v\nyesterday: %v", c.flood, got, measure(series, events, c.fixed), measure(series, events, c.yesterday))
-		if got.detected < c.detected || got.alarms > c.alarms {
-			t.Error("worse than the guide says")
+			return is(r)
 		}
+	}
+	try := func(name string, events []event, d detector) score {
+		s := measure(series, events, d)
+		t.Logf("%s: %v", name, s)
+		return s
+	}
+	silences, floods := addEvents(series, false), addEvents(series, true)
+	silence = try("silence", silences, found(func(r Result) bool { return r.Silent }))
+	try("silence, fixed", silences, threshold(false, false, true, .25, 3))
+	try("silence, yesterday", silences, threshold(false, true, true, 1e-6, 18))
+	note = try("flood, note", floods, found(func(r Result) bool { return r.Flood }))
+	warning = try("flood, warning", floods, found(func(r Result) bool { return r.Long }))
+	try("flood, fixed", floods, threshold(true, false, true, 1.25, 9))
+	try("flood, yesterday", floods, threshold(true, true, true, 4, 18))
+	return silence, note, warning
+}
+
+// TestHeldOut measures the figures in docs/benchmarks.md.
+func TestHeldOut(t *testing.T) {
+	silence, note, warning := compare(t, realSeries(t, heldOut, 2))
+	if silence.detected < .89 || silence.alarms > 29 || note.detected < .75 || note.alarms > 14 {
+		t.Error("the notes are worse than the benchmarks say")
+	}
+	if warning.detected < .7 || warning.alarms > warning.months {
+		t.Error("the warning is worse than the benchmarks say")
+	}
+}
+
+// TestOtherSeries measures on all files of a directory, for series that have had no part in the tuning.
+func TestOtherSeries(t *testing.T) {
+	if _, _, warning := compare(t, realSeries(t, 0, 1)); warning.detected == 0 || warning.alarms > warning.months {
+		t.Error("the warning finds nothing, or has more than one false alarm a stream and month")
 	}
 }

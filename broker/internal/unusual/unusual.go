@@ -35,9 +35,10 @@ type rule struct {
 	factor      float64 // a flood exceeds the usual range by this factor
 	fastSteps   int     // the shortest flood that also exceeds the month's peak
 	fastFactor  float64 // by this factor
+	longSteps   int     // the shortest flood that gets a warning
 }
 
-var tuned = rule{silentSteps: 2, pauses: 2, floodSteps: 18, factor: 2, fastSteps: 4, fastFactor: 1.5}
+var tuned = rule{silentSteps: 2, pauses: 2, floodSteps: 18, factor: 2, fastSteps: 4, fastFactor: 1.5, longSteps: 24}
 
 // Series is the history of a stream in bytes a second. Unknown rates are NaN.
 type Series struct {
@@ -54,6 +55,7 @@ type Result struct {
 	Quiet     float64 // the highest rate that counts as silence
 
 	Silent, Flood bool
+	Long          bool      // the flood has lasted long enough for a warning
 	Since         time.Time // of the silence or the flood
 }
 
@@ -68,8 +70,9 @@ func (s *Series) Detect() (r Result, known bool) {
 		return r, true
 	}
 	l := s.levels()
-	silence, flood := s.silence(tuned, l.quiet), s.flood(tuned, l)
-	r.Quiet, r.Silent, r.Flood = l.quiet, silence > 0, flood > 0
+	silence := s.silence(tuned, l.quiet)
+	flood, long := s.flood(tuned, l)
+	r.Quiet, r.Silent, r.Flood, r.Long = l.quiet, silence > 0, flood > 0, long
 	if first := max(silence, flood); first > 0 {
 		r.Since = s.Now.Truncate(forecast.Step).Add(-time.Duration(first) * forecast.Step)
 		if low, high, ok := s.usual(s.slot(latest), s.slot(first)); ok {
@@ -204,8 +207,8 @@ func longestPause(rates []float64, quiet float64, limit int) (longest int) {
 	return longest
 }
 
-// flood returns the first step of a flood, or 0.
-func (s *Series) flood(by rule, l levels) (first int) {
+// flood returns the first step of a flood, or 0, and whether it has lasted long enough for a warning.
+func (s *Series) flood(by rule, l levels) (first int, long bool) {
 	known, extreme := 0, 0
 	for step := 1; step <= week*stepsInSlot; step++ {
 		v := s.rate(step)
@@ -226,9 +229,9 @@ func (s *Series) flood(by rule, l levels) (first int) {
 	// After an outage, clients send their backlog. They may need a step to reconnect.
 	backlog := int(float64(max(s.gap(first+1), s.gap(first+2))) / (by.factor - 1))
 	if known < by.floodSteps+backlog && extreme < by.fastSteps+backlog {
-		return 0
+		return 0, false
 	}
-	return first
+	return first, known >= by.longSteps+backlog
 }
 
 // quantile sorts the values and returns the one nearest to a quantile; 0 if there are none.

@@ -83,6 +83,8 @@ func TestDetect(t *testing.T) {
 	}
 	silent := Result{Silent: true, Low: 6000, High: 6000, Since: timeOf(start)}
 	flood := Result{Flood: true, Rate: 60000, Low: 6000, High: 6000, Since: timeOf(start)}
+	long := flood
+	long.Long = true
 	unknown := math.NaN()
 	for _, c := range []struct {
 		name string
@@ -102,7 +104,14 @@ func TestDetect(t *testing.T) {
 		{"an outage", always, []part{{50, unknown}, {1, 0}}, Result{}},
 		{"a burst", always, []part{{tuned.fastSteps - 1, 60000}}, Result{}},
 		{"a flood", always, []part{{tuned.fastSteps, 60000}}, flood},
-		{"for a day", always, []part{{daySteps, 60000}}, flood},
+		{"not long yet", always, []part{{tuned.longSteps - 1, 60000}}, flood},
+		{"a long flood", always, []part{{tuned.longSteps, 60000}}, long},
+		{"for a day", always, []part{{daySteps, 60000}}, long},
+		{"a restart does not count", always, []part{{12, 60000}, {2, unknown}, {tuned.longSteps - 13, 60000}}, flood},
+		{"nor does it end the warning", always, []part{{tuned.longSteps, 60000}, {2, unknown}, {1, 60000}}, long},
+		{"a long flood has ended", always, []part{{tuned.longSteps, 60000}, {1, 6000}}, Result{}},
+		{"a long backlog is no warning", always, []part{{12, unknown}, {tuned.longSteps + 11, 60000}},
+			Result{Flood: true, Rate: 60000, Low: 6000, High: 6000, Since: timeOf(start + 12)}},
 		{"a backlog", always, []part{{108, unknown}, {12, 60000}}, Result{}},
 		{"a few records in an idle stream", every(2 * start), []part{{50, 100}}, Result{}},
 	} {
