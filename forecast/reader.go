@@ -21,27 +21,95 @@ type Reader struct {
 // Outcome says when a reader has caught up, and when it begins to lose records to retention. Either may be Never.
 type Outcome struct{ CaughtUp, Loses time.Duration }
 
-// Outcome simulates the reader, minute by minute. If more comes than expected, with the probability 1-q, it takes longer. 0.5 is the expected course.
+// Outcome is Simulate for one reader. A reader that loses records does not count as caught up.
 func (r *Reader) Outcome(q float64) Outcome {
-	const step = time.Minute
-	scale := cmp.Or(r.Scale, 1)
-	rates := slices.Clone(r.Past) // of all half hours that a record may have come in
-	now := float64(len(rates))
-	oldest := now - float64(r.OldestAge)/float64(Slot) // when the first record came that is left, as an index into rates
-	for t, left := time.Duration(0), r.Left; t < Ahead*Slot; t += step {
-		if t%Slot == 0 {
-			rates = append(rates, max(0, r.In.in(int(t/Slot), q)))
+	caughtUp, loses := Simulate([]Reader{*r}, q)
+	if loses[0] != Never {
+		caughtUp = Never
+	}
+	return Outcome{caughtUp, loses[0]}
+}
+
+// Simulate says when a worker has caught up in all its partitions, and when each begins to lose records. Any of these may be
+// Never. The speed that a partition does not need goes to the others, in proportion to their lag.
+//
+// The traffic is higher than simulated with the probability 1-q, so 0.5 is the expected course.
+func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []time.Duration) {
+	all, loses := make([]reading, len(partitions)), slices.Repeat([]time.Duration{Never}, len(partitions))
+	for i := range partitions {
+		all[i] = startReading(&partitions[i])
+	}
+	for t, step := time.Duration(0), time.Minute; t < Ahead*Slot; t += step {
+		if t >= 2*Slot {
+			step = Slot
 		}
-		before := left
-		if left += (rates[len(rates)-1]*scale - r.Speed) * step.Seconds(); left <= 0 {
-			return Outcome{t + time.Duration(before/max(before-left, 1e-9)*float64(step)), Never}
+		var before, lag, spare float64
+		for i := range all {
+			r := &all[i]
+			if t%Slot == 0 {
+				r.rates = append(r.rates, max(0, r.In.in(int(t/Slot), q)))
+			}
+			left := r.leftAfter(step)
+			before, lag, spare = before+r.left, lag+max(left, 0), spare+max(-left, 0)
 		}
-		oldest = passed(rates, oldest, r.Speed*step.Seconds(), scale*Slot.Seconds())
-		if age := t + step + time.Duration((now-oldest)*float64(Slot)); r.MaxLeft > 0 && left >= r.MaxLeft || r.MaxAge > 0 && age >= r.MaxAge {
-			return Outcome{Never, t}
+		if spare >= lag {
+			return t + time.Duration(before/max(before+spare-lag, 1e-9)*float64(step)), loses
+		}
+		for i := range all {
+			r := &all[i]
+			was := r.nearness(t)
+			r.advance(t, step, max(r.leftAfter(step), 0)*(1-spare/lag))
+			if is := r.nearness(t + step); is >= 1 && loses[i] == Never {
+				loses[i] = t + time.Duration(max(1-was, 0)/max(is-was, 1e-9)*float64(step))
+			}
 		}
 	}
-	return Outcome{Never, Never}
+	return Never, loses
+}
+
+// reading is a reader in a simulation.
+type reading struct {
+	*Reader
+	scale, left float64
+	rates       []float64 // of all half hours in which a record may have arrived
+	oldest      float64   // when the first record that is left arrived, as an index into rates
+}
+
+func startReading(r *Reader) reading {
+	s := reading{Reader: r, scale: cmp.Or(r.Scale, 1), left: r.Left, rates: slices.Clone(r.Past)}
+	s.oldest = s.index(-r.OldestAge)
+	return s
+}
+
+// index returns a time from now as an index into rates.
+func (r *reading) index(t time.Duration) float64 {
+	return float64(len(r.Past)) + float64(t)/float64(Slot)
+}
+
+// leftAfter returns the lag after a step at the reader's own speed. It is negative if the reader has speed to spare.
+func (r *reading) leftAfter(step time.Duration) float64 {
+	return r.left + (r.rates[len(r.rates)-1]*r.scale-r.Speed)*step.Seconds()
+}
+
+// advance ends the step that begins at t with a lag.
+func (r *reading) advance(t, step time.Duration, left float64) {
+	if left == 0 {
+		r.oldest = r.index(t + step)
+	} else {
+		r.oldest = passed(r.rates, r.oldest, r.Speed*step.Seconds()+(r.leftAfter(step)-left), r.scale*Slot.Seconds())
+	}
+	r.left = left
+}
+
+// nearness says how near the reader is to a limit of retention at t. It loses records from 1 on.
+func (r *reading) nearness(t time.Duration) (part float64) {
+	if r.MaxLeft > 0 {
+		part = r.left / r.MaxLeft
+	}
+	if r.MaxAge > 0 {
+		part = max(part, (r.index(t)-r.oldest)*float64(Slot)/float64(r.MaxAge))
+	}
+	return part
 }
 
 // Range returns when the reader begins to lose records in a fast and in a slow course. It is between them with a probability of 80%.

@@ -155,7 +155,7 @@ var (
 
 	forecastFull  = define("tidewire_forecast_disk_full_seconds", gauge, "seconds", "In how many seconds the disk may be full, at the level that warnings use: 30% of the possible courses are faster. +Inf: not within a week. Missing while the node has no learned forecast that is good enough.")
 	forecastLeft  = define("tidewire_forecast_disk_left_seconds", gauge, "seconds", "In how many seconds the disk is expected to be full, as `tidewire forecast` shows it. +Inf: not within a week. A burst lowers it, so alert on the finding disk-filling.")
-	forecastLoss  = define("tidewire_forecast_consumer_loss_seconds", gauge, "seconds", "In how many seconds retention begins to delete records that a consumer has not processed, at its current speed. +Inf: not within a week. Only consumers that lag by more than a minute have this metric.", "stream", "consumer")
+	forecastLoss  = define("tidewire_forecast_consumer_loss_seconds", gauge, "seconds", "In how many seconds retention begins to delete records that a consumer has not processed, at its current speed. +Inf: not within a week. Only consumers that lag by more than a minute have this metric, and for a loss by half an hour. One node exports it for all partitions of the stream.", "stream", "consumer")
 	forecastPeak  = define("tidewire_forecast_peak_bytes", gauge, "bytes", "Bytes a second that the node will store in the busiest half hour of the next day.")
 	forecastError = define("tidewire_forecast_error_ratio", gauge, "ratio", "Mean error of the forecasts of the last two weeks, as a part of the mean rate.")
 

@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -29,13 +28,12 @@ func (st *Stream) hotShare(partition uint32) float64 {
 
 // explainBehind adds a consumer that works, but has old records left.
 func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding {
-	arriving := s.arriving(c)
 	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s lags by %s.", c.Name, prose.Roughly(s.Lag(c))).
-		because("It has %s. It processes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(arriving))
-	if gain := c.Speed - arriving; gain > 0 && float64(c.Lag.Records)/gain < fullLater.Seconds() {
-		f.because("At these rates it catches up in %s.", prose.Roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
-	} else {
-		f.because("At these rates it does not catch up.")
+		because("It has %s. It processes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(s.arriving(c)))
+	if ahead := s.Forecasts.Of(c.Name, c.Streams...); ahead.GetCaughtUpTime() != nil {
+		f.because("By the forecast it catches up in %s.", prose.Roughly(max(ahead.CaughtUpTime.AsTime().Sub(s.Now), 0)))
+	} else if ahead != nil {
+		f.because("By the forecast it does not catch up within a week.")
 	}
 	var worst *adminv1.ConsumerPartition
 	for _, p := range c.PartitionStates {

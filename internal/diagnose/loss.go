@@ -129,27 +129,17 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		if p == nil || l == "" {
 			continue
 		}
-		var at *time.Time
-		for _, n := range s.Nodes {
-			for _, f := range n.Activity.GetConsumerForecasts() {
-				if f.Consumer == c.Name && f.Stream == st.Name && f.LosesTime != nil && (at == nil || f.LosesTime.AsTime().Before(*at)) {
-					at = prose.TimeOf(f.LosesTime.AsTime())
-				}
-			}
-		}
 		near := part >= nearLimit && (l == ageLimit || len(c.Members) == 0 && !p.Rejoining || s.Lag(c) >= burstAge || p.Delayed > 0)
-		when := ""
-		switch {
+		ahead, when := s.Forecasts.Of(c.Name, st.Name), "soon"
+		switch expected := ahead.GetLosesTime(); {
+		case !near && (expected == nil || !ahead.Warns):
+			continue
 		case near && part >= 1:
 			when = "at any moment"
-		case near && l == ageLimit:
-			when = "in " + prose.Roughly(st.Retention.MaxAge.AsDuration()-s.storedFor(p))
-		case near:
-			when = "soon"
-		case at != nil:
-			when = prose.When(at, s.Now)
-		default:
-			continue
+		case expected != nil:
+			when = "in " + prose.Roughly(max(expected.AsTime().Sub(s.Now), 0))
+		case ahead != nil:
+			when = "if it falls further behind"
 		}
 		f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when).
 			because("The stream %s, whether consumers have processed the records or not.", st.keeps())

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/catchup"
 	"github.com/tidewire/tidewire/internal/health"
 	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -24,6 +25,7 @@ type Snapshot struct {
 	Hidden    []*Stream // the user may not see them; only CanStop takes them into account
 	Deleted   []*adminv1.Stream
 	Consumers []*adminv1.Consumer
+	Forecasts catchup.Forecasts // of the consumers
 	Named     map[string]*Stream
 	Autopilot *adminv1.GetAutopilotResponse // may be nil
 
@@ -60,7 +62,8 @@ type NodeFacts struct {
 
 	Joined time.Time // when it joined the cluster
 
-	DelaysMoves bool // replicas have to move, and its version is too old for that
+	DelaysMoves   bool // replicas have to move, and its version is too old for that
+	ForecastsLags bool // it can forecast whole consumers
 
 	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
 	Hears        []uint64 // those of which it has heard just now
@@ -224,6 +227,7 @@ type Survey struct {
 	Groups         map[string][]Group // by the name of the stream
 	Joined, Listed int
 	Seen           Seen
+	Forecasts      catchup.Forecasts
 	NoRecovery     bool // the data format that recoveries need is held back
 }
 

@@ -34,7 +34,7 @@ var rooms = map[string][]string{
 	"cluster":               {"internal/definitions", "raft", "storage", "proto/wire", "proto/creds", "auth"},
 	"consumers":             {"proto/wire"},
 	"forecast":              {},
-	"broker":                {"internal/definitions", "internal/errorinfo", "objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved", "internal/kafkatopic", "internal/natssize"},
+	"broker":                {"internal/definitions", "internal/errorinfo", "objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "client/go", "internal/diagnose", "internal/catchup", "internal/problem", "internal/importnames", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord", "internal/saved", "internal/kafkatopic", "internal/natssize"},
 	"client/go":             {"proto/wire", "proto/creds", "internal/bearer"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1", "internal/bearer"},
 	"client/go/admin":       {"internal/errorinfo", "client/go", "proto/wire", "proto/admin/v1", "proto/log/v1", "internal/streamsettings"},
@@ -53,6 +53,7 @@ var rooms = map[string][]string{
 	"internal/errorinfo":    {"proto/wire"},
 	"internal/keycopy":      {"proto/wire"},
 	"internal/natssize":     {"proto/wire"},
+	"internal/catchup":      {"proto/admin/v1"},
 	"internal/inflight":     {"proto/admin/v1"},
 	"internal/saved":        {"consumers", "proto/wire", "internal/importnames"},
 	"internal/yamlfile":     {},
@@ -62,7 +63,7 @@ var rooms = map[string][]string{
 	"internal/kafkarecord":  {"proto/wire"},
 	"internal/definitions":  {"proto/wire"},
 	"internal/kafkatopic":   {"proto/wire"},
-	"internal/diagnose":     {"internal/units", "cluster", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
+	"internal/diagnose":     {"internal/catchup", "internal/units", "cluster", "consumers", "proto/admin/v1", "proto/wire", "internal/problem", "internal/kafkatopic"},
 
 	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},
 }

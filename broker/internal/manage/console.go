@@ -67,6 +67,7 @@ type pulses struct {
 type pulseAnswer struct {
 	Pulse    console.Pulse `json:"pulse"`
 	Forecast []byte        `json:"forecast"` // adminv1.Forecast; empty: there is none yet
+	Whole    bool          `json:"whole"`    // its forecasts are of whole consumers; in 0.2.0 they are of the partitions that it leads
 }
 
 // pulseTime is how long a node waits for the pulses of the others.
@@ -98,6 +99,7 @@ func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, er
 	if a.Pulse, err = mg.measurePulse(); err != nil {
 		return a, err
 	}
+	a.Whole = true
 	a.Forecast, err = proto.Marshal(mg.latestForecast())
 	return a, err
 }
@@ -112,7 +114,9 @@ func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []conso
 		p := r.Reply.Pulse
 		if r.Err == nil && len(r.Reply.Forecast) > 0 {
 			p.Forecast = new(adminv1.Forecast)
-			r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast)
+			if r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast); !r.Reply.Whole {
+				p.Forecast.Consumers = nil
+			}
 		}
 		if r.Err != nil {
 			continue

@@ -27,9 +27,8 @@ const (
 )
 
 var (
-	ConsumerSeries = consumerSeries
-	StreamSeries   = streamSeries
-	LimitsOf       = limitsOf
+	StreamSeries = streamSeries
+	LimitsOf     = limitsOf
 )
 
 func (f *forecasts) Look(now time.Time)      { f.look(now) }

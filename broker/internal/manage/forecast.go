@@ -119,7 +119,7 @@ func (f *forecasts) outdated(now time.Time) bool {
 	return f.last.full || f.last.fills || changed > rateDrift*all || f.last.catalog != f.manager.Catalog.State()
 }
 
-// update makes the one forecast that the admin API, the console, the metrics and the judge get.
+// update makes the one forecast of the disk that the admin API, the console, the metrics and the judge get.
 func (f *forecasts) update(now time.Time) {
 	mg := f.manager
 	f.last = premises{time: now, catalog: mg.Catalog.State(), rates: make(map[uint64]float64), hasRate: f.hasRate()}
@@ -130,7 +130,7 @@ func (f *forecasts) update(now time.Time) {
 	f.learn(streams, now)
 	window, recent := f.window(), f.recentRates(streams, now)
 	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: f.pastRates(now)}
-	report := f.report(streams, window, now)
+	report := f.report(streams, now)
 	if f.last.full = report.Free < 0; window != nil && !window.troubled {
 		report.Proven = max(report.Proven, window.rate())
 	} else if window == nil && recent != nil && !mg.troubled() {
@@ -154,7 +154,6 @@ func (f *forecasts) update(now time.Time) {
 		if out.Disk.Warns, out.Disk.AlarmTime = warns(learned), nil; out.Disk.Warns {
 			out.Disk.AlarmTime = alarm
 		}
-		out.Consumers = chosen.Consumers()
 		describe(out.Stored, chosen.In, learned, now)
 	}
 	chosen.Warning = f.warning(chosen, streams)
@@ -218,9 +217,15 @@ func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time
 }
 
 // latestForecast is the forecast for the admin API; nil if there is none yet.
-func (mg *Manager) latestForecast() *adminv1.Forecast { return mg.lastForecast.Load() }
+func (mg *Manager) latestForecast() *adminv1.Forecast {
+	f, lags := mg.lastForecast.Load(), mg.lags.latest.Load()
+	if f == nil || lags == nil {
+		return f
+	}
+	return &adminv1.Forecast{Node: f.Node, Time: f.Time, Stored: f.Stored, Disk: f.Disk, Consumers: lags.forecasts}
+}
 
-// warnings returns the parts of the forecast that the judge and the metrics use. disk may be nil.
+// warnings returns the parts of the forecast that NodeActivity and the metrics have. disk may be nil.
 func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adminv1.ConsumerForecast) {
 	if !f.GetDisk().GetWarns() {
 		return nil, nil
@@ -230,7 +235,7 @@ func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adm
 
 // measureForecast adds the forecast to the metrics.
 func (mg *Manager) measureForecast(s *telemetry.State) {
-	f := mg.lastForecast.Load()
+	f := mg.latestForecast()
 	until := func(t *timestamppb.Timestamp) float64 {
 		if t == nil {
 			return math.Inf(1)
@@ -243,7 +248,7 @@ func (mg *Manager) measureForecast(s *telemetry.State) {
 	disk, consumers := warnings(f)
 	out := &telemetry.Forecast{DiskLeft: until(f.Disk.FullTime), Unlearned: disk == nil,
 		DiskFull: until(disk.GetAlarmTime()), Peak: slices.Max(f.Stored.Mean), Error: f.Stored.Error}
-	for _, c := range consumers {
+	for _, c := range consumers[:min(len(consumers), max(mg.Config().MetricStreams, 0))] {
 		out.Losses = append(out.Losses, telemetry.Loss{Stream: c.Stream, Consumer: c.Consumer, Until: until(c.LosesTime)})
 	}
 	s.Forecast = out

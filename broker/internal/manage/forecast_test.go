@@ -18,7 +18,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -96,12 +95,11 @@ func warned(t *testing.T, n *node.Node) *adminv1.NodeActivity {
 	return Examined(t, n).Nodes[0].Activity
 }
 
-// A new node forecasts its disk from the present rate. After five minutes, wherever they lie on the clock, it also forecasts
-// its consumers. The judge gets no learned forecast.
+// A new node forecasts its disk from the present rate. After five minutes, wherever they lie on the clock, it has stored a
+// step. The judge gets no learned forecast.
 func TestForecastAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	n, part := startOrders(t, wire.Retention{MaxAge: 24 * time.Hour})
-	PutConsumer(t, n, part.Stream().ID, "stopped", Positions("orders.>"))
 	for _, offset := range []time.Duration{0, 100 * time.Second, 290 * time.Second} {
 		began, rate := halfHour().Add(offset), fillingIn(n, 10*time.Hour)
 		f := drive(n, began)
@@ -114,15 +112,7 @@ func TestForecastAfterFiveMinutes(t *testing.T) {
 			!d.EarlyTime.AsTime().Before(d.FullTime.AsTime()) || d.AlarmTime != nil || len(got.Stored.Past) != 1 {
 			t.Errorf("after five minutes, from %v: %v", offset, got)
 		}
-		Eventually(t, "the forecast of the consumer", func() bool { // the node may count the backlogs itself meanwhile
-			n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "stopped", Records: 1000, Oldest: f.now.Add(7*time.Minute - 24*time.Hour).UnixMilli()}})
-			got = f.pass(1, part, rate)
-			return len(got.Consumers) == 1 && got.Consumers[0].LosesTime.AsTime().Sub(f.now) < time.Hour
-		})
-		if c := got.Consumers[0]; c.LosesTime.AsTime().Sub(f.now) != 5*time.Minute || c.Warns {
-			t.Errorf("the consumer loses records in its sixth minute: %v", got)
-		}
-		if a := warned(t, n); a.DiskForecast != nil || a.ConsumerForecasts != nil {
+		if a := warned(t, n); a.DiskForecast != nil {
 			t.Errorf("the judge gets %v", a)
 		}
 		if err := n.Disk.Data.Root.RemoveAll(manage.ForecastDir); err != nil {
@@ -193,32 +183,6 @@ func TestForecastWithoutFiles(t *testing.T) {
 	f := &forecaster{n, now, forecasts.Look}
 	if got := f.pass(5, new(replica.Partition), 0); !forecasts.Failed() || got.Disk == nil {
 		t.Errorf("failed: %v; %v", forecasts.Failed(), got)
-	}
-}
-
-// A consumer that has stopped loses records when they are older than the stream keeps them. One that is fast enough catches up.
-func TestForecastOfConsumers(t *testing.T) {
-	t.Parallel()
-	n, part := startOrders(t, wire.Retention{MaxAge: 24 * time.Hour})
-	id, now := part.Stream().ID, halfHour()
-	teach(t, n, "streams", now, map[string]float64{manage.StoredSeries: 1000, manage.StreamSeries(id): 1000}) // bytes, about 8 records
-	teach(t, n, "consumers", now, map[string]float64{manage.ConsumerSeries(id, "fast"): 100, manage.ConsumerSeries(id, "stopped"): 0})
-	f, old := n.Manager.OpenForecasts(now), now.Add(-10*time.Hour).UnixMilli()
-	Eventually(t, "the forecasts of the consumers", func() bool { // the node may count the backlogs itself meanwhile
-		n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "fast", Records: 360_000, Oldest: old}, {Stream: "orders", Consumer: "stopped", Records: 360_000, Oldest: old},
-			{Stream: "orders", Consumer: "keeps up", Records: 3, Oldest: now.UnixMilli()}})
-		f.Update(now)
-		return len(n.Manager.LatestForecast().Consumers) > 0
-	})
-	all := warned(t, n).ConsumerForecasts
-	if len(all) != 2 || all[0].LosesTime != nil || all[0].CaughtUpTime == nil || all[1].CaughtUpTime != nil || all[1].LosesTime == nil {
-		t.Fatalf("%v", all)
-	}
-	if hours := all[0].CaughtUpTime.AsTime().Sub(now).Hours(); hours < 1 || hours > 1.5 {
-		t.Errorf("it catches up in %v hours", hours)
-	}
-	if hours := all[1].LosesTime.AsTime().Sub(now).Hours(); !within(hours, 14, .01) {
-		t.Errorf("it loses records in %v hours", hours)
 	}
 }
 

@@ -24,11 +24,15 @@ import (
 type outlookAnswer struct {
 	Forecast []byte          `json:"forecast"` // adminv1.Forecast; empty: there is none yet
 	Report   *outlook.Report `json:"report"`
+	Lags     *outlook.Lags   `json:"lags,omitempty"`
 }
 
 // answerOutlook answers AskOutlook.
 func (mg *Manager) answerOutlook(context.Context, peer.Nothing) (a outlookAnswer, err error) {
-	if f := mg.latestForecast(); f != nil {
+	if l := mg.lags.latest.Load(); l != nil {
+		a.Lags = l.lags
+	}
+	if f := mg.lastForecast.Load(); f != nil {
 		a.Report = mg.reported.Load()
 		a.Forecast, err = proto.Marshal(f)
 	}
@@ -69,7 +73,7 @@ func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
 
 // outlookNode is what a node has answered, or why it is unknown.
 func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
-	n := outlook.Node{ID: id, Forecast: new(adminv1.Forecast)}
+	n := outlook.Node{ID: id, Forecast: new(adminv1.Forecast), Lags: a.Lags}
 	reason := outlook.JustStarted
 	switch {
 	case errors.Is(err, raft.ErrRefused):

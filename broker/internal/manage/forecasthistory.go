@@ -2,7 +2,6 @@ package manage
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"os"
 	"slices"
@@ -17,8 +16,7 @@ import (
 const (
 	forecastDir = "forecast"
 
-	// forecastSeries is how many streams, and how many consumers, have a history. Each series takes up to 13 KB of memory and about as much
-	// on disk. A stream has two.
+	// forecastSeries is how many streams have a history. Each has two series, of up to 13 KB in memory and about as much on disk.
 	forecastSeries = 512
 
 	storedSeries   = "disk"     // all that the node stores
@@ -29,26 +27,21 @@ const (
 type history struct {
 	stored   *forecast.Store // bytes a second that each stream stores here
 	replicas *forecast.Store // how many replicas of each stream have stored them
-	finishes *forecast.Store // records a second that each consumer finishes in the partitions that this node leads
 	outages  *forecast.Store // 1 in the steps in which a stream could not take publishes
 }
 
 func streamSeries(id uint64) string { return "stream/" + strconv.FormatUint(id, 10) }
 
-func consumerSeries(stream uint64, name string) string {
-	return fmt.Sprintf("%d/%s", stream, name)
-}
-
 // streamOf returns the number of the stream to which a series belongs; 0 if it belongs to none.
 func streamOf(series string) uint64 {
-	number, _, _ := strings.Cut(strings.TrimPrefix(series, "stream/"), "/")
-	id, _ := strconv.ParseUint(number, 10, 64)
+	id, _ := strconv.ParseUint(strings.TrimPrefix(series, "stream/"), 10, 64)
 	return id
 }
 
 // open reads the stores. They can be used in spite of an error.
 func (h *history) open(root *os.Root, now time.Time) (all error) {
-	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "consumers": &h.finishes, "outages": &h.outages} {
+	all = root.RemoveAll(forecastDir + "/consumers") // 0.2.0 keeps the speeds of consumers there
+	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "outages": &h.outages} {
 		var err error
 		*s, err = forecast.Open(root, forecastDir+"/"+name, forecastSeries, now)
 		all = errors.Join(all, err)
@@ -58,7 +51,7 @@ func (h *history) open(root *os.Root, now time.Time) (all error) {
 
 // keep stores the rates of the step that has just ended, and forgets the streams that were purged.
 func (h *history) keep(t *tally, state *cluster.State, now time.Time) error {
-	stored, replicas, finishes := map[string]float64{storedSeries: 0}, make(map[string]float64), make(map[string]float64)
+	stored, replicas := map[string]float64{storedSeries: 0}, make(map[string]float64)
 	for id, c := range t.streams {
 		stored[streamSeries(id)] = c.amount / t.seconds
 		stored[storedSeries] += c.amount / t.seconds
@@ -66,10 +59,7 @@ func (h *history) keep(t *tally, state *cluster.State, now time.Time) error {
 	if t.troubled {
 		stored[troubledSeries] = stored[storedSeries]
 	}
-	for name, c := range t.consumers {
-		finishes[name] = c.amount / c.seconds
-	}
-	err := errors.Join(h.stored.Add(now, stored), h.finishes.Add(now, finishes))
+	err := h.stored.Add(now, stored)
 	names := h.stored.Names()
 	for _, name := range names {
 		if c, here := t.streams[streamOf(name)]; here {
@@ -82,7 +72,7 @@ func (h *history) keep(t *tally, state *cluster.State, now time.Time) error {
 		}
 	}
 	err = errors.Join(err, h.replicas.Add(now, replicas))
-	for _, s := range []*forecast.Store{h.stored, h.replicas, h.finishes} {
+	for _, s := range []*forecast.Store{h.stored, h.replicas} {
 		for _, name := range s.Names() {
 			if id := streamOf(name); id != 0 && state.Streams[id] == nil {
 				s.Remove(name)

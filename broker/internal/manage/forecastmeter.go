@@ -6,14 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/outlook"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/forecast"
 )
 
 const (
-	// windowMinutes is the time over which the node measures the speeds of consumers, and the rate that it has proven.
+	// windowMinutes is the time over which the node measures the rate that it has proven.
 	windowMinutes = int(forecast.Step / time.Minute)
 	// firstRate is how long the node must have counted for a present rate.
 	firstRate = 15 * time.Second
@@ -28,7 +27,6 @@ const (
 type meter struct {
 	began, looked time.Time
 	written       map[*replica.Partition]int64 // Partition.Written at the last look, of the replicas that had arrived
-	finished      map[finisher]uint64
 
 	step, minute           *tally // under way
 	stepBegan, minuteBegan time.Time
@@ -40,18 +38,11 @@ type meter struct {
 	drain   outlook.Pace            // bytes a second by which room shrinks: indexes, the WAL, and the files of other processes
 }
 
-// finisher is a consumer in a partition.
-type finisher struct {
-	part *replica.Partition
-	id   uint64
-}
-
 // tally is what a meter has counted in some time.
 type tally struct {
-	seconds   float64
-	troubled  bool             // the judge has found that the node does not keep up
-	streams   map[uint64]count // bytes, by the number of the stream
-	consumers map[string]count // finished records, by consumerSeries
+	seconds  float64
+	troubled bool             // the judge has found that the node does not keep up
+	streams  map[uint64]count // bytes, by the number of the stream
 }
 
 // count is an amount, and for how long it was counted.
@@ -68,16 +59,13 @@ func (c count) plus(d count) count {
 func (c count) replicas() float64 { return c.replicaSeconds / c.seconds }
 
 func newTally() *tally {
-	return &tally{streams: make(map[uint64]count), consumers: make(map[string]count)}
+	return &tally{streams: make(map[uint64]count)}
 }
 
 func (t *tally) add(other *tally) {
 	t.seconds, t.troubled = t.seconds+other.seconds, t.troubled || other.troubled
 	for id, c := range other.streams {
 		t.streams[id] = t.streams[id].plus(c)
-	}
-	for name, c := range other.consumers {
-		t.consumers[name] = t.consumers[name].plus(c)
 	}
 }
 
@@ -130,7 +118,7 @@ func (m *meter) addPaces(t *tally) {
 func (m *meter) read(mg *Manager, seconds float64) *tally {
 	t := newTally()
 	t.seconds, t.troubled = seconds, mg.troubled()
-	written, finished := make(map[*replica.Partition]int64), make(map[finisher]uint64)
+	written := make(map[*replica.Partition]int64)
 	m.room = mg.freeBytes()
 	for _, p := range mg.replicas.Partitions.All() {
 		if !p.Gone.Load() {
@@ -145,18 +133,8 @@ func (m *meter) read(mg *Manager, seconds float64) *tally {
 			c := t.streams[id]
 			t.streams[id] = count{c.amount + float64(written[p]-before), seconds, c.replicaSeconds + seconds}
 		}
-		if !p.Raft.IsLeader() || !consume.Of(p).Any() {
-			continue
-		}
-		for _, c := range consume.Of(p).Watched() {
-			k, done, name := finisher{p, c.ID}, c.Passed(), consumerSeries(id, c.Name)
-			finished[k] = done
-			if before, known := m.finished[k]; known {
-				t.consumers[name] = count{amount: t.consumers[name].amount + float64(done-min(done, before)), seconds: seconds}
-			}
-		}
 	}
-	m.written, m.finished = written, finished
+	m.written = written
 	return t
 }
 

@@ -41,6 +41,7 @@ func (mg *Manager) judge() {
 	}
 	mg.placer.Observe(mg.observations(s, began))
 	mg.noteTraffic(s)
+	mg.forecastLags(s)
 	found, seen := s.Watch()
 	j, named := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}, make(map[string]bool)
 	for _, f := range found.Serious() {

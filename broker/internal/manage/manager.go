@@ -52,6 +52,7 @@ type Manager struct {
 	LogAPI       *logapi.Service
 	pulses       pulses
 	traffic      trafficWatch
+	lags         lagWatch
 	serving      sync.WaitGroup // the goroutines of web and admin
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made

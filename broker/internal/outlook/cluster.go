@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/catchup"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -31,6 +32,7 @@ type Node struct {
 	Down     bool
 	Forecast *adminv1.Forecast // what it says itself, or in Stored.Reason why it says nothing; not nil
 	Report   *Report           // nil if it has given none
+	Lags     *Lags             // nil if it forecasts no consumers
 }
 
 // Partition is a partition of a stream that is not deleted.
@@ -68,7 +70,8 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 	}
 	w := c.world(a, c.Place(a.lost, a.added))
 	out := &adminv1.GetClusterForecastResponse{Time: timestamppb.New(c.Now), Horizon: durationpb.New(w.horizon)}
-	var first *consumer
+	var first consumer
+	listed := make(map[[2]string]bool) // two nodes have a consumer while one takes over from the other
 	for _, d := range w.disks {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
@@ -77,19 +80,19 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 		if disk := one.Forecast.Disk; disk != nil && hidden(disk.Stream) {
 			disk.Stream = ""
 		}
-		if d.Report != nil {
-			for _, con := range d.Report.consumers(a) {
-				if !shown(con.ConsumerForecast) {
-					continue
-				}
-				if one.Forecast.Consumers = append(one.Forecast.Consumers, con.ConsumerForecast); con.losesBefore(first) {
-					first = &con
-				}
+		for _, con := range d.Lags.consumers(a) {
+			name := [2]string{con.Stream, con.Consumer}
+			if listed[name] || !shown(con.ConsumerForecast) {
+				continue
+			}
+			listed[name], one.Forecast.Consumers = true, append(one.Forecast.Consumers, con.ConsumerForecast)
+			if catchup.LosesBefore(con.ConsumerForecast, first.ConsumerForecast) {
+				first = con
 			}
 		}
 		out.Nodes = append(out.Nodes, one)
 	}
-	if first != nil {
+	if first.ConsumerForecast != nil {
 		out.FirstLoss, out.NeededSpeed = first.ConsumerForecast, first.neededSpeed()
 	}
 	out.MajorityLoss = w.majorityLoss(hidden)

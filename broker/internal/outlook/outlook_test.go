@@ -238,12 +238,13 @@ func TestMoveUnderWay(t *testing.T) {
 // withReaders returns a cluster in which each reader is an hour behind a stream with 100 records a second.
 func withReaders(speeds map[string]float64) *Cluster {
 	c := steady.cluster()
-	s := &c.Nodes[1].Report.Streams[0]
-	s.In = forecast.Present([]float64{100})
+	lags := &Lags{Time: now, Streams: map[string]*Arrivals{"orders": {Rate: 100}}}
 	for name, speed := range speeds {
-		s.Readers = append(s.Readers, Reader{Consumer: name,
-			Reader: forecast.Reader{Left: 360_000, Speed: speed, Scale: 1, Past: []float64{100, 100}, OldestAge: time.Hour, MaxAge: 10 * time.Hour}})
+		lags.Consumers = append(lags.Consumers, Lag{Consumer: name, Streams: []LagIn{{Stream: "orders", Left: 360_000, Speed: speed}},
+			Members: []Member{{{Stream: "orders", Share: 1, Left: 360_000, Speed: speed, Oldest: time.Hour, RecordBytes: 100,
+				Limits: Limits{MaxAge: 10 * time.Hour}}}}})
 	}
+	c.Nodes[1].Lags = lags
 	return c
 }
 
@@ -269,7 +270,8 @@ func TestFirstLoss(t *testing.T) {
 		}
 	}
 	fast := withReaders(map[string]float64{"fast": 120})
-	if before, after := ask(t, fast).FirstLoss, ask(t, fast, &assumption{Traffic: 2}).FirstLoss; before.GetLosesTime() != nil || hours(after.GetLosesTime()) != "23.7" {
+	if before, after := ask(t, fast).FirstLoss, ask(t, fast, &assumption{Traffic: 2}).FirstLoss; before.GetLosesTime() != nil ||
+		(after.GetLosesTime().AsTime().Sub(now)-23*time.Hour-45*time.Minute).Abs() > time.Minute {
 		t.Errorf("%v; with twice the traffic in %s hours", before, hours(after.GetLosesTime()))
 	}
 }
@@ -325,7 +327,7 @@ func TestReportTravels(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, want := ask(t, c).Nodes[1].Forecast, own.Disk()
-	if want.AlarmTime = nil; want.FullTime == nil || !proto.Equal(got.Disk, want) || !proto.Equal(got.Consumers[0], own.Consumers()[0]) {
+	if want.AlarmTime = nil; want.FullTime == nil || !proto.Equal(got.Disk, want) || !proto.Equal(got.Consumers[0], c.Nodes[1].Lags.Forecasts()[0]) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
@@ -382,9 +384,17 @@ func TestSizeFix(t *testing.T) {
 // An assumed size limit also deletes records that a consumer has not processed.
 func TestSizeLimitOfReaders(t *testing.T) {
 	c := withReaders(map[string]float64{"stopped": 0})
-	c.Nodes[1].Report.Streams[0].LeftPerByte = .01
 	got := ask(t, c, &assumption{Keep: &adminv1.KeepAssumption{Stream: "orders", MaxBytes: 3 * 360_000 * 100}})
 	if in := hours(got.FirstLoss.GetLosesTime()); in != "2.0" {
 		t.Errorf("it loses records in %s hours", in)
+	}
+}
+
+// While one node takes over from another, both have the consumer.
+func TestConsumerIsListedOnce(t *testing.T) {
+	c := withReaders(map[string]float64{"stopped": 0})
+	c.Nodes[2].Lags = c.Nodes[1].Lags
+	if got := ask(t, c); len(got.Nodes[1].Forecast.Consumers) != 1 || len(got.Nodes[2].Forecast.Consumers) != 0 {
+		t.Error(got)
 	}
 }

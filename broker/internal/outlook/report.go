@@ -1,8 +1,9 @@
 // Package outlook turns the forecasts of rates into those of nodes and of the cluster, also under assumptions such as a lost node. It does
 // no I/O, and has no clock.
 //
-// Each node makes a Report, whose methods give the node's own forecast. Cluster.Answer puts the reports of all nodes together. Reports
-// travel between nodes as JSON, so their fields keep their names and meanings.
+// Each node makes a Report, whose methods give the forecast of its disk. A consumer belongs to no node, so one node for each stream
+// measures that stream's consumers in all their partitions, with a Watch, and makes Lags. Cluster.Answer puts the Reports and Lags of all
+// nodes together. Both travel between nodes as JSON, so their fields keep their names and meanings.
 package outlook
 
 import (
@@ -40,12 +41,16 @@ type Stream struct {
 	Name     string
 	Share    forecast.Share // of Report.In
 	Replicas []Replica
-	In       *forecast.Forecast    `json:",omitempty"` // bytes a second that it will store; only if it has Readers
-	Basis    adminv1.ForecastBasis `json:",omitempty"` // of In
-	Readers  []Reader              `json:",omitempty"`
+	Usual    Usual `json:"-"`
+}
 
-	// LeftPerByte is how many records the partitions that the node leads keep for each byte of a size limit; only with Readers.
-	LeftPerByte float64 `json:",omitempty"`
+// Usual is what a node knows of the bytes a second that its replicas of a stream store.
+type Usual struct {
+	Learned *forecast.Forecast // may be nil
+	Warns   bool               // Learned is good enough for warnings
+	History []float64          // from which it has learned
+	Recent  []float64          // the steps of the last day
+	PerByte float64            // records in a byte; 0 if the replicas are empty
 }
 
 // Replica is the log of one partition on one node.
@@ -55,13 +60,6 @@ type Replica struct {
 	Part    float64         `json:",omitempty"` // of the Share of its stream
 	Held    []forecast.Aged `json:",omitempty"`
 	Limits  Limits
-}
-
-// Reader is a consumer that is behind, in the partitions that the node leads.
-type Reader struct {
-	forecast.Reader // without In, which its stream has
-	Consumer        string
-	Warns           bool // warnings may use its forecast
 }
 
 // Limits say how large the log of a replica gets. 0 is no limit.
@@ -136,14 +134,6 @@ func (r *Report) space() *forecast.Space {
 		}
 	}
 	return space
-}
-
-// Consumers returns the forecasts of the node's consumers.
-func (r *Report) Consumers() (all []*adminv1.ConsumerForecast) {
-	for _, c := range r.consumers(nothingAssumed()) {
-		all = append(all, c.ConsumerForecast)
-	}
-	return all
 }
 
 func diskForecast(now time.Time, free float64, full forecast.Full) *adminv1.DiskForecast {

@@ -96,6 +96,9 @@ func (pl *Placer) AskStatuses(ctx context.Context, state *cluster.State, request
 type NodeActivity struct {
 	Node     []byte                   `json:"node"`     // an adminv1.NodeActivity
 	Replicas map[uint64]traffic.Rates `json:"replicas"` // by group; replicas without any traffic are missing
+
+	ForecastsLags bool   `json:"forecasts_lags,omitempty"` // it can forecast whole consumers
+	Lags          []byte `json:"lags,omitempty"`           // adminv1.Forecast with only those consumers
 }
 
 // GroupReplicas is the state of a partition's replicas, by node. Nodes that do not answer are missing.

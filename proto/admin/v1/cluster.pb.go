@@ -985,7 +985,7 @@ type NodeActivity struct {
 	CatalogOlder bool `protobuf:"varint,14,opt,name=catalog_older,json=catalogOlder,proto3" json:"catalog_older,omitempty"`
 	// What the node foretells of its disk, as in GetForecast. Absent if it has no learned forecast.
 	DiskForecast *DiskForecast `protobuf:"bytes,15,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
-	// What the node foretells of consumers, as in GetForecast.
+	// What the node foretells of consumers, as in GetForecast, but only the forecasts that warn.
 	ConsumerForecasts []*ConsumerForecast `protobuf:"bytes,16,rep,name=consumer_forecasts,json=consumerForecasts,proto3" json:"consumer_forecasts,omitempty"`
 	// Size at which the node begins a new segment, in bytes. Retention deletes entire segments.
 	SegmentBytes uint64 `protobuf:"varint,17,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`

@@ -540,7 +540,7 @@ type Forecast struct {
 	Stored *RateForecast `protobuf:"bytes,3,opt,name=stored,proto3" json:"stored,omitempty"`
 	// When the disk is full. Missing if stored has no values.
 	Disk *DiskForecast `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
-	// Consumers that lag, and whose streams have a forecast.
+	// The consumers that lag by a minute or more, in the streams for which this node forecasts them.
 	Consumers     []*ConsumerForecast `protobuf:"bytes,5,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -884,7 +884,8 @@ func (x *DiskForecast) GetWarns() bool {
 	return false
 }
 
-// ConsumerForecast says whether a consumer catches up at its current speed, in the partitions that the node leads.
+// ConsumerForecast says whether a consumer catches up at its current speed, in all partitions of one stream. It allows for the other
+// streams that its members read. One node of the cluster gives it.
 type ConsumerForecast struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
@@ -897,7 +898,7 @@ type ConsumerForecast struct {
 	Speed float64 `protobuf:"fixed64,4,opt,name=speed,proto3" json:"speed,omitempty"`
 	// When it has caught up. Missing if that is not within a week.
 	CaughtUpTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=caught_up_time,json=caughtUpTime,proto3" json:"caught_up_time,omitempty"`
-	// When retention begins to delete records that it has not processed. Missing if that is not within a week, or not before it has caught up.
+	// When retention begins to delete records that it has not processed, in any partition. Missing if that is not within a week, or not before it has caught up.
 	LosesTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=loses_time,json=losesTime,proto3" json:"loses_time,omitempty"`
 	// It loses records before this time with a probability of 10%, if its speed stays the same. Missing if that is not within a week.
 	EarlyTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=early_time,json=earlyTime,proto3" json:"early_time,omitempty"`
@@ -905,7 +906,8 @@ type ConsumerForecast struct {
 	LateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=late_time,json=lateTime,proto3" json:"late_time,omitempty"`
 	// What the forecast of the stream rests on.
 	Basis ForecastBasis `protobuf:"varint,9,opt,name=basis,proto3,enum=tidewire.admin.v1.ForecastBasis" json:"basis,omitempty"`
-	// Whether warnings and metrics use this forecast. They do if the learned forecast of the stream is its basis, or also expects a loss.
+	// Whether warnings and metrics use this forecast. They do if the stream has a good learned forecast. For a loss, that has to expect one
+	// too, and the consumer has to lag by half an hour.
 	Warns         bool `protobuf:"varint,10,opt,name=warns,proto3" json:"warns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,7 +31,7 @@ const (
 type NodeServiceClient interface {
 	// GetNode returns the node's identity, addresses and current limits.
 	GetNode(ctx context.Context, in *GetNodeRequest, opts ...grpc.CallOption) (*GetNodeResponse, error)
-	// GetForecast returns what the node foretells of its disk, and of the consumers whose partitions it leads.
+	// GetForecast returns what the node foretells of its disk, and of some consumers. GetClusterForecast has all consumers.
 	GetForecast(ctx context.Context, in *GetForecastRequest, opts ...grpc.CallOption) (*GetForecastResponse, error)
 }
 
@@ -71,7 +71,7 @@ func (c *nodeServiceClient) GetForecast(ctx context.Context, in *GetForecastRequ
 type NodeServiceServer interface {
 	// GetNode returns the node's identity, addresses and current limits.
 	GetNode(context.Context, *GetNodeRequest) (*GetNodeResponse, error)
-	// GetForecast returns what the node foretells of its disk, and of the consumers whose partitions it leads.
+	// GetForecast returns what the node foretells of its disk, and of some consumers. GetClusterForecast has all consumers.
 	GetForecast(context.Context, *GetForecastRequest) (*GetForecastResponse, error)
 	mustEmbedUnimplementedNodeServiceServer()
 }

@@ -80,6 +80,9 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	for _, n := range l.Nodes {
 		n.NodeFacts = v.facts(n.NodeFacts)
 	}
+	if list != nil {
+		l.Forecasts = only(l.info.Survey.Forecasts, v.seesForecast)
+	}
 	l.Unwatched, l.Withheld = unwatched, make(map[uint64]bool)
 	for c, listed := range v.listed {
 		if !listed {

@@ -22,7 +22,8 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 		DiskHangs: n.DiskHangs, DiskFloor: n.DiskFloor, DiskSpare: n.DiskSpare, Freeing: n.Freeing, NoInodes: n.NoInodes,
 		Certificates: n.Certificates, Restarts: n.Restarts, MoreDamaged: n.MoreDamaged, Budgets: n.Budgets,
 		Beat: n.Beat, Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips, CatalogUnheard: n.CatalogUnheard,
-		Hosts: n.Hosts, Stored: n.Stored, // findings compare these, and never show them
+		ForecastsLags: n.ForecastsLags,
+		Hosts:         n.Hosts, Stored: n.Stored, // findings compare these, and never show them
 
 		Load:        diagnose.ConnectionLoad{Open: n.Load.Open, Limit: n.Load.Limit},
 		Unmoved:     v.storeError(n.Unmoved),

@@ -46,7 +46,9 @@ func TestShowForecast(t *testing.T) {
 				Disk:      &adminv1.DiskForecast{FullTime: in(18), EarlyTime: in(15.5), LateTime: in(31), Stream: "orders"},
 				Consumers: []*adminv1.ConsumerForecast{{Stream: "orders", Consumer: "billing", LeftRecords: 1234567, Speed: 2500, CaughtUpTime: in(1.6)}, mail}}},
 			{Peak: &adminv1.Peak{Rate: 1 << 20, Proven: 1 << 20, Fits: true}, Forecast: &adminv1.Forecast{Node: 2, Stored: present,
-				Disk: &adminv1.DiskForecast{FullTime: in(.2), EarlyTime: in(.1), LateTime: in(1.25), Stream: "clicks"}}},
+				Disk: &adminv1.DiskForecast{FullTime: in(.2), EarlyTime: in(.1), LateTime: in(1.25), Stream: "clicks"},
+				Consumers: []*adminv1.ConsumerForecast{{Stream: "clicks", Consumer: "billing", LeftRecords: 1000, Speed: 100, CaughtUpTime: in(.5)},
+					{Stream: "clicks", Consumer: "search", LeftRecords: 900, Speed: 30, CaughtUpTime: in(.0125)}}}},
 			{Unknown: true, Forecast: &adminv1.Forecast{Node: 3, Stored: &adminv1.RateForecast{Reason: "the node has not measured its rates for five minutes yet", AnswerTime: in(.05)}}},
 		}}
 	all := toForecastJSON(r)
@@ -61,6 +63,7 @@ func TestShowForecast(t *testing.T) {
 
 		r.FirstLoss, r.Fixes, r.Horizon, r.Nodes[0].Peak.Fits, r.Nodes[0].Forecast.Consumers = nil, nil, durationpb.New(2*aWeek), true, nil
 		r.Nodes[0].Forecast.Disk, r.Nodes[1].Forecast.Disk = &adminv1.DiskForecast{EarlyTime: in(200)}, new(adminv1.DiskForecast)
+		r.Nodes[1].Forecast.Consumers = nil
 		r.Nodes[1].Added, r.Nodes[2].Unknown, r.Nodes[2].Lost = true, false, true
 		r.MajorityLoss = &adminv1.MajorityLoss{EarlyTime: in(200), Nodes: []uint64{3, 1}}
 		showForecast(a, r, mustParseIf(t, "lose-node=3", "add-nodes=1", "traffic=1.5", "keep=orders:2x"), now)

@@ -21,7 +21,7 @@ type forecastJSON struct {
 	Yesterday float64            `json:"yesterday_error" doc:"mean error of 'the same as yesterday' meanwhile"`
 	Disk      *diskFullJSON      `json:"disk,omitempty" doc:"when the disk is full; missing if there is no forecast"`
 	Stored    *rateForecastJSON  `json:"stored,omitempty" doc:"bytes a second that the node will store; missing if there is no forecast"`
-	Consumers []consumerFullJSON `json:"consumers" doc:"consumers with lag, in the partitions that the node leads"`
+	Consumers []consumerFullJSON `json:"consumers" doc:"the lagging consumers that this node forecasts; each consumer and stream is at one node, and covers all partitions"`
 	Basis     string             `json:"basis,omitempty" doc:"what the forecast rests on: present rate or learned"`
 	Assumed   string             `json:"assumed,omitempty" doc:"lost or added, if --if says so"`
 	Peak      *peakJSON          `json:"peak,omitempty" doc:"the busiest half hour of the next day"`

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/catchup"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -157,10 +157,8 @@ func (t *forecastText) firstLoss() string {
 		return "No lagging consumer loses records within a week" + t.asKnown() + "."
 	}
 	text := fmt.Sprintf("Consumer %s is the first to lose records, of stream %s, %s.", c.Consumer, c.Stream, t.event(c.LosesTime, c.EarlyTime, c.LateTime))
-	for _, n := range t.Nodes {
-		if t.NeededSpeed > c.Speed && slices.ContainsFunc(n.Forecast.Consumers, func(other *adminv1.ConsumerForecast) bool { return proto.Equal(c, other) }) {
-			return text + fmt.Sprintf(" On node %d it processes %s, and needs %s.", n.Forecast.Node, prose.Rate(c.Speed), prose.Rate(t.NeededSpeed))
-		}
+	if t.NeededSpeed > c.Speed {
+		text += fmt.Sprintf(" There it processes %s, and needs %s.", prose.Rate(c.Speed), prose.Rate(t.NeededSpeed))
 	}
 	return text
 }
@@ -235,14 +233,26 @@ func (t *forecastText) plots() (lines []string) {
 	return lines
 }
 
+// consumers has one row for each consumer.
 func (t *forecastText) consumers() [][]string {
 	const within = "within a week"
-	rows := [][]string{{"CONSUMER", "STREAM", "NODE", "LAG", "SPEED", "CAUGHT UP", "LOSES RECORDS", "BETWEEN"}}
+	var all catchup.Forecasts
+	streams := make(map[string][]string) // by consumer
 	for _, n := range t.Nodes {
 		for _, c := range n.Forecast.Consumers {
-			rows = append(rows, []string{c.Consumer, c.Stream, strconv.FormatUint(n.Forecast.Node, 10), prose.Count(c.LeftRecords), prose.Rate(c.Speed),
-				t.when(c.CaughtUpTime, within), t.when(c.LosesTime, within), prose.OrDash(t.between(c.EarlyTime, c.LateTime))})
+			all, streams[c.Consumer] = append(all, c), append(streams[c.Consumer], c.Stream)
 		}
+	}
+	rows := [][]string{{"CONSUMER", "STREAM", "LAG", "SPEED", "CAUGHT UP", "LOSES RECORDS", "BETWEEN"}}
+	for _, name := range slices.Sorted(maps.Keys(streams)) {
+		in := slices.Compact(slices.Sorted(slices.Values(streams[name])))
+		c := all.Of(name, in...)
+		caughtUp := t.when(c.CaughtUpTime, within)
+		if d := c.CaughtUpTime.AsTime().Sub(t.now); c.CaughtUpTime != nil && d >= time.Second && d < time.Hour {
+			caughtUp = "in " + prose.Roughly(d) // as why says it
+		}
+		rows = append(rows, []string{name, prose.SomeNames(in), prose.Count(c.LeftRecords), prose.Rate(c.Speed),
+			caughtUp, t.when(c.LosesTime, within), prose.OrDash(t.between(c.EarlyTime, c.LateTime))})
 	}
 	return rows
 }
