@@ -42,6 +42,7 @@ func (mg *Manager) judge() {
 	mg.placer.Observe(mg.observations(s, began))
 	mg.series.Add(s)
 	mg.noteTraffic(s)
+	mg.forecastLags(s)
 	found, seen := s.Watch()
 	j, named := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}, make(map[string]bool)
 	for _, f := range found.Serious() {

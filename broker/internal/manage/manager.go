@@ -56,6 +56,7 @@ type Manager struct {
 	pulses       pulses
 	traffic      trafficWatch
 	series       steps.History
+	lags         lagWatch
 	serving      sync.WaitGroup // the goroutines of web and admin
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made

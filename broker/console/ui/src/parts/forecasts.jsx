@@ -17,7 +17,6 @@ const diskColumns = [
 const consumerColumns = [
   { title: 'Consumer', cell: (c) => <a href={href('consumer', { name: c.consumer })}>{c.consumer}</a> },
   { title: 'Stream', class: 'minor', cell: (c) => c.stream },
-  { title: 'Node', class: 'minor', cell: (c) => c.node },
   numbers('Lag', (c) => c.leftRecords, count),
   numbers('Speed', (c) => c.speed, rate, 'minor'),
   { title: 'Caught up', cell: (c) => foretold(c.caughtUpTime) },
