@@ -27,6 +27,8 @@ type Identity struct {
 	Key string `json:",omitempty"`
 	// WithGroups is the principal, if a JWT has groups. It is one string, so that identities stay comparable.
 	WithGroups string `json:",omitempty"`
+	// Via is "mcp" if an admin call says that it comes from `tidewire mcp`. The node cannot verify that: it is only for the audit log.
+	Via string `json:",omitempty"`
 }
 
 // String returns the name, or the address of an anonymous client.

@@ -5,6 +5,9 @@ import (
 	"net"
 )
 
+// MCPAgent is the client name of `tidewire mcp`, and begins the user agent of its admin calls.
+const MCPAgent = "tidewire-mcp"
+
 // Access is what the admin package borrows from a client to reach the gRPC API.
 type Access struct {
 	// Address returns the address of a node that the client is connected to. With other, it tries to use another node

@@ -26,6 +26,7 @@ type AuditEntry struct {
 	Method   string    `json:"method"` // how the node knows that: certificate, token or none; autopilot for its actions
 	Token    string    `json:"token,omitempty"`
 	From     string    `json:"from"`
+	Via      string    `json:"via,omitempty"` // see auth.Identity
 	Action   string    `json:"action"`
 	Resource string    `json:"resource,omitempty"`
 	Request  string    `json:"request,omitempty"` // details of an administrative act
@@ -141,6 +142,7 @@ func (a *Audit) Acted(id *auth.Identity, action, resource, request string, err e
 // entryOf completes an entry.
 func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 	e.Time, e.Who, e.Method, e.Token, e.From = time.Now().UTC(), id.String(), id.Method, id.Token, id.Remote.String()
+	e.Via = id.Via
 	if !id.Remote.IsValid() { // the node itself
 		e.From = ""
 	}
@@ -220,6 +222,9 @@ func (a *Audit) write(entries []AuditEntry) {
 		e := &entries[i]
 		fields := []zap.Field{zap.String("who", e.Who), zap.String("method", e.Method), zap.String("token", e.Token), zap.String("from", e.From),
 			zap.String("action", e.Action), zap.String("resource", e.Resource), zap.String("request", e.Request), zap.String("error", e.Error)}
+		if e.Via != "" {
+			fields = append(fields, zap.String("via", e.Via))
+		}
 		if e.Count > 0 {
 			fields = append(fields, zap.Int("count", e.Count))
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/internal/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -193,6 +194,9 @@ func (g *Gate) Identify(ctx context.Context, c *Call) (*auth.Identity, error) {
 		if err := g.node.Identify(ctx, &id, header); err != nil {
 			return nil, err
 		}
+	}
+	if len(c.Agent) > 0 && strings.HasPrefix(c.Agent[0], link.MCPAgent) && !AboutRecords(c.Method) {
+		id.Via = "mcp"
 	}
 	return &id, nil
 }
