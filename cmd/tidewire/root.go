@@ -96,7 +96,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 		return cli.Usage(c, err)
 	})
 	a.Colors = "auto"
-	cli.Choose(root, root.PersistentFlags(), &a.Colors, "color", "", []string{"auto", "always", "never"},
+	a.Choose(root, root.PersistentFlags(), &a.Colors, "color", "", []string{"auto", "always", "never"},
 		"`WHEN` to use colour: auto, always, never; auto respects NO_COLOR and TERM=dumb")
 	var version bool
 	root.Flags().BoolVar(&version, "version", false, "print the version, as tidewire version does")

@@ -226,7 +226,7 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 		}
 		return ruleNames(ctx, conn)
 	})
-	groups.add(c)
+	groups.add(a, c)
 	v = a.View(c, []ruleJSON{})
 	return c
 }

@@ -81,7 +81,7 @@ The exit code is 0 if the ACLs allow it, 1 if they do not, and 2 if there is no 
 		},
 	}
 	cn = a.Connection(c)
-	groups.add(c)
+	groups.add(a, c)
 	completeRule(cn, c)
 	v = a.View(c, decisionJSON{})
 	return c
@@ -113,7 +113,7 @@ func aclExplainCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	cn = a.Connection(c)
-	groups.add(c)
+	groups.add(a, c)
 	completeRule(cn, c)
 	v = a.View(c, decisionJSON{})
 	return c

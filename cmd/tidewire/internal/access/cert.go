@@ -149,13 +149,13 @@ accept it only at the hosts in its certificate: NAME, localhost, and those of --
 		},
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
-	hostFlag(c, &hosts, "`HOST` of the node, a name or an IP address; repeatable")
+	hostFlag(v.app, c, &hosts, "`HOST` of the node, a name or an IP address; repeatable")
 	return c
 }
 
-func hostFlag(c *cobra.Command, hosts *[]string, usage string) {
+func hostFlag(a *cli.App, c *cobra.Command, hosts *[]string, usage string) {
 	c.Flags().StringSliceVar(hosts, "host", nil, usage)
-	_ = c.RegisterFlagCompletionFunc("host", cobra.NoFileCompletions) // fails for unknown flags alone
+	a.CompleteFlag(c, "host", cobra.NoFileCompletions)
 }
 
 func (v *certs) clientCommand() *cobra.Command {

@@ -44,7 +44,7 @@ Nodes that have ca.key, and nodes that joined with a token, renew their certific
 		ValidArgsFunction: v.names,
 	}
 	c.Flags().BoolVar(&all, "all", false, "renew all certificates, even those that are far from expiry")
-	hostFlag(c, &hosts, "`HOST` to add to the certificate of a node; repeatable")
+	hostFlag(v.app, c, &hosts, "`HOST` to add to the certificate of a node; repeatable")
 	return c
 }
 

@@ -310,5 +310,5 @@ func completeUsers(cn *cli.Connection, c *cobra.Command) {
 		slices.Sort(users)
 		return slices.Compact(users), err
 	})
-	_ = c.RegisterFlagCompletionFunc("user", flag.ValidArgsFunction) // fails for unknown flags alone
+	cn.App.CompleteFlag(c, "user", flag.ValidArgsFunction)
 }

@@ -91,12 +91,12 @@ If a node cannot be asked, the command names it on standard error, and lists the
 	f.StringVar(&request.User, "user", "", "only the clients with this `NAME` in their certificate or token")
 	f.StringVar(&request.Stream, "stream", "", "only the clients that have used the stream with this `NAME`, or one of its subjects")
 	protocols := []string{"native", "nats", "kafka", "grpc", "http"}
-	cli.Choose(c, f, &request.Door, "protocol", "", protocols, "only the clients of this `PROTOCOL`: "+strings.Join(protocols, ", "))
-	cli.Choose(c, f, &request.Door, "door", "", protocols, "same as --protocol `PROTOCOL`")
+	a.Choose(c, f, &request.Door, "protocol", "", protocols, "only the clients of this `PROTOCOL`: "+strings.Join(protocols, ", "))
+	a.Choose(c, f, &request.Door, "door", "", protocols, "same as --protocol `PROTOCOL`")
 	orders := slices.Sorted(maps.Keys(clientOrders))
-	cli.Choose(c, f, &order, "sort", "", orders, "`ORDER`: "+strings.Join(orders, ", "))
+	a.Choose(c, f, &order, "sort", "", orders, "`ORDER`: "+strings.Join(orders, ", "))
 	cn.CompleteStreams(c)
-	_ = c.RegisterFlagCompletionFunc("stream", c.ValidArgsFunction) // fails for unknown flags alone
+	a.CompleteFlag(c, "stream", c.ValidArgsFunction)
 	c.ValidArgsFunction = cobra.NoFileCompletions
 	cn.CompleteNodes(c, "node")
 	completeUsers(cn, c)

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -14,9 +16,9 @@ import (
 // groupFlag is --group. Only a JWT tells the groups of its user, so the cluster cannot look them up.
 type groupFlag []string
 
-func (g *groupFlag) add(c *cobra.Command) {
+func (g *groupFlag) add(a *cli.App, c *cobra.Command) {
 	c.Flags().StringArrayVar((*[]string)(g), "group", nil, "`NAME` of a group in the JWT of WHO, such as web or corp:group:web; may be repeated")
-	_ = c.RegisterFlagCompletionFunc("group", cobra.NoFileCompletions) // fails only for unknown flags
+	a.CompleteFlag(c, "group", cobra.NoFileCompletions)
 }
 
 // roles returns the roles that the groups give the user who.

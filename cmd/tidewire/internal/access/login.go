@@ -45,7 +45,7 @@ func LoginCommand(a *cli.App) *cobra.Command {
 	cn = a.Connection(c)
 	_ = c.Flags().MarkHidden("token-file") // fails only for unknown flags
 	c.Flags().StringVar(&prefix, "issuer", "", "`PREFIX` of the issuer, if the cluster has several")
-	_ = c.RegisterFlagCompletionFunc("issuer", func(c *cobra.Command, _ []string, _ string) (prefixes []string, _ cobra.ShellCompDirective) {
+	a.CompleteFlag(c, "issuer", func(c *cobra.Command, _ []string, _ string) (prefixes []string, _ cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
 		defer cancel()
 		all, _ := issuersOf(ctx, cn) // an error is no completion

@@ -168,7 +168,7 @@ none, or 0, takes a limit away. A quota without any limit is removed.`,
 		flags[l].kind = auth.Limit(l)
 		name := strings.ReplaceAll(flags[l].kind.String(), "_", "-")
 		c.Flags().Var(&flags[l], name, limitUsage[l])
-		_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions([]string{"none"}, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
+		a.CompleteFlag(c, name, cobra.FixedCompletions([]string{"none"}, cobra.ShellCompDirectiveNoFileComp))
 	}
 	completeWho(cn, c, ruleNames)
 	v = a.View(c, quotaJSON{})

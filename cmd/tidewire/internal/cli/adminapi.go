@@ -117,8 +117,9 @@ func ifServing(f func(context.Context, *grpc.ClientConn) error) func(context.Con
 // askFirst makes a request at one address after the other, until a node is available. The error of a node without a leader comes before
 // that of an address at which no node answers.
 func (cn *Connection) askFirst(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) (err error) {
+	agent := grpc.WithUserAgent(cn.App.agent)
 	for _, address := range addresses {
-		next := cn.Proof.Admin(ctx, address, f)
+		next := cn.Proof.Admin(ctx, address, f, agent)
 		if status.Code(next) != codes.Unavailable {
 			return next
 		}
@@ -139,7 +140,7 @@ func (cn *Connection) askFirst(ctx context.Context, addresses []string, f func(c
 			continue
 		}
 		_ = c.Close()
-		if err = cn.Proof.Admin(ctx, other, f); errors.Is(err, errOtherCluster) {
+		if err = cn.Proof.Admin(ctx, other, f, agent); errors.Is(err, errOtherCluster) {
 			err = &namedError{address, other, err.Error()}
 		}
 		if status.Code(err) != codes.Unavailable {

@@ -29,5 +29,8 @@ type App struct {
 	bars   barFlags                 // --progress, --no-progress
 	Views  map[*cobra.Command]*View // by command
 
+	outer *Connection // of the command inside which this App runs; see Connection.Nested
+	agent string      // what a nested App calls itself at the nodes
+
 	refreshing sync.Mutex // held while a Login trades its refresh token; taken after the lock of its file
 }

@@ -69,7 +69,7 @@ func (cn *Connection) CompleteNodes(c *cobra.Command, flags ...string) {
 		return out, cobra.ShellCompDirectiveNoFileComp
 	}
 	for _, flag := range flags {
-		_ = c.RegisterFlagCompletionFunc(flag, func(c *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
+		cn.App.CompleteFlag(c, flag, func(c *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 			return nodes(c)
 		})
 	}
@@ -96,5 +96,13 @@ func (cn *Connection) CompleteWith(c *cobra.Command, words func(ctx context.Cont
 			return err
 		})
 		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// CompleteFlag lets f complete the values of a flag of c. Cobra keeps f, and with it all commands, until the process
+// ends. So a nested App, of which a process makes any number, completes nothing.
+func (a *App) CompleteFlag(c *cobra.Command, flag string, f cobra.CompletionFunc) {
+	if a.outer == nil {
+		_ = c.RegisterFlagCompletionFunc(flag, f) // fails only for unknown flags
 	}
 }

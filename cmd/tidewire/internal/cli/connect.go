@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/hex"
@@ -47,6 +48,7 @@ type Connection struct {
 	ServerFlag *pflag.Flag // --server
 	Timeout    time.Duration
 
+	flags     *pflag.FlagSet                // of the command
 	readEntry func() (*ContextEntry, error) // set by entry
 
 	checked  bool   // Check has succeeded
@@ -62,7 +64,7 @@ func (a *App) Connection(c *cobra.Command) *Connection {
 	cn := &Connection{App: a}
 	c.Flags().StringVar(&cn.Server, "server", "", "`ADDRESS` of a node, or several with commas (see tidewire context --help)")
 	c.Flags().StringVar(&cn.Context, "context", "", "`NAME` of the context whose node to use")
-	_ = c.RegisterFlagCompletionFunc("context", func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
+	a.CompleteFlag(c, "context", func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) {
 		return a.ContextNames(c, nil, s)
 	})
 	c.Flags().StringVar(&cn.Certs, "certs", "", "`DIR` with your certificates, for nodes with TLS (see tidewire context --help)")
@@ -70,6 +72,9 @@ func (a *App) Connection(c *cobra.Command) *Connection {
 	c.Flags().StringVar(&cn.CA, "ca", "", "`FILE` with the CA of the nodes, for a JWT or a login")
 	cn.ServerFlag = c.Flags().Lookup("server")
 	c.Flags().DurationVar(&cn.Timeout, "timeout", 10*time.Second, "how long to wait for the node's answer")
+	if cn.flags = c.Flags(); a.outer != nil {
+		cn.inherit(a.outer)
+	}
 	return cn
 }
 
@@ -288,7 +293,7 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 	}
 	lost := time.Time{}
 	opts = append([]client.Option{
-		client.WithName("tidewire"),
+		client.WithName(cmp.Or(cn.App.agent, "tidewire")),
 		client.WithZone(zone),
 		client.WithFailFast(true),
 		client.WithDialTimeout(cn.Timeout),
@@ -576,7 +581,7 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 func (a *App) ReadingConnection(c *cobra.Command) *Connection {
 	cn := a.Connection(c)
 	c.Flags().String("zone", "", "`NAME` of your zone, to read from a replica there (see tidewire context --help)")
-	_ = c.RegisterFlagCompletionFunc("zone", cobra.NoFileCompletions) // fails only for unknown flags
+	a.CompleteFlag(c, "zone", cobra.NoFileCompletions)
 	cn.Zone = c.Flags().Lookup("zone")
 	return cn
 }

@@ -324,8 +324,8 @@ func (c perCall) GetRequestMetadata(ctx context.Context, _ ...string) (map[strin
 func (perCall) RequireTransportSecurity() bool { return true }
 
 // Admin calls f with a connection to the admin API at address.
-func (p *Proof) Admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error) error {
-	conn, err := p.DialAdmin(address, grpc.WithUnaryInterceptor(noteUnanswered))
+func (p *Proof) Admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error, more ...grpc.DialOption) error {
+	conn, err := p.DialAdmin(address, append(more, grpc.WithUnaryInterceptor(noteUnanswered))...)
 	if err != nil {
 		return err
 	}

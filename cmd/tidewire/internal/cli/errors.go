@@ -27,10 +27,7 @@ func (a *App) Report(err error) int {
 	if code, ok := errors.AsType[problem.Silent](err); ok {
 		return int(code)
 	}
-	p, ok := errors.AsType[*problem.Error](err)
-	if !ok {
-		p = &problem.Error{ID: explain.Unexpected, What: err.Error()}
-	}
+	p := asProblem(err)
 	said := toProblemJSON(p)
 	if a.Format == FormatJSON {
 		_ = WriteJSON(a.Err, said)
@@ -49,6 +46,16 @@ func (a *App) Report(err error) int {
 	}
 	return cmp.Or(p.Code, problem.ExitError)
 }
+
+func asProblem(err error) *problem.Error {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
+		return p
+	}
+	return &problem.Error{ID: explain.Unexpected, What: err.Error()}
+}
+
+// Described returns err as Report prints it with -o json.
+func Described(err error) ProblemJSON { return toProblemJSON(asProblem(err)) }
 
 // ProblemJSON is an error as -o json prints it to stderr.
 type ProblemJSON struct {

@@ -156,7 +156,7 @@ func (a *App) ShowVerdict(v *diagnose.Verdict, all bool) {
 
 // ConnectionFlags returns the flags with which the user has chosen the cluster, each with its value.
 func ConnectionFlags(c *cobra.Command) (flags [][2]string) {
-	for _, name := range []string{"server", "context", "certs", "token-file", "ca"} {
+	for _, name := range targetFlags {
 		if f := c.Flags().Lookup(name); f.Changed {
 			flags = append(flags, [2]string{"--" + name, prose.QuoteArg(f.Value.String())})
 		}

@@ -45,7 +45,7 @@ func (a *App) View(c *cobra.Command, value any, formats ...string) *View {
 	}
 	a.Views[c] = v
 	a.Format = FormatText
-	Choose(c, c.Flags(), &a.Format, "output", "o", append(formats, formatSchema), "`FORMAT` of the result: "+strings.Join(formats, ", ")+"; help: its schema")
+	a.Choose(c, c.Flags(), &a.Format, "output", "o", append(formats, formatSchema), "`FORMAT` of the result: "+strings.Join(formats, ", ")+"; help: its schema")
 	c.Flags().BoolFunc("json", "short for --output json", func(s string) error {
 		on, err := strconv.ParseBool(s)
 		if on {
@@ -124,9 +124,9 @@ func (c choice) Set(s string) error {
 }
 
 // Choose adds a flag that takes one of a few words, and completes them.
-func Choose(c *cobra.Command, f *pflag.FlagSet, value *string, name, short string, allowed []string, usage string) {
+func (a *App) Choose(c *cobra.Command, f *pflag.FlagSet, value *string, name, short string, allowed []string, usage string) {
 	f.VarP(choice{value, allowed}, name, short, usage)
-	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
+	a.CompleteFlag(c, name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp))
 }
 
 // WriteJSON writes v as one object, for programs.

@@ -63,7 +63,7 @@ func newMirrorSides(a *cli.App, c *cobra.Command) *mirrorSides {
 	s.standby.add(c)
 	c.MarkFlagsMutuallyExclusive("to", "server", "context")
 	for _, name := range []string{"from", "to"} {
-		_ = c.RegisterFlagCompletionFunc(name, func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
+		a.CompleteFlag(c, name, func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) {
 			return a.ContextNames(c, nil, s)
 		})
 	}

@@ -141,7 +141,7 @@ func completeIf(cn *cli.Connection, c *cobra.Command) {
 	cn.CompleteNodes(nodes)
 	cn.CompleteFrom(streams, func(st *client.Stream) []string { return []string{st.Name} })
 	const goesOn = cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
-	_ = c.RegisterFlagCompletionFunc("if", func(c *cobra.Command, _ []string, typed string) (out []string, _ cobra.ShellCompDirective) { // fails for unknown flags alone
+	cn.App.CompleteFlag(c, "if", func(c *cobra.Command, _ []string, typed string) (out []string, _ cobra.ShellCompDirective) {
 		name, _, named := strings.Cut(typed, "=")
 		from, end, directive := nodes, ":", goesOn
 		switch {

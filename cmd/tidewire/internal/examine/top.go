@@ -85,7 +85,7 @@ func TopCommand(a *cli.App) *cobra.Command {
 	cn = a.Connection(c)
 	c.Flags().BoolVar(&once, "once", false, "print the tables once, and exit")
 	c.Flags().DurationVar(&interval, "interval", 2*time.Second, "time between two updates")
-	cli.Choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName}, "sort by `WHAT`: rate, lag (OLDEST, or LAG for nodes), name")
+	a.Choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName}, "sort by `WHAT`: rate, lag (OLDEST, or LAG for nodes), name")
 	v = a.View(c, topJSON{})
 	return c
 }

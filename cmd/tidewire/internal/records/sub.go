@@ -123,9 +123,9 @@ func SubCommand(a *cli.App) *cobra.Command {
 	f.StringVar(&v.queue, "queue", "", "share the records with all others that read the queue `NAME`")
 	a.ProgressFlags(c)
 	v.CompleteSubjects(c, false)
-	_ = c.RegisterFlagCompletionFunc("from", cobra.FixedCompletions([]string{"first", "last", "next"}, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
-	_ = c.RegisterFlagCompletionFunc("until", cobra.NoFileCompletions)
-	_ = c.RegisterFlagCompletionFunc("partition", v.completePartitions)
+	a.CompleteFlag(c, "from", cobra.FixedCompletions([]string{"first", "last", "next"}, cobra.ShellCompDirectiveNoFileComp))
+	a.CompleteFlag(c, "until", cobra.NoFileCompletions)
+	a.CompleteFlag(c, "partition", v.completePartitions)
 	v.view = a.View(c, recordShown{}, cli.FormatText, cli.FormatWide, cli.FormatJSON)
 	f.BoolVar(&v.quiet, "quiet", false, "say nothing on stderr but errors")
 	return c

@@ -59,17 +59,17 @@ func configShowCommand(a *cli.App) *cobra.Command {
 	c.Flags().StringVar(&file, "config", "", "`FILE` of settings (default: TIDEWIRE_CONFIG, or none)")
 	cn = a.Connection(c)
 	v = a.View(c, []shownSetting{})
-	settingFlags(c, nil, "certs") // connection has that flag
+	settingFlags(a, c, nil, "certs") // connection has that flag
 	c.Flags().Lookup("certs").Usage = "`DIR` with the node's certificates; with --node, the directory with yours"
 	return c
 }
 
 // settingFlags adds a flag to c for each setting, except those in except. The shell completes flags that accept only a few words.
-func settingFlags(c *cobra.Command, own map[string]string, except ...string) {
+func settingFlags(a *cli.App, c *cobra.Command, own map[string]string, except ...string) {
 	config.AddFlags(c.Flags(), own, except...)
 	for _, s := range config.Table() {
 		if len(s.OneOf) > 0 && c.Flags().Lookup(s.Flag()) != nil {
-			_ = c.RegisterFlagCompletionFunc(s.Flag(), cobra.FixedCompletions(s.OneOf, cobra.ShellCompDirectiveNoFileComp)) // fails only for unknown flags
+			a.CompleteFlag(c, s.Flag(), cobra.FixedCompletions(s.OneOf, cobra.ShellCompDirectiveNoFileComp))
 		}
 	}
 }

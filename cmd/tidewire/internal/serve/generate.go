@@ -43,7 +43,7 @@ type generated struct {
 func (g *generated) addFlags(c *cobra.Command, object string) {
 	f := c.Flags()
 	g.format = formatFiles
-	cli.Choose(c, f, &g.format, "format", "", []string{formatFiles, formatKubernetes}, "`FORMAT`: files, or kubernetes for "+object)
+	g.app.Choose(c, f, &g.format, "format", "", []string{formatFiles, formatKubernetes}, "`FORMAT`: files, or kubernetes for "+object)
 	f.StringArrayVar(&g.labels, "label", nil, "`NAME=VALUE` of a label of the Kubernetes object; repeatable")
 	f.StringVar(&g.options.ClusterLabel, "cluster-label", "job", "`LABEL` in Prometheus that tells clusters apart, such as job or namespace")
 }

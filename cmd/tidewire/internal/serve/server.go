@@ -102,7 +102,7 @@ func ServerCommand(a *cli.App) *cobra.Command {
 func (v *server) flags(c *cobra.Command, except ...string) {
 	c.Flags().StringVar(&v.file, "config", "", "`FILE` of settings (default: TIDEWIRE_CONFIG, or none)")
 	c.Flags().StringVar(&v.token, "token", "", "`FILE` with a token, with which a new node joins a cluster with TLS")
-	settingFlags(c, v.defaults, except...)
+	settingFlags(v.app, c, v.defaults, except...)
 }
 
 func (v *server) load(c *cobra.Command) (config.Options, *config.Loaded, error) {
