@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/contexts"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/copies"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/examine"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/mcp"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/records"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/serve"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streams"
@@ -136,7 +137,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 	add("look",
 		examine.HealthCommand(a), examine.WhyCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
 		records.BenchCommand(a), examine.LogCommand(a), explainCommand(a), serve.GenerateCommand(a),
-		serve.DemoCommand(a))
+		serve.DemoCommand(a), mcp.Command(a, rootCommand))
 	root.AddCommand(versionCommand(a), manCommand(root))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()

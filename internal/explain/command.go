@@ -48,6 +48,8 @@ const (
 	AccessRequest    ID = 6050
 	UnknownToken     ID = 6051
 	NotErased        ID = 6052
+	ChangeRefused    ID = 6060
+	StalePreview     ID = 6061
 	BackupFailed     ID = 6070
 	UnknownBackup    ID = 6071
 	DamagedBackup    ID = 6072
@@ -258,6 +260,12 @@ var commandEntries = []Entry{
 	{KeyChanged, "the key has changed",
 		"`tidewire kv put` with --create or --revision stores a value only if nobody else has changed the key. Somebody has, so nothing was stored.",
 		"Read the current value with `tidewire kv get NAME KEY --json`, and decide again."},
+	{ChangeRefused, "not allowed through mcp",
+		"`tidewire mcp` makes no change that can delete or skip records, and none that is missing from its list of safe changes.",
+		"An operator can make the change with the command line."},
+	{StalePreview, "preview not valid",
+		"`tidewire mcp` makes a change only once, within 10 minutes of its preview, and only while all that the preview has shown still holds. It has changed nothing.",
+		"Ask for a new preview, check it, and confirm that one."},
 	{WrongFile, "the file for apply is wrong",
 		"`tidewire apply` cannot read its file, or the file has the mistakes that the message names, each with its line. The command has changed nothing.",
 		"Correct the file. `tidewire apply --help` lists the keys, and `tidewire export` writes a file to begin with."},

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/streamsettings"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -61,6 +62,16 @@ func (s *Stream) field(setting streamsettings.Setting) (f field) {
 		return err
 	}
 	return f
+}
+
+// SetSetting parses the value of a setting as in a file, and sets it in st.
+func SetSetting(st *adminv1.Stream, setting streamsettings.Setting, text string) error {
+	return (&Stream{Stream: st}).field(setting).set(text)
+}
+
+// SettingText returns the value of a setting as `export` writes it, or "none".
+func SettingText(st *adminv1.Stream, setting streamsettings.Setting) string {
+	return cmp.Or(strings.Join((&Stream{Stream: st}).field(setting).texts(), ""), none)
 }
 
 func (s *Stream) addSubject(filter string) error {

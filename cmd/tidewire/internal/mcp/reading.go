@@ -1,0 +1,179 @@
+package mcp
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+)
+
+// query is a command that reads, and how its result is cut.
+type query struct {
+	line
+	paged string   // path of the list to which the argument skip applies
+	omit  []string // paths that the answer leaves out
+}
+
+// read returns the function of a tool that runs one query.
+func read(choose func(arguments) (query, error)) func(context.Context, *server, arguments) *answer {
+	return func(ctx context.Context, s *server, in arguments) *answer {
+		q, err := choose(in)
+		if err != nil {
+			return &answer{err: err}
+		}
+		a := s.run(ctx, q.line, false)
+		a.paged, a.omit, a.skip = q.paged, q.omit, int(in.number("skip"))
+		return a
+	}
+}
+
+func skipParam(what string) param {
+	return param{name: "skip", kind: aNumber, most: 1<<31 - 1, doc: "Leave out the first so many " + what + ". Use next_skip of the previous answer."}
+}
+
+func readingTools() []*tool {
+	return []*tool{
+		{
+			name: "findings",
+			doc: "Say what is wrong and what helps: why nothing arrives, why something is slow, why there is no leader. " +
+				"Without a name, it examines the entire cluster. Runs `tidewire why`.",
+			params: []param{
+				{name: "name", doc: "A stream, a consumer, the number of a node, or a subject."},
+				{name: "kind", oneOf: diagnose.TargetKinds, doc: "What name is, if that is ambiguous."},
+				skipParam("findings"),
+			},
+			run: read(func(in arguments) (query, error) {
+				if in.has("kind") && !in.has("name") {
+					return query{}, badArguments("kind needs a name")
+				}
+				return query{line: line{command: "why", operands: slices.Concat(in["kind"], in["name"])}, paged: "result.findings"}, nil
+			}),
+		},
+		{
+			name: "forecast",
+			doc: "Say for each node when its disk will be full, which consumers will catch up or lose records, and whether the next peak fits. " +
+				"Runs `tidewire forecast`.",
+			params: []param{
+				{name: "if", kind: someTexts, doc: "Assumptions, which change nothing: lose-node=3, add-nodes=1, traffic=2x, keep=orders:7d, " +
+					"max-bytes=orders:10GiB, tier-bytes=orders:1GiB, add-disk=2:50GiB."},
+				skipParam("nodes"),
+			},
+			run: read(func(in arguments) (query, error) {
+				return query{line: line{command: "forecast", flags: in.flags("if")}, paged: "result",
+					omit: []string{"result[].stored.mean", "result[].stored.low", "result[].stored.high"}}, nil
+			}),
+		},
+		{
+			name: "cluster",
+			doc:  "Show the nodes with their roles, versions and disks, and the replicas that move. Runs `tidewire cluster status` or `tidewire autopilot`.",
+			params: []param{
+				{name: "autopilot", kind: aSwitch, doc: "Show instead the mode of the autopilot, what it would do, and its last actions."},
+				skipParam("nodes or actions"),
+			},
+			run: read(func(in arguments) (query, error) {
+				if in.has("autopilot") {
+					return query{line: line{command: "autopilot"}, paged: "result.actions"}, nil
+				}
+				return query{line: line{command: "cluster status"}, paged: "result.nodes", omit: []string{"result.problems"}}, nil // findings repeats them
+			}),
+		},
+		{
+			name: "streams",
+			doc:  "List the streams with their subjects, limits and sizes, or show one with its partitions. Runs `tidewire stream ls` or `show`.",
+			params: []param{
+				{name: "name", doc: "Show this stream."},
+				{name: "deleted", kind: aSwitch, doc: "List the deleted streams that are not purged yet."},
+				skipParam("streams or partitions"),
+			},
+			run: read(func(in arguments) (query, error) {
+				switch {
+				case !in.has("name"):
+					return query{line: line{command: "stream ls", flags: in.flags("deleted")}, paged: "result", omit: []string{"result[].partitions"}}, nil
+				case in.has("deleted"):
+					return query{}, badArguments("name and deleted exclude each other")
+				}
+				return query{line: line{command: "stream show", operands: in["name"]}, paged: "result.partitions"}, nil
+			}),
+		},
+		{
+			name: "consumers",
+			doc: "List the consumer groups and work queues with their lag, or show one with its progress in each partition. " +
+				"Runs `tidewire consumer ls` or `show`.",
+			params: []param{{name: "name", doc: "Show this consumer."}, skipParam("consumers or partitions")},
+			run: read(func(in arguments) (query, error) {
+				if in.has("name") {
+					return query{line: line{command: "consumer show", operands: in["name"]}, paged: "result.partitions"}, nil
+				}
+				return query{line: line{command: "consumer ls"}, paged: "result"}, nil
+			}),
+		},
+		{
+			name: "records",
+			doc: "Read stored records, by default the newest. It does not wait, and it commits and acks nothing. " +
+				"The fewer records you ask for, the less their values are cut. Runs `tidewire sub --no-follow`.",
+			params: []param{
+				{name: "filter", required: true, doc: "A subject, in which * stands for one token and a final > for the rest: orders.>"},
+				{name: "count", kind: aNumber, least: 1, most: mostRecords, doc: "How many records. Default: " + usualRecords + "."},
+				{name: "from", doc: "Begin here, and read one partition after the other: first, offset:4711, 10m (ago), 2026-01-02T15:04:05Z."},
+				{name: "until", doc: "End here, inclusive: an offset or a time. It needs from."},
+				{name: "partition", doc: "Read only this partition: 3, or orders/3. An offset needs it if there are several."},
+			},
+			run: readRecords,
+		},
+		{
+			name: "clients",
+			doc:  "List the connected clients with their rates, or show what one has used. Runs `tidewire client ls` or `show`.",
+			params: []param{
+				{name: "id", doc: "Show this client."},
+				{name: "stream", doc: "Only clients that have used this stream."},
+				{name: "user", doc: "Only clients with this name in their certificate or token."},
+				{name: "sort", oneOf: []string{"publishes", "publish-bytes", "reads", "read-bytes", "age", "idle"}, doc: "The order of the list."},
+				skipParam("clients"),
+			},
+			run: read(func(in arguments) (query, error) {
+				flags := in.flags("stream", "user", "sort")
+				switch {
+				case !in.has("id"):
+					return query{line: line{command: "client ls", flags: flags}, paged: "result.clients"}, nil
+				case len(flags) > 0:
+					return query{}, badArguments("id excludes stream, user and sort")
+				}
+				return query{line: line{command: "client show", operands: in["id"]}}, nil
+			}),
+		},
+		{
+			name:   "quotas",
+			doc:    "List the quotas, how much of each is in use, and which have throttled or refused a client in the last minute. Runs `tidewire quota ls`.",
+			params: []param{{name: "who", doc: "Only the quotas that apply to this client or role."}, skipParam("quotas")},
+			run: read(func(in arguments) (query, error) {
+				return query{line: line{command: "quota ls", operands: in["who"]}, paged: "result"}, nil
+			}),
+		},
+	}
+}
+
+const (
+	// mostRecords is low, because `sub --last` holds twice as many in memory, and each may have 16 MiB.
+	mostRecords  = 25
+	usualRecords = "10"
+)
+
+func readRecords(ctx context.Context, s *server, in arguments) *answer {
+	limit := "count"
+	if !in.has("from") {
+		if limit = "last"; in.has("until") {
+			return &answer{err: badArguments("until needs from")}
+		}
+	}
+	flags := append(in.flags("from", "until", "partition"), "--no-follow", flag(limit, cmp.Or(in.text("count"), usualRecords)))
+	a := s.run(ctx, line{"sub", flags, in["filter"]}, true)
+	if p, ok := errors.AsType[*problem.Error](a.err); ok && p.ID == explain.TooFew {
+		a.err = nil
+	}
+	a.more = "To see more of a record, ask for it alone, with partition, from and count 1. The command line prints all of it."
+	return a
+}

@@ -1,0 +1,195 @@
+package mcp
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// A value is an object, a list, a text, a json.Number, a bool or nil. Unlike a map, an object keeps its order.
+type (
+	value  any
+	object []member
+	list   []value
+	member struct {
+		name  string
+		value value
+	}
+	text struct {
+		start string // at most mostTextBytes, without secrets
+		bytes int    // of the whole text
+	}
+)
+
+// decode reads the next value. d uses json.Number.
+func decode(d *json.Decoder) (value, error) {
+	token, err := d.Token()
+	if s, ok := token.(string); ok {
+		return newText(s), nil
+	}
+	if _, opens := token.(json.Delim); !opens {
+		return token, err
+	}
+	members, items := object{}, list{}
+	for d.More() {
+		var name json.Token
+		if token == json.Delim('{') {
+			if name, err = d.Token(); err != nil {
+				return nil, err
+			}
+		}
+		v, err := decode(d)
+		if err != nil {
+			return nil, err
+		}
+		if name, ok := name.(string); ok {
+			members = append(members, member{name, v})
+		} else {
+			items = append(items, v)
+		}
+	}
+	if _, err = d.Token(); token == json.Delim('{') {
+		return members, err
+	}
+	return items, err
+}
+
+// privateKey matches a key in PEM, also without its end.
+var privateKey = regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*PRIVATE KEY-----|$)`)
+
+// newText hides the secrets in s before it cuts s, so that a cut does not disguise one.
+func newText(s string) text {
+	const slack = 1 << 10 // a token is recognised by less
+	seen := clip(s, mostTextBytes+slack)
+	hidden := privateKey.ReplaceAllLiteralString(creds.HideTokens(seen), "(a private key)")
+	t := text{bytes: len(hidden) + len(s) - len(seen)}
+	if len(seen) < len(s) {
+		hidden = clip(hidden, max(0, len(hidden)-slack))
+	}
+	t.start = string([]byte(clip(hidden, mostTextBytes))) // a copy, so that s can be freed
+	return t
+}
+
+// clip returns at most n bytes of s, and whole characters.
+func clip(s string, n int) string {
+	if len(s) <= n {
+		return s
+	}
+	for n > 0 && !utf8.RuneStart(s[n]) {
+		n--
+	}
+	return s[:n]
+}
+
+// limits say how much of a value is written.
+type limits struct {
+	page  int // items of the paged list
+	items int // of each other list
+	bytes int // of each text
+}
+
+// cut says that a list or a text is not complete.
+type cut struct {
+	Path  string `json:"path"`
+	Unit  string `json:"unit"` // items or bytes
+	Shown int    `json:"shown"`
+	Of    int    `json:"of"`
+}
+
+// encoder writes a value as JSON, within limits. It gives up when out is above mostAnswerBytes.
+type encoder struct {
+	limits
+	paged string   // path of a list
+	skip  int      // items at its beginning
+	omit  []string // paths of members, with [] for any index
+
+	out  []byte
+	cuts []cut
+	next int // the skip that continues the paged list; 0 at its end
+}
+
+// encode writes v. path names v, and pattern is the same without indexes.
+func (e *encoder) encode(v value, path, pattern string) {
+	if len(e.out) > mostAnswerBytes {
+		return
+	}
+	switch v := v.(type) {
+	case object:
+		e.encodeObject(v, path, pattern)
+	case list:
+		e.encodeList(v, path, pattern)
+	case text:
+		shown := clip(v.start, e.bytes)
+		if len(shown) < v.bytes {
+			e.cuts = append(e.cuts, cut{path, "bytes", len(shown), v.bytes})
+		}
+		e.out = appendQuoted(e.out, shown)
+	case nil:
+		e.out = append(e.out, "null"...)
+	default:
+		e.out = fmt.Append(e.out, v)
+	}
+}
+
+func (e *encoder) encodeObject(v object, path, pattern string) {
+	if path != "" {
+		path, pattern = path+".", pattern+"."
+	}
+	e.out = append(e.out, '{')
+	comma := ""
+	for _, m := range v {
+		if !slices.Contains(e.omit, pattern+m.name) {
+			e.out, comma = append(appendQuoted(append(e.out, comma...), m.name), ':'), ","
+			e.encode(m.value, path+m.name, pattern+m.name)
+		}
+	}
+	e.out = append(e.out, '}')
+}
+
+func (e *encoder) encodeList(v list, path, pattern string) {
+	shown := v[:min(len(v), e.items)]
+	if path == e.paged {
+		start := min(e.skip, len(v))
+		if shown = v[start:min(start+e.page, len(v))]; start+len(shown) < len(v) {
+			e.next = start + len(shown)
+		}
+	}
+	if len(shown) < len(v) {
+		e.cuts = append(e.cuts, cut{path, "items", len(shown), len(v)})
+	}
+	e.out = append(e.out, '[')
+	for i, item := range shown {
+		if i > 0 {
+			e.out = append(e.out, ',')
+		}
+		e.encode(item, path+"["+strconv.Itoa(i)+"]", pattern+"[]")
+	}
+	e.out = append(e.out, ']')
+}
+
+// appendQuoted appends s as a JSON string. It escapes the characters that a person would not see, because a model does.
+func appendQuoted(b []byte, s string) []byte {
+	b = append(b, '"')
+	for _, r := range s {
+		switch {
+		case r == '"', r == '\\':
+			b = append(b, '\\', byte(r))
+		case r == '\n':
+			b = append(b, `\n`...)
+		case unicode.IsPrint(r) && !unicode.In(r, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point):
+			b = utf8.AppendRune(b, r)
+		default:
+			for _, unit := range utf16.AppendRune(nil, r) {
+				b = fmt.Appendf(b, `\u%04x`, unit)
+			}
+		}
+	}
+	return append(b, '"')
+}
