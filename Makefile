@@ -13,7 +13,7 @@ FUZZTIME   ?= 30s
 # and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
 export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
-.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js nats-cli nats-others oidc help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: series sim-crashes sim sim-planted kafka kafka-others kafka-franz nats nats-js nats-cli nats-others oidc mcp help demo build test test-system tools unit long others faults faults-core race race-core race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -32,8 +32,8 @@ test: lint ## run the tests that need only Go and make, as any user: lint, unit,
 test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-crashes, sim-planted, others
 	@TAGS=faults,long test/stages long faults race-packages race-nodes sim-crashes sim-planted others
 
-others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js, nats-cli, nats-others, oidc
-	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli nats-others oidc # deploy-check compiles while the others wait
+others: ## run the tests with other programs: smoke, deploy-check, kafka-others, nats-js, nats-cli, nats-others, oidc, mcp
+	$(MAKE) --no-print-directory --jobs 4 --output-sync smoke deploy-check kafka-others nats-js nats-cli nats-others oidc mcp # deploy-check compiles while the others wait
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
@@ -100,7 +100,7 @@ race-packages:
 race-nodes:
 	$(GOTEST) -vet=off -race -tags long -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
 
-LINT_TAGS := $(SYSTEM_TAGS),nightly,sim,series,curl,oidc
+LINT_TAGS := $(SYSTEM_TAGS),nightly,sim,series,curl,oidc,mcp
 
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }
@@ -161,6 +161,9 @@ kafka-franz: build ## run franz-go's own tests against a cluster [RUN=regexp]
 
 oidc: build test/oidc/js/node_modules ## sign in on every protocol with the tokens of a real OIDC issuer; needs make tools
 	PATH=$$(deploy/tools/path kafka-python3) && $(GO) test -count 1 -vet=off -tags oidc ./test/oidc
+
+mcp: build test/mcp/js/node_modules ## let the TypeScript MCP client undo a wrong quota through tidewire mcp; needs npm
+	$(GO) test -count 1 -vet=off -tags mcp ./test/mcp
 
 test/%/js/node_modules: test/%/js/package-lock.json
 	cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund --loglevel error
