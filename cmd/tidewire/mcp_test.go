@@ -275,10 +275,10 @@ func TestMCPChanges(t *testing.T) {
 	undelete := a.preview("preview_undelete", `{"id":3}`, "stream old")
 	autopilot := a.preview("preview_cluster", `{"autopilot":"on"}`, `"before":"advise","after":"on"`)
 	for _, x := range [][]string{
-		{"preview_stream_limits", `{"name":"orders","max_age":"23h"}`, "TW-6060"},
-		{"preview_stream_limits", `{"name":"orders","max_age":"2d","max_records":"99"}`, "TW-6060"},
-		{"preview_stream_limits", `{"name":"orders","max_record_bytes":"none"}`, "TW-6060"},
-		{"preview_stream_limits", `{"name":"all","max_bytes":"100TiB"}`, "TW-6060"},
+		{"preview_stream_limits", `{"name":"orders","max_age":"23h"}`, "TW-6065"},
+		{"preview_stream_limits", `{"name":"orders","max_age":"2d","max_records":"99"}`, "TW-6065"},
+		{"preview_stream_limits", `{"name":"orders","max_record_bytes":"none"}`, "TW-6065"},
+		{"preview_stream_limits", `{"name":"all","max_bytes":"100TiB"}`, "TW-6065"},
 		{"preview_stream_limits", `{"name":"orders","max_age":"soon"}`, "TW-6001"},
 		{"preview_stream_limits", `{"name":"orders","yes":true}`, "TW-6001"},
 		{"preview_stream_limits", `{"name":"orders"}`, "TW-6001"},
@@ -291,8 +291,8 @@ func TestMCPChanges(t *testing.T) {
 		{"preview_cluster", `{"drain":1,"undrain":1}`, "TW-6001"},
 		{"preview_cluster", `{"drain":1}`, "TW-4113"}, // no other node could lead
 		{"preview_undelete", `{"id":1}`, "TW-4104"},
-		{"confirm_change", `{"preview_id":"GUESSED","command":"tidewire stream rm orders"}`, "TW-6061"},
-		{"confirm_change", strings.Replace(quota, "10MiB", "20MiB", 1), "TW-6061"},
+		{"confirm_change", `{"preview_id":"GUESSED","command":"tidewire stream rm orders"}`, "TW-6066"},
+		{"confirm_change", strings.Replace(quota, "10MiB", "20MiB", 1), "TW-6066"},
 	} {
 		a.fails(x[0], x[1], x[2])
 	}
@@ -301,14 +301,14 @@ func TestMCPChanges(t *testing.T) {
 			a.fails("preview_stream_limits", fmt.Sprintf(`{"name":"orders","max_age":"2d",%q:"1"}`, s.Key), "TW-6001", "has no argument")
 		}
 	}
-	c.assistant("--allow-changes").fails("confirm_change", quota, "TW-6061")
+	c.assistant("--allow-changes").fails("confirm_change", quota, "TW-6066")
 	if c.ok("export") != before || strings.Contains(c.ok("consumer", "show", "billing"), "paused") {
 		t.Fatal("a preview or a refusal has changed something")
 	}
 
 	for _, confirmation := range []string{quota, limits, pause, undelete, autopilot} {
 		a.ok("confirm_change", confirmation)
-		a.fails("confirm_change", confirmation, "TW-6061", "used up")
+		a.fails("confirm_change", confirmation, "TW-6066", "used up")
 	}
 	if got := c.limits(); got != "shop publish_bytes 10485760; shop streams 3; shop stored_bytes 1000000000; " {
 		t.Errorf("the quota is %s", got)
@@ -345,11 +345,11 @@ func TestMCPChanges(t *testing.T) {
 	} {
 		confirmation := a.preview(x[0], x[1])
 		c.each(x[2:]...)
-		a.fails("confirm_change", confirmation, "TW-6061", "has changed since the preview")
+		a.fails("confirm_change", confirmation, "TW-6066", "has changed since the preview")
 	}
 	raise := a.preview("preview_stream_limits", `{"name":"orders","max_age":"9d"}`)
 	c.each("stream edit orders --max-age 30d")
-	a.fails("confirm_change", raise, "TW-6060")
+	a.fails("confirm_change", raise, "TW-6065")
 }
 
 func TestMCPHasTheUsersPermissions(t *testing.T) {

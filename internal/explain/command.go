@@ -48,8 +48,8 @@ const (
 	AccessRequest    ID = 6050
 	UnknownToken     ID = 6051
 	NotErased        ID = 6052
-	ChangeRefused    ID = 6060
-	StalePreview     ID = 6061
+	ChangeRefused    ID = 6065
+	StalePreview     ID = 6066
 	BackupFailed     ID = 6070
 	UnknownBackup    ID = 6071
 	DamagedBackup    ID = 6072

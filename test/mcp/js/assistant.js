@@ -52,7 +52,7 @@ const tasks = {
     assert.equal((await ask('quotas', { who }))[0].limits.find((limit) => limit.name === name).limit, 1024)
 
     await ask('confirm_change', confirmation(preview))
-    assert.equal((await call('confirm_change', confirmation(preview))).error.id, 'TW-6061')
+    assert.equal((await call('confirm_change', confirmation(preview))).error.id, 'TW-6066')
   },
 
   async mayOnlyRead() {
