@@ -180,6 +180,17 @@ func TestMCPReads(t *testing.T) {
 	}
 	calls.Wait()
 
+	c.each("quota set shop --streams 8", "quota set shop --streams 9")
+	waitFor(t, "the newest event", func() bool { return strings.Contains(a.ok("timeline", `{"changes":true}`).text, `"after":"9"`) })
+	var page struct{ Events []struct{ Undo string } }
+	_ = json.Unmarshal(a.ok("timeline", `{"kind":["quota"],"since":"1h"}`).Data.Result, &page)
+	if len(page.Events) != 3 || page.Events[0].Undo != "tidewire quota set shop --streams 8" {
+		t.Errorf("the timeline has %+v", page)
+	}
+	if older := a.ok("timeline", `{"kind":["quota"],"skip":1}`, `"after":"8"`); strings.Contains(older.text, `"after":"9"`) {
+		t.Errorf("skip has not left out the newest event: %s", older.text)
+	}
+
 	before := c.ok("export")
 	for arguments, want := range map[string]string{
 		`{"filter":"orders","count":2}`:                                "bc",
@@ -369,7 +380,7 @@ func TestMCPHasTheUsersPermissions(t *testing.T) {
 	shop.each("context add other --server 127.0.0.1:1", "context select other") // the server stays with its cluster
 
 	a.ok("records", `{"filter":"orders"}`, `"value":"a"`)
-	for _, tool := range []string{"streams", "findings", "quotas", "forecast"} {
+	for _, tool := range []string{"streams", "findings", "timeline", "quotas", "forecast"} {
 		if got := a.ok(tool, `{}`); strings.Contains(got.text, "payroll") || strings.Contains(got.text, `"hr"`) {
 			t.Errorf("%s shows too much: %s", tool, got.text)
 		}

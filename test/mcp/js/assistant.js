@@ -44,7 +44,12 @@ const tasks = {
     const quota = await until('quotas', {}, (all) => all.find(reached))
     const { who } = quota
     const { name } = reached(quota)
-    const before = '7MiB'
+    const cause = await until('timeline', { changes: true, since: '10m' }, ({ events }) =>
+      events.find((event) => event.kind === 'quota-changed' && event.undo?.startsWith(`tidewire quota set ${who} `)),
+    )
+    console.log('event:', cause.text)
+    assert.equal(cause.user, 'admin')
+    const { before } = cause.changes.find((change) => change.field === name)
 
     const preview = await ask('preview_quota', { who, [name]: before })
     console.log('preview:', preview.command)
@@ -53,6 +58,7 @@ const tasks = {
 
     await ask('confirm_change', confirmation(preview))
     assert.equal((await call('confirm_change', confirmation(preview))).error.id, 'TW-6066')
+    await until('timeline', { kind: ['quota'] }, ({ events }) => events[0].user === 'ann')
   },
 
   async mayOnlyRead() {
@@ -68,6 +74,7 @@ const tasks = {
   async hasFewPermissions() {
     assert.deepEqual((await ask('streams')).map((stream) => stream.name), ['orders'])
     assert.deepEqual((await ask('quotas')).map((quota) => quota.who), ['intern'])
+    assert.doesNotMatch(JSON.stringify(await ask('timeline')), /payroll|7 ?MiB/)
     assert.equal(throttled(await ask('findings')), undefined)
     assert.equal((await ask('records', { filter: 'orders.>', count: 3 })).length, 3)
     assert.equal((await call('records', { filter: 'payroll' })).error.id, 'TW-1007')

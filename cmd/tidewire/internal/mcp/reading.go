@@ -14,8 +14,9 @@ import (
 // query is a command that reads, and how its result is cut.
 type query struct {
 	line
-	paged string   // path of the list to which the argument skip applies
-	omit  []string // paths that the answer leaves out
+	paged     string   // path of the list to which the argument skip applies
+	backwards bool     // its pages begin at its end
+	omit      []string // paths that the answer leaves out
 }
 
 // read returns the function of a tool that runs one query.
@@ -26,7 +27,7 @@ func read(choose func(arguments) (query, error)) func(context.Context, *server, 
 			return &answer{err: err}
 		}
 		a := s.run(ctx, q.line, false)
-		a.paged, a.omit, a.skip = q.paged, q.omit, int(in.number("skip"))
+		a.selection = selection{q.paged, q.backwards, int(in.number("skip")), q.omit}
 		return a
 	}
 }
@@ -51,6 +52,25 @@ func readingTools() []*tool {
 					return query{}, badArguments("kind needs a name")
 				}
 				return query{line: line{command: "why", operands: slices.Concat(in["kind"], in["name"])}, paged: "result.findings"}, nil
+			}),
+		},
+		{
+			name: "timeline",
+			doc: "List what has changed and happened, the newest first: administrative changes with their user, the values before and after, " +
+				"and the command that undoes them; restarts, elections, and clients that came or left. Runs `tidewire events`.",
+			params: []param{
+				{name: "since", doc: "Only events since this time, or so long ago: 2h, 2027-01-05T14:00:00Z."},
+				{name: "until", doc: "Only events before this time, or so long ago."},
+				{name: "stream", doc: "Only events that concern this stream, or its consumers, clients, ACLs and quotas."},
+				{name: "consumer", doc: "Only events that concern this consumer."},
+				{name: "node", kind: aNumber, least: 1, most: mostNumber, doc: "Only events that concern this node."},
+				{name: "kind", kind: someTexts, doc: "Only events of these kinds, such as quota-changed, or quota for all that begin so."},
+				{name: "changes", kind: aSwitch, doc: "Only administrative changes."},
+				skipParam("events"),
+			},
+			run: read(func(in arguments) (query, error) {
+				flags := append(in.flags("since", "until", "stream", "consumer", "node", "kind", "changes"), flag("limit", mostEvents))
+				return query{line: line{command: "events", flags: flags}, paged: "result.events", backwards: true}, nil
 			}),
 		},
 		{
@@ -160,6 +180,8 @@ const (
 	// mostRecords is low, because `sub --last` holds twice as many in memory, and each may have 16 MiB.
 	mostRecords  = 25
 	usualRecords = "10"
+	// mostEvents is how far pages reach. The result says if there are more, and the argument until reaches those.
+	mostEvents = "1000"
 )
 
 func readRecords(ctx context.Context, s *server, in arguments) *answer {

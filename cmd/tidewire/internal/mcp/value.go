@@ -103,12 +103,18 @@ type cut struct {
 	Of    int    `json:"of"`
 }
 
+// selection says which part of a value is wanted.
+type selection struct {
+	paged     string   // path of a list
+	backwards bool     // it is reversed
+	skip      int      // items at its beginning
+	omit      []string // paths of members, with [] for any index
+}
+
 // encoder writes a value as JSON, within limits. It gives up when out is above mostAnswerBytes.
 type encoder struct {
 	limits
-	paged string   // path of a list
-	skip  int      // items at its beginning
-	omit  []string // paths of members, with [] for any index
+	selection
 
 	out  []byte
 	cuts []cut
@@ -156,6 +162,10 @@ func (e *encoder) encodeObject(v object, path, pattern string) {
 func (e *encoder) encodeList(v list, path, pattern string) {
 	shown := v[:min(len(v), e.items)]
 	if path == e.paged {
+		if e.backwards {
+			v = slices.Clone(v)
+			slices.Reverse(v)
+		}
 		start := min(e.skip, len(v))
 		if shown = v[start:min(start+e.page, len(v))]; start+len(shown) < len(v) {
 			e.next = start + len(shown)
