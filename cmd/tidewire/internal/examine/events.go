@@ -100,8 +100,8 @@ func EventsCommand(a *cli.App) *cobra.Command {
 	f.BoolVar(&request.ChangesOnly, "changes", false, "only administrative changes")
 	f.IntVar(&limit, "limit", 50, "show the newest `N` events")
 	cn.CompleteStreams(c)
-	_ = c.RegisterFlagCompletionFunc("stream", c.ValidArgsFunction) // these fail for unknown flags alone
-	_ = c.RegisterFlagCompletionFunc("kind", cobra.FixedCompletions(timeline.Kinds(), cobra.ShellCompDirectiveNoFileComp))
+	a.CompleteFlag(c, "stream", c.ValidArgsFunction)
+	a.CompleteFlag(c, "kind", cobra.FixedCompletions(timeline.Kinds(), cobra.ShellCompDirectiveNoFileComp))
 	cn.CompleteWith(c, func(ctx context.Context, conn *grpc.ClientConn, _ []string) (names []string, err error) {
 		list, err := cli.ListConsumers(ctx, adminv1.NewConsumerServiceClient(conn), false)
 		for _, one := range list.All {
@@ -109,7 +109,7 @@ func EventsCommand(a *cli.App) *cobra.Command {
 		}
 		return names, err
 	})
-	_ = c.RegisterFlagCompletionFunc("consumer", c.ValidArgsFunction)
+	a.CompleteFlag(c, "consumer", c.ValidArgsFunction)
 	c.ValidArgsFunction = cobra.NoFileCompletions
 	cn.CompleteNodes(c, "node")
 	v = a.View(c, eventsJSON{})
