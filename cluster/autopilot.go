@@ -31,6 +31,10 @@ type Autopilot struct {
 	Mode    Mode            `json:"mode"`
 	Actions []Action        `json:"actions,omitempty"` // the last ones, oldest first
 	Marks   map[uint64]Mark `json:"marks,omitempty"`   // by node
+
+	// Since format 21.
+	Throttling bool                `json:"throttling,omitempty"` // in ModeOn it also gives streams rate limits
+	Throttles  map[uint64]Throttle `json:"throttles,omitempty"`  // these limits, by the id of the stream
 }
 
 // Mark is what the autopilot has noted about a node. The marks of operators are in Node.
@@ -57,6 +61,8 @@ const (
 	KindDiskWell  Kind = "disk-well"  // they come back
 	KindZone      Kind = "zone"       // a replica leaves a zone in which its partition has another one
 	KindGiveUp    Kind = "give-up"    // moves give up a node that is down or has no room
+	KindFlood     Kind = "flood"      // a stream that would fill a disk gets a rate limit, or another one
+	KindFloodOver Kind = "flood-over" // that limit is lifted
 )
 
 // Action is one thing that the autopilot does.
@@ -67,6 +73,10 @@ type Action struct {
 	Reason string  `json:"reason"` // a sentence. Like Change it names no stream, because all who see the cluster may read it
 	Change string  `json:"change"` // sentences that say what the autopilot does, or why it does nothing
 	Shifts []Shift `json:"shifts,omitempty"`
+
+	// Only for KindFlood and KindFloodOver, since format 21.
+	Stream   uint64   `json:"stream,omitempty"`  // its id
+	Throttle Throttle `json:"throttle,omitzero"` // the limit that it gets
 }
 
 // Shift is a change of the nodes that shall hold the replicas of a partition.
@@ -98,7 +108,7 @@ func (s *State) MayLead(node uint64) bool {
 	return (n == nil || !n.Drained) && !s.Mark(node).Slow
 }
 
-// SetAutopilot sets the mode of the autopilot. Each mode but ModeOn removes its marks. ModeOff also cancels its moves.
+// SetAutopilot sets the mode of the autopilot. Each mode but ModeOn removes its marks and lifts its rate limits. ModeOff also cancels its moves.
 //
 // Errors: *NodeError with ErrUnsupported if an older node could not read the change; errors of package raft.
 func (c *Catalog) SetAutopilot(ctx context.Context, mode Mode, options ...Option) error {
@@ -128,7 +138,7 @@ func setAutopilot(s *State, cmd *command) (*State, error) {
 	if pilot.Mode == cmd.Mode {
 		return s, nil
 	}
-	pilot.Mode, pilot.Marks = cmd.Mode, nil
+	pilot.Mode, pilot.Marks, pilot.Throttles = cmd.Mode, nil, nil
 	next := *s.editPartitions(func(_ *Stream, p *Partition) bool {
 		return cmd.Mode == ModeOff && p.ByAutopilot && s.cancelMove(p)
 	})
@@ -137,6 +147,9 @@ func setAutopilot(s *State, cmd *command) (*State, error) {
 }
 
 func act(s *State, cmd *command) (*State, error) {
+	if cmd.Action.Stream != 0 {
+		return throttle(s, cmd)
+	}
 	pilot, a := *s.CurrentAutopilot(), *cmd.Action
 	if pilot.Mode != ModeOn && a.Kind != KindGiveUp || s.Nodes[a.Node] == nil {
 		return nil, ErrOutdated
@@ -154,11 +167,16 @@ func act(s *State, cmd *command) (*State, error) {
 
 	a.Time, a.Shifts = cmd.Now, done
 	if mark != before || !pilot.continues(&a) {
-		pilot.Actions = slices.Concat(pilot.Actions[max(len(pilot.Actions)+1-MaxActions, 0):], []Action{a})
+		pilot.remember(a)
 	}
 	next := *shifted
 	next.Autopilot = &pilot
 	return &next, nil
+}
+
+// remember adds an action to the list, and drops the oldest one if that is full.
+func (p *Autopilot) remember(a Action) {
+	p.Actions = slices.Concat(p.Actions[max(len(p.Actions)+1-MaxActions, 0):], []Action{a})
 }
 
 // continues reports whether an action only goes on with the last one for its node. The replicas of a node that is down move a few at a time, and

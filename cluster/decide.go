@@ -61,6 +61,7 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 		}
 	}
 	d.waitsFor = d.obstacle()
+	d.limitFloods()
 	d.showMoves()
 	d.replaceDown()
 	d.spareSlow()

@@ -84,6 +84,8 @@ const (
 	FormatStandby = FormatUpgrade // standby and read-only streams, forks, reports of mirrors, and fences in partitions
 
 	FormatIssuers = FormatUpgrade // identities with groups
+
+	FormatRateLimits = FormatUpgrade // Stream.RateLimit, and the rate limits of the autopilot
 )
 
 // FormatKnownLosses is the format since which the catalog has Partition.Losses and Partition.Recovery.
@@ -159,6 +161,10 @@ func (c *command) format() int {
 	// Before this format, no stream has a limit that an update to 0 would remove.
 	if c.Create != nil && c.Create.RecordLimit != 0 || c.Update != nil && c.Update.RecordLimit != nil && *c.Update.RecordLimit != 0 {
 		format = max(format, FormatLarge)
+	}
+	setsRate := c.Create != nil && c.Create.RateLimit != 0 || c.Update != nil && c.Update.RateLimit != nil && *c.Update.RateLimit != 0
+	if setsRate || c.Action != nil && c.Action.Stream != 0 {
+		format = max(format, FormatRateLimits)
 	}
 	return format
 }

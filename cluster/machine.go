@@ -45,8 +45,9 @@ const (
 	opSetQuota  op = "set-quota"
 	opRevokeKey op = "revoke-key"
 
-	opSetAutopilot op = "set-autopilot"
-	opAct          op = "autopilot-acts"
+	opSetAutopilot  op = "set-autopilot"
+	opSetThrottling op = "set-throttling"
+	opAct           op = "autopilot-acts"
 
 	opBeginRecovery   op = "begin-recovery"
 	opMeasureRecovery op = "measure-recovery"
@@ -68,6 +69,7 @@ var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUp
 	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
 	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
+	opSetThrottling: FormatRateLimits,
 	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
 	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade,
 	opConsumers: FormatUpgrade, opProbation: FormatUpgrade, opErased: FormatUpgrade, opMirrored: FormatStandby}
@@ -335,7 +337,7 @@ var (
 		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opProbation: setProbation, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
 	moveChanges = map[op]func(*State, *command) (*State, error){
 		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved,
-		opSetAutopilot: setAutopilot, opAct: act,
+		opSetAutopilot: setAutopilot, opSetThrottling: setThrottling, opAct: act,
 		opBeginRecovery: beginRecovery, opMeasureRecovery: measureRecovery, opEndRecovery: endRecovery,
 		opNoteLoss: noteLoss, opDismissLoss: dismissLoss}
 )

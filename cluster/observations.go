@@ -11,6 +11,11 @@ type Observations struct {
 	Mixed   bool            // the nodes run different versions
 	Limits
 
+	Rates map[uint64]float64 // bytes a second that clients publish, by group
+	// Throttled says when a rate limit has last had a publisher wait, by the id of the stream. Continue adds earlier times.
+	Throttled map[uint64]time.Time
+
+	began    time.Time // from when on the observations have no gap; see Continue
 	returned time.Time // when a node that was down has last begun to answer; see Continue
 }
 
@@ -18,6 +23,7 @@ type Observations struct {
 type Limits struct {
 	DownAfter time.Duration // a node that is down for so long loses its replicas
 	SlowAfter time.Duration // a disk that is slow for so long loses its leaderships
+	LiftAfter time.Duration // a stream that stays below its rate limit for so long loses it
 	Fill      float64       // a disk is too full above this part of its capacity
 	MoveRate  int64         // bytes a second that a new replica gets; 0 or less: not known
 }
@@ -43,7 +49,8 @@ type Observed struct {
 	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
 	Used, Capacity int64
 	Full           bool             // the node refuses publishes
-	FullAfter      time.Duration    // when it will; 0: not soon, or not known. It is only for the sentences
+	FullAfter      time.Duration    // when it will; 0: not soon, or not known. It moves no replica
+	Filling        uint64           // the id of the stream that grows most until then, at the present rates; 0: not known
 	Replicas       map[uint64]int64 // bytes, by group
 }
 
@@ -61,9 +68,17 @@ func (o *Observations) fresh(now time.Time) bool {
 // Continue sets since when each node has its health, from the observations before. All times begin anew if before is nil or stale.
 func (o *Observations) Continue(before *Observations) {
 	if !before.fresh(o.Time) {
-		before = new(Observations)
+		before = &Observations{began: o.Time}
 	}
-	o.returned = before.returned
+	o.returned, o.began = before.returned, before.began
+	for id, at := range before.Throttled {
+		if at.After(o.Throttled[id]) && o.Time.Sub(at) < o.LiftAfter {
+			if o.Throttled == nil {
+				o.Throttled = make(map[uint64]time.Time)
+			}
+			o.Throttled[id] = at
+		}
+	}
 	for id, n := range o.Nodes {
 		n.Since = o.Time
 		switch old, known := before.Nodes[id]; {
@@ -74,6 +89,11 @@ func (o *Observations) Continue(before *Observations) {
 		}
 		o.Nodes[id] = n
 	}
+}
+
+// unthrottled returns for how long no publisher of a stream is known to have waited for its rate limit.
+func (o *Observations) unthrottled(stream uint64) time.Duration {
+	return min(o.Time.Sub(o.Throttled[stream]), o.Time.Sub(o.began))
 }
 
 // lasted returns for how long a node has been seen with a health; below 0 if it has another one.

@@ -78,7 +78,7 @@ const repeatPause = 50 * time.Millisecond
 func (c *command) repeatable() bool {
 	switch c.Op {
 	case opLease, opUpgrade, opConsumers, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey, opNoteLoss, opDismissLoss,
-		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved, opSetAutopilot: // after opMoveReplicas, the next plan decides
+		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved, opSetAutopilot, opSetThrottling: // after opMoveReplicas, the next plan decides
 		return true
 	}
 	return c.Request != nil

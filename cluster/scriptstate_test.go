@@ -14,19 +14,23 @@ import (
 // script is a catalog and what is observed of its cluster. Disks have 100 GiB, so that a GiB is a percent.
 type script struct {
 	*stateTest
-	now      time.Time
-	machine  map[uint64]Observed // Used has only the other files
-	sizes    map[uint64]int64    // by group
-	stopped  map[uint64]bool
-	voters   []uint64
-	mixed    bool
-	returned time.Time
-	kept     *Observations // used in place of new ones
+	now       time.Time
+	machine   map[uint64]Observed // Used has only the other files
+	sizes     map[uint64]int64    // by group
+	stopped   map[uint64]bool
+	voters    []uint64
+	mixed     bool
+	returned  time.Time
+	rates     map[uint64]float64   // by group
+	throttled map[uint64]time.Time // by stream
+	began     time.Time
+	kept      *Observations // used in place of new ones
 }
 
 // newScript returns a script after some changes.
 func newScript(t *testing.T, changes ...string) *script {
-	s := &script{now: simEpoch, stateTest: &stateTest{t, newState()}, machine: map[uint64]Observed{}, sizes: map[uint64]int64{}, stopped: map[uint64]bool{}}
+	s := &script{now: simEpoch, stateTest: &stateTest{t, newState()}, machine: map[uint64]Observed{}, sizes: map[uint64]int64{}, stopped: map[uint64]bool{},
+		rates: map[uint64]float64{}, throttled: map[uint64]time.Time{}}
 	s.change(changes...)
 	return s
 }
@@ -43,6 +47,11 @@ func newScript(t *testing.T, changes ...string) *script {
 //	mode MODE, mixed, rebalance, voters IDS, wait DURATION
 //	arrive                      all moves end, and the old replicas are removed
 //	returned DURATION           a node came back so long ago
+//	rate GROUP MIB, limit GROUP MIB   what clients publish in a second; the operator's limit of that stream
+//	filling IDS GROUP           the stream that grows most on disks
+//	throttled GROUP             a publisher of that stream has had to wait just now
+//	throttle on|off             also upgrades the format
+//	new-leader
 //	keep, observe               no new observations arrive; they arrive again
 func (s *script) change(lines ...string) {
 	for _, line := range lines {
@@ -68,6 +77,19 @@ func (s *script) change(lines ...string) {
 			s.must(command{Op: opMoveReplicas, Moves: []Move{{s.number(words[1]), s.numbers(words[2])}}})
 		case "mode":
 			s.must(command{Op: opSetAutopilot, Mode: Mode(words[1])})
+		case "rate":
+			s.rates[s.number(words[1])] = float64(s.bytes(words[2]) >> 10)
+		case "limit":
+			st, _ := s.partition(s.number(words[1]))
+			s.must(command{Op: opUpdate, Name: st.Name, Update: &StreamUpdate{RateLimit: new(uint64(s.bytes(words[2]) >> 10))}})
+		case "throttled":
+			st, _ := s.partition(s.number(words[1]))
+			s.throttled[st.ID] = s.now
+		case "throttle":
+			s.Format = FormatUpgrade
+			s.must(command{Op: opSetThrottling, On: words[1] == "on"})
+		case "new-leader":
+			s.began = s.now
 		case "mixed":
 			s.mixed = true
 		case "rebalance":
@@ -103,6 +125,9 @@ func (s *script) changeNode(id uint64, what, value string) {
 		n.Used = s.bytes(value)
 	case "full-after":
 		n.FullAfter = s.duration(value)
+	case "filling":
+		st, _ := s.partition(s.number(value))
+		n.Filling = st.ID
 	case "drain":
 		s.must(command{Op: opDrainNode, Member: &Node{ID: id, Drained: true}})
 	case "remove":
@@ -166,7 +191,8 @@ func (s *script) observe() *Observations {
 	if s.kept != nil {
 		return s.kept
 	}
-	o := &Observations{Time: s.now, Nodes: map[uint64]Observed{}, Stopped: maps.Clone(s.stopped), Mixed: s.mixed, Limits: defaultLimits, returned: s.returned}
+	o := &Observations{Time: s.now, Nodes: map[uint64]Observed{}, Stopped: maps.Clone(s.stopped), Mixed: s.mixed, Limits: defaultLimits, returned: s.returned,
+		Rates: maps.Clone(s.rates), Throttled: maps.Clone(s.throttled), began: s.began}
 	for id, n := range s.machine {
 		n.Votes, n.Replicas = slices.Contains(s.voters, id), map[uint64]int64{}
 		for group, size := range s.sizes {

@@ -87,6 +87,7 @@ func simulate(t *testing.T, seed uint64, series [][]float64, lasts, faultsEvery 
 	}
 	w.scale(0.4+0.4*w.rng.Float64(), end)
 	w.setMode(ModeOn)
+	w.must(command{Op: opSetThrottling, On: true})
 
 	next := w.within(2 * faultsEvery)
 	w.run(end, func() {

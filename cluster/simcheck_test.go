@@ -122,7 +122,7 @@ func (w *simWorld) checkAdvice(steps []Step) {
 	}
 }
 
-// checkForecasts checks that a forecast, right or wrong, changes no action, and that a step for a filling disk says how long is left.
+// checkForecasts checks that a forecast, right or wrong, changes no action but a rate limit, and that a step for a filling disk says how long is left.
 func (w *simWorld) checkForecasts(steps []Step) {
 	if !w.checker.foretold || w.seen == nil {
 		return
@@ -133,7 +133,10 @@ func (w *simWorld) checkForecasts(steps []Step) {
 		n.FullAfter = 0
 		blind.Nodes[id] = n
 	}
-	if with, without := deeds(steps), deeds(Decide(w.State, &blind, w.time())); !reflect.DeepEqual(with, without) {
+	moving := func(steps []Step) []Action {
+		return deeds(slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.Kind == KindFlood }))
+	}
+	if with, without := moving(steps), moving(Decide(w.State, &blind, w.time())); !reflect.DeepEqual(with, without) {
 		w.fail("with forecasts it does %+v, and without %+v", with, without)
 	}
 	for _, s := range steps {
@@ -147,7 +150,7 @@ func (w *simWorld) checkForecasts(steps []Step) {
 func deeds(steps []Step) (all []Action) {
 	for _, s := range steps {
 		if s.Status == StatusDue || s.Status == StatusWould {
-			all = append(all, Action{Kind: s.Kind, Node: s.Node, Shifts: s.Shifts})
+			all = append(all, Action{Kind: s.Kind, Node: s.Node, Shifts: s.Shifts, Stream: s.Stream, Throttle: s.Throttle})
 		}
 	}
 	return all
@@ -163,6 +166,8 @@ func (w *simWorld) checkAction(a *Action) {
 		for _, sh := range a.Shifts {
 			delete(w.checker.piloted, sh.Group)
 		}
+		return
+	case KindFlood, KindFloodOver: // they move nothing
 		return
 	case KindDiskWell:
 		if !w.seenFor(a.Node, Well, 30*time.Minute) {
@@ -248,7 +253,7 @@ func (w *simWorld) checkEffect(before *State, a *Action) {
 	}
 	for i, st := range w.living {
 		old := before.living[i]
-		if st.Replicas != old.Replicas || st.Retention != old.Retention {
+		if st.Replicas != old.Replicas || st.Retention != old.Retention || st.RateLimit != old.RateLimit {
 			w.fail("the autopilot has changed stream %s", st.Name)
 		}
 		for k := range st.Partitions {
@@ -341,6 +346,9 @@ func (w *simWorld) checkRest() {
 	}
 	if all, running := w.voters(); all != w.Voters() || running < all && w.spareVoter() {
 		w.fail("the catalog has the members %v, and %v are down", w.members, w.down())
+	}
+	if left := w.CurrentAutopilot().Throttles; len(left) > 0 {
+		w.fail("nobody publishes, and streams have the limits %v", left)
 	}
 	steps := Decide(w.State, w.seen, w.time())
 	explained := func(kind Kind, id uint64) bool {

@@ -29,9 +29,12 @@ type simForecaster struct {
 }
 
 // fullAfter returns the finding of the judge for a node that has a share of each load.
-func (w *simWorld) fullAfter(n *simNode, shares []float64) time.Duration {
+func (w *simWorld) fullAfter(n *simNode, shares []float64) (after time.Duration, stream uint64) {
+	if w.warns {
+		return w.warn(n, shares)
+	}
 	if !w.forecasts || w.steady {
-		return 0
+		return 0, 0
 	}
 	f, free := &n.forecaster, n.capacity-n.needs
 	if w.now/forecast.Slot != f.updated/forecast.Slot || !slices.Equal(f.shares, shares) && w.now/forecast.Step != f.updated/forecast.Step {
@@ -39,18 +42,13 @@ func (w *simWorld) fullAfter(n *simNode, shares []float64) time.Duration {
 		f.learn(w.loads, w.now)
 		f.alarm = f.learnedAlarm(w.loads, w.now, free)
 	}
-	var logs []forecast.Growth
-	for i, l := range w.loads {
-		rate := shares[i] * l.rate(w.now)
-		logs = append(logs, forecast.Growth{Rate: rate, Most: rate*l.keeps.Seconds() - shares[i]*l.size(w.now)})
-	}
-	if after, _ := forecast.FullAtPresentRates(free, logs); after != forecast.Never && (after < fullSoon || f.learned == nil || f.learned.Record.Worse()) {
-		return after
+	if after, stream := w.presentForecast(n, shares); after != forecast.Never && (after < fullSoon || f.learned == nil || f.learned.Record.Worse()) {
+		return after, stream
 	}
 	if f.alarm == 0 {
-		return 0
+		return 0, 0
 	}
-	return max(f.alarm-w.now, time.Second)
+	return max(f.alarm-w.now, time.Second), 0
 }
 
 // learn adds the slots that have ended to the history, and learns from that if the last forecast is old or was wrong.

@@ -24,6 +24,7 @@ type simLoad struct {
 	rates []float64 // bytes a second in each forecast.Slot
 	sums  []float64 // bytes before each slot
 	keeps time.Duration
+	simBacklog
 }
 
 // newLoad returns a load with the course of a series, which repeats if it is too short. Its rates have no unit yet.
@@ -64,7 +65,9 @@ func (l *simLoad) written(at time.Duration) float64 {
 }
 
 // size returns the bytes that retention keeps at a time.
-func (l *simLoad) size(at time.Duration) float64 { return l.written(at) - l.written(at-l.keeps) }
+func (l *simLoad) size(at time.Duration) float64 {
+	return l.written(at) - l.held(at) - l.written(at-l.keeps) + l.held(at-l.keeps)
+}
 
 // generatedSeries returns rates with a daily cycle, noise and jumps.
 func generatedSeries(rng *rand.Rand, slots int) []float64 {

@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-var defaultLimits = Limits{DownAfter: 15 * time.Minute, SlowAfter: 5 * time.Minute, Fill: 0.8, MoveRate: 50 << 20}
+var defaultLimits = Limits{DownAfter: 15 * time.Minute, SlowAfter: 5 * time.Minute, LiftAfter: 30 * time.Minute, Fill: 0.8, MoveRate: 50 << 20}
 
 // simEpoch is the time at which the clock of a simulation is 0.
 var simEpoch = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -32,6 +32,7 @@ type simWorld struct {
 	*State
 	rng       *rand.Rand
 	forecasts bool // the nodes say when their disks are full
+	warns     bool // they do, but only from the present rates
 	now       time.Duration
 	steady    bool // the sizes of the partitions stay as they are
 
@@ -64,6 +65,7 @@ type simNode struct {
 
 	lie        time.Duration // its FullAfter until liesUntil
 	forecaster simForecaster
+	warned     bool // the last observation has found that it is full within fullSoon
 }
 
 // simPart is a Raft group.
@@ -88,6 +90,10 @@ type simScore struct {
 	copied float64
 	moves  int
 	kinds  map[Kind]int // actions
+
+	limits    int           // that streams have got while they had none
+	held      float64       // bytes that publishers have had to hold back
+	throttled time.Duration // summed over the streams
 }
 
 // newWorld returns a cluster without streams. With zones above 0, the nodes are in that many zones.
@@ -155,6 +161,7 @@ func (w *simWorld) node(id uint64) *simNode {
 func (w *simWorld) addStream(load *simLoad, partitions int, replicas uint8) {
 	name := fmt.Sprint("s", len(w.loads))
 	cmd := command{Op: opCreate, Node: 1, Create: &StreamSpec{Name: name, Subjects: []string{name}, Partitions: uint32(partitions), Replicas: replicas}}
+	cmd.Create.Retention.MaxAge = load.keeps
 	full := w.TooFull(w.seen, w.time())
 	w.guide(&cmd, w.down(), full)
 	st, sum := w.must(cmd).stream, 0.0
@@ -254,6 +261,7 @@ func (w *simWorld) run(until time.Duration, each func()) {
 			w.seen = &skipped
 		}
 		w.now += passed
+		w.publish(passed)
 		w.grow()
 		if slices.ContainsFunc(w.nodes, func(n *simNode) bool { return w.up(n) && !w.stores(n) }) {
 			w.score.full += passed
@@ -384,7 +392,7 @@ func (w *simWorld) observe() {
 		seen := Observed{Health: w.health(n), Votes: w.votes(n.id)}
 		if seen.Health == Well || seen.Health == Slow {
 			seen.Used, seen.Capacity, seen.Full, seen.Replicas = int64(min(n.needs, n.capacity)), int64(n.capacity), !w.stores(n), replicas[n.id]
-			if seen.FullAfter = w.fullAfter(n, shares[n.id]); w.now < n.liesUntil {
+			if seen.FullAfter, seen.Filling = w.fullAfter(n, shares[n.id]); w.now < n.liesUntil {
 				seen.FullAfter = n.lie
 			}
 			if seen.Full {
@@ -393,6 +401,7 @@ func (w *simWorld) observe() {
 		}
 		o.Nodes[n.id] = seen
 	}
+	w.observeTraffic(o)
 	w.checker.observed(w, o)
 	o.Continue(w.seen)
 	w.seen = o
@@ -428,7 +437,9 @@ func (w *simWorld) act(a Action) {
 	before := w.State
 	w.must(command{Op: opAct, Action: &a})
 	w.checkEffect(before, &a)
-	w.score.kinds[a.Kind]++
+	if w.score.kinds[a.Kind]++; a.Kind == KindFlood && before.Throttle(a.Stream).Rate == 0 {
+		w.score.limits++
+	}
 	for _, sh := range a.Shifts {
 		if a.Kind != KindGiveUp {
 			w.began(without(sh.To, sh.From...))

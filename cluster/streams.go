@@ -72,6 +72,7 @@ type Stream struct {
 	IDWindow time.Duration `json:"id_window,omitempty"`
 
 	RecordLimit wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
+	RateLimit   uint64           `json:"max_publish_rate,omitempty"` // bytes a second; see State.RateLimit. Since format 21
 	ReadOnly    *ReadOnly        `json:"read_only,omitempty"`        // since format 21
 	Fork        *Fork            `json:"fork,omitempty"`             // since format 21
 }
@@ -149,6 +150,7 @@ type StreamSpec struct {
 
 	IDWindow    time.Duration    `json:",omitempty"` // see Stream
 	RecordLimit wire.RecordLimit `json:",omitempty"`
+	RateLimit   uint64           `json:",omitempty"`
 }
 
 // validate fills in defaults and refuses values that are invalid in every catalog.
@@ -188,7 +190,7 @@ func (s *StreamSpec) validate() error {
 	if s.Tiering != nil && s.KeepLatest > 0 {
 		return noTiering(s.Name)
 	}
-	return cmp.Or(validIDWindow(s.Name, s.IDWindow), validRecordLimit(s.Name, s.RecordLimit), s.Notes.validate(s.Name))
+	return cmp.Or(validIDWindow(s.Name, s.IDWindow), validRecordLimit(s.Name, s.RecordLimit), validRateLimit(s.Name, s.RateLimit), s.Notes.validate(s.Name))
 }
 
 // StreamUpdate describes a change of a stream. Nil fields stay unchanged.
@@ -213,6 +215,7 @@ type StreamUpdate struct {
 
 	IDWindow    *time.Duration    `json:"id_window,omitempty"`        // since format 13
 	RecordLimit *wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
+	RateLimit   *uint64           `json:"max_publish_rate,omitempty"` // since format 21
 
 	// Compact lets KeepLatest turn on compaction. The caller has checked the records of the stream. Since format 21.
 	Compact bool `json:"compact,omitempty"`
@@ -245,6 +248,11 @@ func (u *StreamUpdate) validate(name string) error {
 	}
 	if u.RecordLimit != nil {
 		if err := validRecordLimit(name, *u.RecordLimit); err != nil {
+			return err
+		}
+	}
+	if u.RateLimit != nil {
+		if err := validRateLimit(name, *u.RateLimit); err != nil {
 			return err
 		}
 	}
@@ -307,7 +315,7 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Mirror: spec.Mirror, Replicas: spec.Replicas,
 		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering,
-		IDWindow: spec.IDWindow, RecordLimit: spec.RecordLimit}
+		IDWindow: spec.IDWindow, RecordLimit: spec.RecordLimit, RateLimit: spec.RateLimit}
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
 	}
@@ -392,6 +400,9 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	if cmd.Update.RecordLimit != nil {
 		st.RecordLimit = *cmd.Update.RecordLimit
+	}
+	if cmd.Update.RateLimit != nil {
+		st.RateLimit = *cmd.Update.RateLimit
 	}
 	if len(cmd.Update.Former) > 0 {
 		if old.Mirror == nil {

@@ -144,6 +144,8 @@ func (a *adapter) Restore(ctx context.Context, r Restore) (uint64, error) {
 
 func (*adapter) Upgrade(context.Context, bool) (int, error) { return 0, errNoCluster }
 
+func (*adapter) SetThrottling(context.Context, bool, bool) error { return errNoCluster }
+
 func (a *adapter) SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (cluster.Mode, error) {
 	if a.cfg.SetAutopilot == nil {
 		return "", errNoCluster

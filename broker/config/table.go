@@ -145,6 +145,8 @@ var table = finish([]Setting{
 		Doc: "how long a node must be down before its replicas move. " + sameEverywhere},
 	{Key: "autopilot.slow-after", Kind: Duration, Min: 1000 * ms, Max: 30 * day, field: func(c *Config) any { return &c.AutopilotSlowAfter },
 		Doc: "how long a disk must be slow before its leaderships move. They come back when it has been healthy for six times as long. " + sameEverywhere},
+	{Key: "autopilot.lift-after", Kind: Duration, Min: 1000 * ms, Max: 30 * day, field: func(c *Config) any { return &c.AutopilotLiftAfter },
+		Doc: "how long a rate limit must be idle before it is lifted. That holds for the limits of the autopilot, which adjusts them three times as often. " + sameEverywhere},
 	{Key: "autopilot.fill", Kind: Ratio, field: func(c *Config) any { return &c.AutopilotFill },
 		Doc: "part of a disk above which it is too full. Such a disk gets no new replicas, and the autopilot moves some away. " + sameEverywhere},
 

@@ -145,6 +145,7 @@ var (
 		"deduplicated: a record was not stored, because an earlier one had its message id. "+
 		"rebalanced: a member has left a consumer group; a native member counts once for each of its partitions. "+
 		"publish_dropped: an unacknowledged record that waited too long for its partition. "+
+		"throttled: a batch had to wait for the rate limit of its stream; each attempt counts. "+
 		"exhausted: a memory budget had no room. background: an attempt of a task. link_lost, client_lost: a connection to a node has "+
 		"broken, or one to a client has timed out. peer_failed: another node has exited with an error. "+
 		"restarted: by crash or shutdown, over the life of the data directory. "+

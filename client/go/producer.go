@@ -66,6 +66,8 @@ type producer struct {
 
 	knownEnd atomic.Uint64 // all records below this offset are committed, as far as this client knows
 
+	throttled int // how many more acks have to come before the rate limit of the stream counts as over
+
 	pipeline pipeline
 	recovery // what to do when nothing is in flight any more
 }
@@ -76,10 +78,14 @@ type recovery struct {
 	paused  bool   // send nothing
 	expired bool   // the producer needs a new identity
 	reopen  bool   // the producer needs a new session
+	limited bool   // the stream is at its rate limit. That is no stall: the partition takes the records in time
 	hint    string // address of the leader, if a node has named it
 	delay   time.Duration
 	rounds  int // how often batches were sent again since the last ack
 }
+
+// throttledAcks is for how many acks a producer sends one batch at a time after a refusal for a rate limit.
+const throttledAcks = 16
 
 type flushWait struct {
 	number uint64
@@ -273,6 +279,9 @@ func (p *producer) sendLocked() (queued bool) {
 		return false
 	}
 	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
+	if p.throttled > 0 { // the node would refuse the further batches too
+		most = 1
+	}
 	for p.announced.batch == nil {
 		if p.sent == p.queue.len() {
 			if !p.building() || p.inFlight >= most || p.inFlight > 0 && p.open.number > p.flushTo && !p.overdue() && !p.earlyLocked(s.cn) {
@@ -502,7 +511,7 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 	p.epoch = max(p.epoch, a.Epoch)
 	p.raiseKnownEnd(a.Offset + a.Count)
 	p.queueCallbacksLocked() // before the end of Flush, which promises that these callbacks have run
-	p.rounds = 0
+	p.rounds, p.throttled = 0, max(p.throttled-1, 0)
 	p.endStallLocked()
 	p.removeFinishedLocked()
 	p.resendLocked(s)
@@ -608,6 +617,9 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 	case wire.CodeInFlight:
 	case wire.CodeOverloaded:
 		p.c.refusal.Store(&refusal{e.Message, e.Detail, time.Now()})
+		if e.Detail == wire.DetailRateLimit {
+			p.throttled, p.limited = throttledAcks, true
+		}
 		fallthrough
 	default:
 		waits := e.Retriable() && p.c.outwaits(e.Detail)
@@ -661,7 +673,9 @@ func (p *producer) resendLocked(s *session) {
 	case t.reopen:
 		p.reopenLocked(s, t.hint, t.delay)
 	case t.delay > 0:
-		if p.paused = true; p.queue.len() > 0 {
+		if p.paused = true; t.limited {
+			p.endStallLocked()
+		} else if p.queue.len() > 0 {
 			p.beginStallLocked()
 		}
 		p.c.spawn(func() {

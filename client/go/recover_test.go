@@ -216,6 +216,27 @@ func TestOverloaded(t *testing.T) {
 	o.want(t, "1@41", "2@42", "3@43")
 }
 
+// At the rate limit of a stream, the node would refuse all batches but one, so the client sends one at a time.
+func TestThrottled(t *testing.T) {
+	_, c, p, corr, o, batches := publishThree(t)
+	done := flush(t, c)
+	for _, b := range batches {
+		p.fail(corr, wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorOneBatch | wire.ErrorRetriable | wire.ErrorHasAbout, Sequence: b.first,
+			RetryAfter: time.Millisecond, About: wire.About{Detail: wire.DetailRateLimit}})
+	}
+	for i, b := range batches {
+		if again := p.publish(); again.bytes != b.bytes {
+			t.Fatal("other bytes")
+		}
+		if sent := c.Stats().Retries; sent != uint64(i+1) {
+			t.Fatalf("%d batches were sent again before ack %d", sent, i+1)
+		}
+		p.ack(corr, b.first, 1, uint64(41+i))
+	}
+	wantFlushed(t, done)
+	o.want(t, "1@41", "2@42", "3@43")
+}
+
 func TestUnknownOutcomeIsSentAgain(t *testing.T) {
 	_, c, p, corr, o, batches := publishThree(t)
 	done := flush(t, c)

@@ -26,3 +26,33 @@ func TestAutopilotMode(t *testing.T) {
 		t.Errorf("after a restart: %s", got)
 	}
 }
+
+// --throttle and the mode change apart from each other.
+func TestAutopilotThrottle(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	for _, step := range []struct {
+		args, mode string
+		throttle   bool
+	}{{"", "advise", false}, {"--throttle", "advise", true}, {"on", "on", true}, {"--throttle=false", "on", false}, {"off --throttle", "off", true}} {
+		for _, args := range []string{step.args, ""} {
+			var got struct {
+				Mode     string
+				Throttle bool
+			}
+			if err := json.Unmarshal([]byte(c.ok(strings.Fields("autopilot --json "+args)...)), &got); err != nil || got.Mode != step.mode || got.Throttle != step.throttle {
+				t.Errorf("after %q: %+v, %v", step.args, got, err)
+			}
+		}
+	}
+}
+
+func TestRateLimitFlag(t *testing.T) {
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	c.fails(2, []string{"stream", "create", "a", "--max-publish-rate", "100"}, "below 1KiB")
+	c.says("stream create a --max-publish-rate 2MiB")
+	c.says("stream show a", "it takes 2.00 MiB a second")
+	c.says("stream edit a --max-publish-rate 0")
+	if got := c.ok("stream", "show", "a"); strings.Contains(got, "a second") {
+		t.Errorf("after the removal: %s", got)
+	}
+}

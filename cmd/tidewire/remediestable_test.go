@@ -19,8 +19,9 @@ import (
 )
 
 // diskRemedies are offered only for a slow or full disk, which a node in this process cannot have.
-// TestDrainAdviceWorks, TestReloadAdviceWorks and TestSizeAdviceWorks in other packages carry them out.
-var diskRemedies = []string{"cluster drain", "config reload --server", "stream edit --tier-bytes"}
+// TestDrainAdviceWorks, TestReloadAdviceWorks, TestSizeAdviceWorks and TestAutopilotThrottlesFlood in other packages carry them out.
+var diskRemedies = []string{"cluster drain", "config reload --server", "stream edit --tier-bytes",
+	"autopilot on --throttle --throttle", "autopilot --throttle=false --throttle"}
 
 var remedies = []remedy{
 	{kind: "consumer-losing", form: "stream edit --max-records", plant: backlog("--max-records 100")},
@@ -67,6 +68,10 @@ var remedies = []remedy{
 	{kind: "quota-reached", form: "quota set --publish-bytes", secure: true, atOnce: true, slow: true, plant: func(p *patient) {
 		p.do("stream create orders", "quota set shop --publish-bytes 1000")
 		p.as(p.ok("token", "create", "shop")).pubs("orders.new", strings.Repeat("x", 10_000)+" x") // also above the rate on a slow machine
+	}},
+	{kind: "quota-reached", form: "stream edit --max-publish-rate", about: "orders", atOnce: true, slow: true, plant: func(p *patient) {
+		p.do("stream create orders --max-publish-rate 1KiB")
+		p.pubs("orders.new", strings.Repeat("x", 5_000)+" x")
 	}},
 	{kind: "quota-reached", form: "quota set --read-bytes", secure: true, atOnce: true, slow: true, plant: func(p *patient) {
 		p.do("stream create orders", "quota set shop --read-bytes 1000", "acl allow shop read orders.**")

@@ -56,7 +56,9 @@ func (s *Snapshot) examineAutopilot(found *Findings, n *Node) {
 			level = levelWarning
 		}
 		f := found.add(level, "autopilot-"+step.Status, n.About(), "%s", step.Reason).because("%s", step.Change)
-		if step.Status == "would" {
+		if step.Status == "would" && step.Kind == "flood" {
+			f.do("Let the autopilot throttle, now and in the future:", "autopilot", "on", "--throttle")
+		} else if step.Status == "would" {
 			f.do("Let the autopilot act, now and in the future:", "autopilot", "on")
 		} else {
 			f.do("See all that the autopilot does:", "autopilot")

@@ -26,6 +26,7 @@ const (
 	LinkLost     = "link_lost"     // the connection to another node
 
 	PublishDropped = "publish_dropped" // an unacknowledged record that a node has held for a stalled partition
+	Throttled      = "throttled"       // a batch has had to wait for the rate limit of its stream
 )
 
 // Only findings use these kinds. Most also occur in normal work, so the metric leaves them out.

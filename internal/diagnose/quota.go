@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // Reached is a limit of a quota that has slowed down or refused a client in the last minute.
@@ -49,5 +51,22 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 				f.patience = burstPatience
 			}
 		}
+	}
+}
+
+// examineRateLimit finds a stream whose rate limit holds its publishers back.
+func (s *Snapshot) examineRateLimit(found *Findings, st *Stream) {
+	own, auto := st.MaxPublishRate, st.AutopilotPublishRate
+	waited := func(f Failure) bool { return f.Kind == Throttled && f.Stream == st.Id && f.Ago < WatchEvery }
+	if own == 0 && auto == 0 || !slices.ContainsFunc(s.Nodes, func(n *Node) bool { return slices.ContainsFunc(n.Failures, waited) }) {
+		return
+	}
+	f := found.add(levelWarning, "quota-reached", st.About(), "The rate limit of stream %s throttles its publishers.", st.Name).
+		do("See which clients publish most to it:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes")
+	if f.patience, f.early = burstPatience, true; auto == 0 || own != 0 && own <= auto {
+		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:", "stream", "edit", st.Name, "--max-publish-rate", 0)
+	} else {
+		f.because("The autopilot has set it to %s/s, because the stream would fill a disk.", prose.Size(auto)).
+			do("Stop the flood, or make room. To lift the autopilot's limits at once:", "autopilot", "--throttle=false")
 	}
 }

@@ -165,6 +165,7 @@ type Group struct {
 	Records  float64 // published in a second
 	Bytes    uint64  // size of its records, also of those in the object store
 
+	Published  float64 // bytes in a second
 	Losses     []Loss
 	Skipped    offsets.Skipped // the offsets that recoveries have skipped, including dismissed losses
 	Recovering bool            // the other replicas are not back after a recovery

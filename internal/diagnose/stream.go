@@ -83,6 +83,7 @@ func (s *Snapshot) examineStream(found *Findings, st *Stream, asked bool) {
 	if st.Activity.Ack.AsDuration() >= slowAck && len(s.stopped(st)) == 0 {
 		s.explainSlow(found, st, asked)
 	}
+	s.examineRateLimit(found, st)
 	s.examineTraffic(found, st)
 	s.examineReaders(found, st, asked)
 }

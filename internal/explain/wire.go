@@ -34,7 +34,7 @@ var wireEntries = []Entry{
 		"The node is shutting down and accepts no new requests. Everything that it has acknowledged is on disk.",
 		"Wait until the node is back, or connect to another node. Clients do this by themselves."},
 	{Wire(10), "overloaded",
-		"A queue or memory limit of the node is reached, its disk is almost full, or it has not finished its start. " +
+		"A queue or memory limit of the node is reached, its disk is almost full, it has not finished its start, or the stream is at its rate limit. " +
 			"The node refuses new requests and keeps all its data.",
 		"Wait for the delay that the error names, then try again. Clients do this by themselves. " +
 			"If the error remains, read the node log, and check the node's memory and disk. " +

@@ -44,6 +44,9 @@ var All = []Setting{
 	{Key: "max_record_bytes", Unit: Bytes, Most: wire.MaxRecord,
 		Help:     "the largest record that clients may publish, at most 16MiB (default 1MiB)",
 		EditHelp: "the largest record that clients may publish, at most 16MiB; 0: 1MiB"},
+	{Key: "max_publish_rate", Unit: Bytes, Least: wire.LeastRateLimit, Local: true,
+		Help:     "throttle publishers to `BYTES` a second in all: 500KB, 10MiB (default no limit)",
+		EditHelp: "throttle publishers to `BYTES` a second in all: 500KB, 10MiB; 0: no limit"},
 	{Key: "tier_after", path: "tiering.after", mask: "tiering", Unit: Duration, Local: true,
 		Help: "move older records to tiered storage: 24h, 7d; none: not for their age"},
 	{Key: "tier_bytes", path: "tiering.local_bytes", mask: "tiering", Unit: Bytes, Local: true,
@@ -56,7 +59,7 @@ var All = []Setting{
 type Setting struct {
 	Key         string // in the file of apply
 	Unit        Unit
-	Least, Most uint64 // 0: no limit. A Duration may always be 0.
+	Least, Most uint64 // 0: no limit. A Duration or Bytes may always be 0.
 	Default     uint64 // of the flag of stream create
 	Help        string // of the flag; empty: stream create has none
 	EditHelp    string // of the flag of stream edit; default: Help
@@ -123,6 +126,8 @@ func (s Setting) Set(st *adminv1.Stream, n uint64) {
 func (s Setting) CheckBytes(n uint64, err error) (uint64, error) {
 	if err == nil && s.Most > 0 && n > s.Most {
 		err = fmt.Errorf("it is above %dMiB", s.Most>>20)
+	} else if err == nil && n > 0 && n < s.Least {
+		err = fmt.Errorf("it is below %dKiB", s.Least>>10)
 	}
 	return n, err
 }

@@ -12,7 +12,7 @@ import (
 // notSettings are the fields of a stream that name it, or that the node, a restore or a mirror sets.
 var notSettings = []protoreflect.Name{"name", "id", "subjects", "former_subjects", "etag", "create_time", "delete_time",
 	"purge_time", "partition_states", "deleted_bytes", "deleted_archived_bytes", "keeps_when_full", "removes_finished",
-	"nats_settings", "kafka_compact_delete", "kafka_settings", "restoring", "restore_lineage", "mirror", "read_only", "fork"}
+	"nats_settings", "kafka_compact_delete", "kafka_settings", "restoring", "restore_lineage", "mirror", "read_only", "fork", "autopilot_publish_rate"}
 
 func TestTableHasEveryField(t *testing.T) {
 	st := new(adminv1.Stream)

@@ -32,6 +32,7 @@ const (
 	DetailTokenExpired   Detail = "TOKEN_EXPIRED"   // the token was valid once
 	DetailNoCertificates Detail = "NO_CERTIFICATES" // the request needs a node with TLS
 	DetailRecordLimit    Detail = "RECORD_LIMIT"    // the record exceeds max_record_bytes of its stream
+	DetailRateLimit      Detail = "RATE_LIMIT"      // the stream is at its rate limit
 	DetailLargeRecord    Detail = "LARGE_RECORD"    // the reader lacks FeatureLarge
 	DetailReadOnly       Detail = "READ_ONLY"       // the stream is a mirror, or moves to another cluster
 

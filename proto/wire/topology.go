@@ -427,6 +427,9 @@ type CreateStream struct {
 // MaxKeepLatest is the largest value of KeepLatest.
 const MaxKeepLatest = 64
 
+// LeastRateLimit is the lowest rate limit of a stream, in bytes a second.
+const LeastRateLimit = 1 << 10
+
 // A stream remembers the ids of records for at least MinIDWindow. The admin API can raise that up to MaxIDWindow.
 const (
 	MinIDWindow = 2 * time.Minute

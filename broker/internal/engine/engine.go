@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
@@ -38,6 +39,7 @@ type Engine struct {
 	pending int        // replicas of streams that are being created or undeleted
 
 	writables sync.Map // by the name of a quota, see writableBy
+	rates     quota.Streams
 
 	groups   groups
 	keyCount keyCount
@@ -52,6 +54,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	en.Offsets, en.Redriver = kafkaoffsets.New(cs, ps, rs), redrive.New(cs, ps, rs)
 	en.groups.all = en.newCoordinator()
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
+	peer.Handle(ps, peer.AskDemand, en.answerDemand)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskSettle, en.answerSettle)

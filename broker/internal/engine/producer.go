@@ -28,6 +28,7 @@ type Producer struct {
 	client string // whose share of the memory for publishes the batches use
 
 	scattered  bool            // Scatter has succeeded
+	limited    bool            // the stream had a rate limit at the last Admit
 	admittedIn *cluster.Stream // as it was at the last Admit
 
 	window   time.Duration // the duplicate_window of windowOf
@@ -108,7 +109,10 @@ func (p *Producer) Expect(size wire.Size) error {
 		return err
 	}
 	st := p.engine.LatestOf(p.part)
-	return cmp.Or(p.part.CheckLeads(), st.RecordLimit.Check(st.Name, size))
+	if err := cmp.Or(p.part.CheckLeads(), st.RecordLimit.Check(st.Name, size)); err != nil {
+		return err
+	}
+	return p.throttle(st, p.engine.Catalog.State().RateLimit(st))
 }
 
 // Admit decides whether a batch may be stored, and sets all of into but its Owner. It reads the records once, and does not block. into is
@@ -126,6 +130,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	raw, err := p.gate.pass(w, st, b)
 	if err != nil {
+		return err
+	}
+	if err := p.admitRate(latest, b, raw); err != nil {
 		return err
 	}
 	if err := p.admitKeyless(latest, b, raw); err != nil {
@@ -220,6 +227,9 @@ func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *cluster.Stream
 	switch {
 	case err == nil:
 		p.engine.disk.Space.CountWrite(int64(len(encoded))) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both
+		if p.limited {
+			p.engine.rates.Charge(st.ID, len(encoded), time.Now())
+		}
 	case keyed && errors.Is(err, raft.ErrUndecided):
 		p.engine.replicas.LearnKeys(p.part)
 	}
@@ -251,7 +261,7 @@ func (p *Producer) Duplicates(err error) (answer wire.Duplicates, are bool) {
 	return answer, true
 }
 
-// CountUnstored counts publishes that the stream has not stored because of their message ids or conditions.
+// CountUnstored counts publishes that the stream has not stored because of their message ids, their conditions or its rate limit.
 func (p *Producer) CountUnstored(kind string, count int) {
 	p.engine.Failures.Add(diagnose.Failure{Total: uint64(count), Cause: diagnose.Cause{Kind: kind, Stream: p.part.Stream().ID}})
 }

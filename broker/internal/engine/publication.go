@@ -73,7 +73,7 @@ func Congested(err error) time.Duration {
 	if undecided, is := errors.AsType[*raft.UndecidedError](err); is {
 		return max(undecided.RetryAfter, time.Millisecond)
 	}
-	if told, _ := errors.AsType[*wire.Error](err); told == replica.ErrExpiryNotNoted {
+	if told, _ := errors.AsType[*wire.Error](err); told == replica.ErrExpiryNotNoted || Throttled(err) {
 		return told.RetryAfter
 	}
 	return 0

@@ -150,7 +150,7 @@ const (
 	reportLasts = 10
 )
 
-// ShareQuotas divides the rates and the room of the quotas among the nodes, until the node stops.
+// ShareQuotas divides the rates and the room of the quotas, and the rate limits of streams, among the nodes, until the node stops.
 func (en *Engine) ShareQuotas() {
 	type aged struct {
 		reports map[string]usageReport
@@ -158,14 +158,20 @@ func (en *Engine) ShareQuotas() {
 	}
 	last, sizes, round := make(map[uint64]aged), make(map[uint64]uint64), 0
 	var shared time.Time
-	limited := false
+	limited, demand := false, make(demands)
 	for range en.Every(shareEvery) {
 		state := en.Catalog.State()
 		limited = en.limitSegments(state, limited)
-		if len(en.Usage.Tabs()) == 0 || len(state.Nodes) > int(shareEvery/sharePerNode) && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
+		if len(state.Nodes) > int(shareEvery/sharePerNode) && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
 			continue
 		}
-		round, shared = round+1, time.Now()
+		if shared = time.Now(); en.hasRates(state) {
+			en.shareRates(demand)
+		}
+		if len(en.Usage.Tabs()) == 0 {
+			continue
+		}
+		round++
 		fresh := en.askUsage(en.Ctx, usageRequest{}, shareEvery)
 		for node, reports := range fresh {
 			last[node] = aged{reports, round}

@@ -65,6 +65,9 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 	if spec.RecordLimit != 0 {
 		details += fmt.Sprintf(", max record bytes %d", spec.RecordLimit)
 	}
+	if spec.RateLimit != 0 {
+		details += fmt.Sprintf(", max publish rate %d", spec.RateLimit)
+	}
 	for _, setting := range streamnotes.DescribeKafka(spec.Notes) {
 		details += ", " + setting
 	}
@@ -159,6 +162,9 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	}
 	if u.RecordLimit != nil {
 		all = append(all, fmt.Sprintf("max record bytes %d", u.RecordLimit.Bytes()))
+	}
+	if u.RateLimit != nil {
+		all = append(all, fmt.Sprintf("max publish rate %d", *u.RateLimit))
 	}
 	switch {
 	case u.ReadOnly != nil:

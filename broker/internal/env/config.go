@@ -117,10 +117,12 @@ type Config struct {
 	// partition go to different zones. At most 63 letters, digits, '.', '_' and '-'. Default: none; then the node counts as a zone of its own.
 	Zone string
 	// AutopilotDownAfter is how long a node must be down before the autopilot moves its replicas. Default 15 minutes; at least a second. Of this
-	// and the next two fields, the values of the node that leads the catalog count.
+	// and the next three fields, the values of the node that leads the catalog count.
 	AutopilotDownAfter time.Duration
 	// AutopilotSlowAfter is how long a disk must be slow before the autopilot moves its leaderships. Default 5 minutes; at least a second.
 	AutopilotSlowAfter time.Duration
+	// AutopilotLiftAfter is how long a stream must stay below the autopilot's rate limit before that is lifted. Default 30 minutes; at least a second.
+	AutopilotLiftAfter time.Duration
 	// AutopilotFill is the part of a disk, without MinFree, above which it gets no new replicas and the autopilot moves some away. Default 0.8.
 	AutopilotFill float64
 	// Certs is the directory with the node's certificates (proto/creds). With them the node serves only TLS, and every client has to prove
@@ -320,6 +322,7 @@ func (c Config) WithDefaults() Config {
 	dur(&c.DeleteGrace, 24*time.Hour)
 	dur(&c.AutopilotDownAfter, 15*time.Minute)
 	dur(&c.AutopilotSlowAfter, 5*time.Minute)
+	dur(&c.AutopilotLiftAfter, 30*time.Minute)
 	c.AutopilotFill = cmp.Or(c.AutopilotFill, 0.8)
 	dur(&c.ClockSettle, time.Hour)
 	dur(&c.KeepInterval, 10*time.Second)
@@ -455,6 +458,9 @@ func (c Config) Validate() error {
 	}
 	if c.KafkaGroupExpiry != 0 && c.KafkaGroupExpiry < time.Second {
 		bad("KafkaGroupExpiry", "the expiry of Kafka groups, %v, is below a second", c.KafkaGroupExpiry)
+	}
+	if c.AutopilotLiftAfter < time.Second {
+		bad("AutopilotLiftAfter", "the autopilot's time for lifting a rate limit, %v, is below a second", c.AutopilotLiftAfter)
 	}
 	if c.AutopilotSlowAfter < time.Second {
 		bad("AutopilotSlowAfter", "the autopilot's time for a slow disk, %v, is below a second", c.AutopilotSlowAfter)

@@ -26,6 +26,9 @@ func isCounted(c *diagnose.Cause) bool {
 	if c.About.Detail == wire.DetailTokenEnded || c.About.Detail == wire.DetailIdentityChanged { // the client continues with its next JWT
 		return false
 	}
+	if c.About.Detail == wire.DetailRateLimit { // it counts as diagnose.Throttled
+		return false
+	}
 	return refusals[c.Reason] || c.Protocol == "kafka" && c.Reason == wire.CodeDataLoss.String()
 }
 

@@ -77,6 +77,10 @@ func (a *adminNode) SetAutopilot(ctx context.Context, mode cluster.Mode, check b
 	return a.manager.placer.SetAutopilot(ctx, mode, check)
 }
 
+func (a *adminNode) SetThrottling(ctx context.Context, on, check bool) error {
+	return a.manager.placer.SetThrottling(ctx, on, check)
+}
+
 // caller returns the engine as the client of a call.
 func (a *adminNode) caller(ctx context.Context) *engine.Caller {
 	return a.manager.engine.As(*calls.Caller(ctx)).Unaudited()

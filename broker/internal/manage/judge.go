@@ -24,7 +24,7 @@ const looksPerLimit = 5
 func (mg *Manager) Judge() {
 	for began := time.Now(); ; {
 		cfg := mg.Config()
-		every := min(diagnose.WatchEvery, cfg.AutopilotDownAfter/looksPerLimit, cfg.AutopilotSlowAfter/looksPerLimit)
+		every := min(diagnose.WatchEvery, cfg.AutopilotDownAfter/looksPerLimit, cfg.AutopilotSlowAfter/looksPerLimit, cfg.AutopilotLiftAfter/looksPerLimit)
 		if !mg.Pause(max(every-time.Since(began), every/2)) {
 			return
 		}
@@ -60,17 +60,30 @@ func (mg *Manager) judge() {
 func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *cluster.Observations {
 	cfg := mg.Config()
 	o := &cluster.Observations{Time: began, Nodes: make(map[uint64]cluster.Observed), Stopped: make(map[uint64]bool),
-		Limits: cluster.Limits{DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate}}
+		Rates: make(map[uint64]float64), Throttled: make(map[uint64]time.Time),
+		Limits: cluster.Limits{DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, LiftAfter: cfg.AutopilotLiftAfter,
+			Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate}}
 	for _, n := range s.Nodes {
 		c := s.Condition(n)
 		one := cluster.Observed{Health: healthOf(c), Hangs: c.Hangs, Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: n.Stored}
 		if total := n.Disk.GetTotalBytes(); total > 0 && !n.Freeing {
 			one.Used, one.Capacity = int64(total-min(n.Disk.FreeBytes+n.DiskSpare, total)), max(int64(total)-int64(n.DiskFloor), 1)
 		}
+		if st := s.Named[n.Activity.GetFillingStream()]; st != nil {
+			one.Filling = st.Id
+		}
+		for _, f := range n.Failures {
+			if at := began.Add(-f.Ago); f.Kind == diagnose.Throttled && at.After(o.Throttled[f.Stream]) {
+				o.Throttled[f.Stream] = at
+			}
+		}
 		o.Nodes[n.Id] = one
 		o.Mixed = o.Mixed || n.Version != "" && n.Version != mg.Built
 	}
 	for _, st := range s.Streams {
+		for _, g := range st.Groups {
+			o.Rates[g.ID] = g.Published
+		}
 		for _, number := range st.Activity.Stopped {
 			o.Stopped[st.Groups[number].ID] = true
 		}

@@ -37,6 +37,7 @@ var reloadable = map[string]bool{
 	"MoveRate":            true,
 	"AutopilotDownAfter":  true,
 	"AutopilotSlowAfter":  true,
+	"AutopilotLiftAfter":  true,
 	"KafkaGroupExpiry":    true,
 	"AutopilotFill":       true,
 	"DrainTimeout":        true,

@@ -50,6 +50,7 @@ const (
 	askDiskFull     Question = 41 // diskReport; nothing
 	AskClients      Question = 45 // roster.Query; roster.Answer
 	AskUsage        Question = 50 // a quota, or all; what their clients use at the node
+	AskDemand       Question = 51 // nothing; quota.Demand
 	AskOutlook      Question = 60 // nothing; the node's forecast, and the report from which it is made
 	AskCandidate    Question = 65 // a group; replica.Candidate
 	AskDeclare      Question = 66 // a client, and a consumer to create or update in a partition; why it was refused, or null

@@ -79,17 +79,24 @@ func (pl *Placer) pilot(ctx context.Context) error {
 		if errors.Is(err, cluster.ErrOutdated) {
 			return nil // the change of the catalog leads to another decision
 		}
-		details := step.Reason + " " + step.Change
+		details, target := step.Reason+" "+step.Change, fmt.Sprint("node ", step.Node)
+		if step.Stream != 0 {
+			target = fmt.Sprint("#", step.Stream) // it may be purged
+		}
+		if st := state.Streams[step.Stream]; st != nil {
+			target = st.Name
+		}
 		for _, shift := range step.Shifts {
 			if st, number := state.PartitionOf(shift.Group); st != nil {
 				details += fmt.Sprintf(" Stream %s, partition %d: nodes %v become %v.", st.Name, number, shift.From, shift.To)
 			}
 		}
-		pl.guard.Audit.Acted(autopilot, "autopilot "+string(step.Kind), fmt.Sprint("node ", step.Node), details, err)
+		pl.guard.Audit.Acted(autopilot, "autopilot "+string(step.Kind), target, details, err)
 		if err != nil {
 			return err
 		}
-		pl.Log.Info("the autopilot acts", zap.String("kind", string(step.Kind)), zap.Uint64("node", step.Node), zap.String("reason", step.Reason), zap.String("change", step.Change))
+		pl.Log.Info("the autopilot acts", zap.String("kind", string(step.Kind)), zap.Uint64("node", step.Node), zap.String("target", target),
+			zap.String("reason", step.Reason), zap.String("change", step.Change))
 	}
 	return nil
 }
@@ -101,4 +108,9 @@ func (pl *Placer) SetAutopilot(ctx context.Context, mode cluster.Mode, check boo
 	}
 	before = pl.Catalog.State().CurrentAutopilot().Mode
 	return before, pl.Catalog.SetAutopilot(ctx, mode, onlyCheck(check)...)
+}
+
+// SetThrottling says whether the autopilot gives streams rate limits. With check, it only checks the change.
+func (pl *Placer) SetThrottling(ctx context.Context, on, check bool) error {
+	return pl.Catalog.SetThrottling(ctx, on, onlyCheck(check)...)
 }

@@ -51,7 +51,7 @@ func (pl *Placer) KeepPlan() {
 func (pl *Placer) plan(even *time.Time) error {
 	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
-	if err := pl.pilot(ctx); err != nil {
+	if err := pl.pilot(ctx); err != nil || !pl.Clustered { // a lone node can only throttle
 		return err
 	}
 	state := pl.Catalog.State()

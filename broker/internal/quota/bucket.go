@@ -11,13 +11,18 @@ const burst = 500 * time.Millisecond
 // bucket is a node's share of one rate. Its level may fall below 0, because a batch cannot be split.
 type bucket struct {
 	rate, most, level float64
-	filled            time.Time
+	filled, used      time.Time
 
 	taken    float64 // since measured
 	waited   bool    // a client has had to wait since measured
 	measured time.Time
 	recent   float64 // what the clients took in a second, on average over the last second or so
 	hungry   bool    // they would have taken more before measured
+}
+
+// newBucket returns a full bucket.
+func newBucket(rate float64, now time.Time) bucket {
+	return bucket{rate: rate, most: rate * burst.Seconds(), level: rate * burst.Seconds(), filled: now, used: now, measured: now}
 }
 
 func (b *bucket) fill(now time.Time) {
@@ -39,6 +44,7 @@ func (b *bucket) take(amount float64, now time.Time) {
 	b.fill(now)
 	b.level -= amount
 	b.taken += amount
+	b.used = now
 }
 
 // measure ends a period.
@@ -48,6 +54,20 @@ func (b *bucket) measure(now time.Time) {
 		b.recent += (max(b.taken, 0)/seconds - b.recent) * min(seconds, 1)
 	}
 	b.hungry, b.taken, b.waited, b.measured = b.waited || b.level < 0, 0, false, now
+}
+
+// wants returns how much of a rate the clients at this node want.
+func (b *bucket) wants(rate float64) float64 {
+	if b.hungry {
+		return rate
+	}
+	return b.recent
+}
+
+// divide ends a period, and sets the node's share of a rate, of which the other nodes want others.
+func (b *bucket) divide(rate float64, others []float64, now time.Time) {
+	b.measure(now)
+	b.rate, b.most = shareOf(rate, b.wants(rate), others), rate/float64(len(others)+1)*burst.Seconds()
 }
 
 // shareOf returns the part of a rate for a node that wants mine, while the other nodes want others. The shares of all nodes add up to the rate. A node

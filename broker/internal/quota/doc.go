@@ -5,4 +5,6 @@
 //
 // Rates and stored bytes count for the whole cluster. A few times a second the engine collects a Report from each node, and gives them to
 // Tab.Share. That sets the node's share of each rate, and how many bytes it may store until the next time.
+//
+// The rate limit of a stream holds for all its clients together. Streams divides it among the nodes in the same way.
 package quota

@@ -51,18 +51,13 @@ func (t *Tab) Share(others []Report, stored uint64, now time.Time) {
 	defer t.mu.Unlock()
 	limits, nodes := &t.Terms().Limits, float64(len(others)+1)
 	for l := range rates {
-		b, rate := &t.buckets[l], float64(limits[l])
-		b.measure(now)
-		mine, wants := b.recent, make([]float64, len(others))
-		if b.hungry {
-			mine = rate
-		}
+		rate, wants := float64(limits[l]), make([]float64, len(others))
 		for i := range others {
 			if wants[i] = float64(others[i].Used[l]); slices.Contains(others[i].Hungry, l) {
 				wants[i] = rate
 			}
 		}
-		b.rate, b.most = shareOf(rate, mine, wants), rate/nodes*burst.Seconds()
+		t.buckets[l].divide(rate, wants, now)
 	}
 	// The nodes take only half of what is left, because stored lacks the records that are on their way to the logs.
 	most := limits[auth.StoredBytes]

@@ -64,8 +64,7 @@ func (t *Tab) set(terms *Terms, nodes int) {
 	}
 	for l := range rates {
 		if limits[l] != before[l] {
-			share := float64(limits[l]) / float64(max(nodes, 1))
-			t.buckets[l] = bucket{rate: share, most: share * burst.Seconds(), level: share * burst.Seconds(), filled: time.Now(), measured: time.Now()}
+			t.buckets[l] = newBucket(float64(limits[l])/float64(max(nodes, 1)), time.Now())
 		}
 	}
 	if limits[auth.StoredBytes] != before[auth.StoredBytes] {

@@ -33,6 +33,8 @@ type Stream struct {
 
 	// MaxRecordBytes is the largest size of a record's key, value and headers: at most 16 MiB. None means the default, 1 MiB.
 	MaxRecordBytes int64
+	// MaxPublishRate is how many bytes a second all clients together may publish: at least 1 KiB. Faster ones are throttled.
+	MaxPublishRate int64
 
 	// RemoveSubjects allows Subjects to lack some that the stream captures. Without it, that is an error.
 	RemoveSubjects bool
@@ -100,7 +102,7 @@ func (s *Stream) applyTo(st *adminv1.Stream) (paths []string, _ error) {
 	values := map[string]int64{"partitions": int64(s.Partitions), "replicas": int64(s.Replicas),
 		"keep_latest": int64(s.KeepLatest), "max_age": int64(s.MaxAge), "max_bytes": s.MaxBytes, "max_records": s.MaxRecords,
 		"id_window": int64(s.IDWindow), "tier_after": int64(s.TierAfter), "tier_bytes": s.TierBytes,
-		"max_record_bytes": s.MaxRecordBytes}
+		"max_record_bytes": s.MaxRecordBytes, "max_publish_rate": s.MaxPublishRate}
 	if s.AllowMorePartitions {
 		values["partitions"] = max(values["partitions"], int64(st.Partitions))
 	}

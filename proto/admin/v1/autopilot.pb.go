@@ -67,7 +67,9 @@ type GetAutopilotResponse struct {
 	// What the autopilot does, would do, waits for or cannot do now, the most urgent first.
 	Steps []*AutopilotStep `protobuf:"bytes,3,rep,name=steps,proto3" json:"steps,omitempty"`
 	// The last 100 actions, the newest first.
-	Actions       []*AutopilotStep `protobuf:"bytes,4,rep,name=actions,proto3" json:"actions,omitempty"`
+	Actions []*AutopilotStep `protobuf:"bytes,4,rep,name=actions,proto3" json:"actions,omitempty"`
+	// Whether the autopilot gives streams rate limits in the mode "on". Otherwise it only advises them.
+	Throttle      bool `protobuf:"varint,5,opt,name=throttle,proto3" json:"throttle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -130,12 +132,19 @@ func (x *GetAutopilotResponse) GetActions() []*AutopilotStep {
 	return nil
 }
 
+func (x *GetAutopilotResponse) GetThrottle() bool {
+	if x != nil {
+		return x.Throttle
+	}
+	return false
+}
+
 // AutopilotStep is one thing that the autopilot has done, does, would do or cannot do.
 type AutopilotStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "doing", "would", "waits" or "cannot". For an action of the past it is "done": the change has been begun.
 	Status string `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
-	// "node-down", "node-back", "disk-fills", "disk-slow", "disk-well", "zone" or "give-up". Later versions may have more.
+	// "node-down", "node-back", "disk-fills", "disk-slow", "disk-well", "zone", "give-up", "flood" or "flood-over". Later versions may have more.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The node that has the trouble.
 	Node uint64 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
@@ -146,7 +155,11 @@ type AutopilotStep struct {
 	// When the action began. Absent if it has not.
 	Time *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=time,proto3" json:"time,omitempty"`
 	// The partitions that move, without those of streams that you may not see. If many have to move, these are the first ones.
-	Moves         []*AutopilotMove `protobuf:"bytes,7,rep,name=moves,proto3" json:"moves,omitempty"`
+	Moves []*AutopilotMove `protobuf:"bytes,7,rep,name=moves,proto3" json:"moves,omitempty"`
+	// For "flood" and "flood-over": the name of the stream. Empty if you may not see it.
+	Stream string `protobuf:"bytes,8,opt,name=stream,proto3" json:"stream,omitempty"`
+	// For "flood": the rate limit of that stream, in bytes a second.
+	PublishRate   uint64 `protobuf:"varint,9,opt,name=publish_rate,json=publishRate,proto3" json:"publish_rate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -230,6 +243,20 @@ func (x *AutopilotStep) GetMoves() []*AutopilotMove {
 	return nil
 }
 
+func (x *AutopilotStep) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *AutopilotStep) GetPublishRate() uint64 {
+	if x != nil {
+		return x.PublishRate
+	}
+	return 0
+}
+
 // AutopilotMove is a partition whose replicas the autopilot moves.
 type AutopilotMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -306,10 +333,12 @@ func (x *AutopilotMove) GetAfter() []uint64 {
 type SetAutopilotRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "on": the autopilot acts. "advise": it says what it would do, and finishes the moves that it has begun. "off": it says nothing, and
-	// cancels its moves.
+	// cancels its moves. Both lift its rate limits. It may be empty if throttle is present.
 	Mode string `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
 	// Check the request, but change nothing.
-	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	ValidateOnly bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Whether the autopilot gives streams rate limits in the mode "on"; false lifts them. Absent: that stays as it is.
+	Throttle      *bool `protobuf:"varint,3,opt,name=throttle,proto3,oneof" json:"throttle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -358,10 +387,19 @@ func (x *SetAutopilotRequest) GetValidateOnly() bool {
 	return false
 }
 
+func (x *SetAutopilotRequest) GetThrottle() bool {
+	if x != nil && x.Throttle != nil {
+		return *x.Throttle
+	}
+	return false
+}
+
 type SetAutopilotResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The mode before the call.
-	PreviousMode  string `protobuf:"bytes,1,opt,name=previous_mode,json=previousMode,proto3" json:"previous_mode,omitempty"`
+	PreviousMode string `protobuf:"bytes,1,opt,name=previous_mode,json=previousMode,proto3" json:"previous_mode,omitempty"`
+	// Whether the autopilot gives streams rate limits after the call. Absent if the node is too old for that.
+	Throttle      *bool `protobuf:"varint,2,opt,name=throttle,proto3,oneof" json:"throttle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -403,17 +441,25 @@ func (x *SetAutopilotResponse) GetPreviousMode() string {
 	return ""
 }
 
+func (x *SetAutopilotResponse) GetThrottle() bool {
+	if x != nil && x.Throttle != nil {
+		return *x.Throttle
+	}
+	return false
+}
+
 var File_admin_v1_autopilot_proto protoreflect.FileDescriptor
 
 const file_admin_v1_autopilot_proto_rawDesc = "" +
 	"\n" +
 	"\x18admin/v1/autopilot.proto\x12\x11tidewire.admin.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x15\n" +
-	"\x13GetAutopilotRequest\"\xc5\x01\n" +
+	"\x13GetAutopilotRequest\"\xe1\x01\n" +
 	"\x14GetAutopilotResponse\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12%\n" +
 	"\x0eunknown_reason\x18\x02 \x01(\tR\runknownReason\x126\n" +
 	"\x05steps\x18\x03 \x03(\v2 .tidewire.admin.v1.AutopilotStepR\x05steps\x12:\n" +
-	"\aactions\x18\x04 \x03(\v2 .tidewire.admin.v1.AutopilotStepR\aactions\"\xe7\x01\n" +
+	"\aactions\x18\x04 \x03(\v2 .tidewire.admin.v1.AutopilotStepR\aactions\x12\x1a\n" +
+	"\bthrottle\x18\x05 \x01(\bR\bthrottle\"\xa2\x02\n" +
 	"\rAutopilotStep\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\tR\x06status\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
@@ -421,17 +467,23 @@ const file_admin_v1_autopilot_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06change\x18\x05 \x01(\tR\x06change\x12.\n" +
 	"\x04time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
-	"\x05moves\x18\a \x03(\v2 .tidewire.admin.v1.AutopilotMoveR\x05moves\"s\n" +
+	"\x05moves\x18\a \x03(\v2 .tidewire.admin.v1.AutopilotMoveR\x05moves\x12\x16\n" +
+	"\x06stream\x18\b \x01(\tR\x06stream\x12!\n" +
+	"\fpublish_rate\x18\t \x01(\x04R\vpublishRate\"s\n" +
 	"\rAutopilotMove\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06before\x18\x03 \x03(\x04R\x06before\x12\x14\n" +
-	"\x05after\x18\x04 \x03(\x04R\x05after\"N\n" +
+	"\x05after\x18\x04 \x03(\x04R\x05after\"|\n" +
 	"\x13SetAutopilotRequest\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12#\n" +
-	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\";\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12\x1f\n" +
+	"\bthrottle\x18\x03 \x01(\bH\x00R\bthrottle\x88\x01\x01B\v\n" +
+	"\t_throttle\"i\n" +
 	"\x14SetAutopilotResponse\x12#\n" +
-	"\rprevious_mode\x18\x01 \x01(\tR\fpreviousMode2\xd4\x01\n" +
+	"\rprevious_mode\x18\x01 \x01(\tR\fpreviousMode\x12\x1f\n" +
+	"\bthrottle\x18\x02 \x01(\bH\x00R\bthrottle\x88\x01\x01B\v\n" +
+	"\t_throttle2\xd4\x01\n" +
 	"\x10AutopilotService\x12_\n" +
 	"\fGetAutopilot\x12&.tidewire.admin.v1.GetAutopilotRequest\x1a'.tidewire.admin.v1.GetAutopilotResponse\x12_\n" +
 	"\fSetAutopilot\x12&.tidewire.admin.v1.SetAutopilotRequest\x1a'.tidewire.admin.v1.SetAutopilotResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
@@ -479,6 +531,8 @@ func file_admin_v1_autopilot_proto_init() {
 	if File_admin_v1_autopilot_proto != nil {
 		return
 	}
+	file_admin_v1_autopilot_proto_msgTypes[4].OneofWrappers = []any{}
+	file_admin_v1_autopilot_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

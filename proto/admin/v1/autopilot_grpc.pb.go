@@ -27,8 +27,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AutopilotService shows and switches the autopilot, which moves replicas and leaderships away from nodes that are down, too full or slow.
-// Every node can answer.
+// AutopilotService shows and switches the autopilot, which moves replicas and leaderships away from nodes that are down, too full or slow,
+// and throttles a stream that would fill a disk. Every node can answer.
 type AutopilotServiceClient interface {
 	// GetAutopilot returns the mode, what the autopilot does, would do or cannot do, and its last actions.
 	GetAutopilot(ctx context.Context, in *GetAutopilotRequest, opts ...grpc.CallOption) (*GetAutopilotResponse, error)
@@ -68,8 +68,8 @@ func (c *autopilotServiceClient) SetAutopilot(ctx context.Context, in *SetAutopi
 // All implementations must embed UnimplementedAutopilotServiceServer
 // for forward compatibility.
 //
-// AutopilotService shows and switches the autopilot, which moves replicas and leaderships away from nodes that are down, too full or slow.
-// Every node can answer.
+// AutopilotService shows and switches the autopilot, which moves replicas and leaderships away from nodes that are down, too full or slow,
+// and throttles a stream that would fill a disk. Every node can answer.
 type AutopilotServiceServer interface {
 	// GetAutopilot returns the mode, what the autopilot does, would do or cannot do, and its last actions.
 	GetAutopilot(context.Context, *GetAutopilotRequest) (*GetAutopilotResponse, error)

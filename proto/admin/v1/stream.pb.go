@@ -103,9 +103,14 @@ type Stream struct {
 	// update_mask names it.
 	ReadOnly *ReadOnly `protobuf:"bytes,28,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// Present if the stream was promoted from a mirror. Set by the node.
-	Fork          *Fork `protobuf:"bytes,29,opt,name=fork,proto3" json:"fork,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Fork *Fork `protobuf:"bytes,29,opt,name=fork,proto3" json:"fork,omitempty"`
+	// How many bytes a second all clients together may publish to the stream: at least 1 KiB. Faster publishers are throttled. Default: 0,
+	// which means no limit.
+	MaxPublishRate uint64 `protobuf:"varint,30,opt,name=max_publish_rate,json=maxPublishRate,proto3" json:"max_publish_rate,omitempty"`
+	// The rate limit that the autopilot has given the stream at present; 0 if none. The lower one of the two limits holds. Set by the node.
+	AutopilotPublishRate uint64 `protobuf:"varint,31,opt,name=autopilot_publish_rate,json=autopilotPublishRate,proto3" json:"autopilot_publish_rate,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -339,6 +344,20 @@ func (x *Stream) GetFork() *Fork {
 		return x.Fork
 	}
 	return nil
+}
+
+func (x *Stream) GetMaxPublishRate() uint64 {
+	if x != nil {
+		return x.MaxPublishRate
+	}
+	return 0
+}
+
+func (x *Stream) GetAutopilotPublishRate() uint64 {
+	if x != nil {
+		return x.AutopilotPublishRate
+	}
+	return 0
 }
 
 // ReadOnly says that a stream moves to another cluster. Publishers get an error, and consumers get no more records.
@@ -1362,7 +1381,7 @@ type UpdateStreamRequest struct {
 	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
-	// id_window, max_record_bytes, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
+	// id_window, max_record_bytes, max_publish_rate, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects,
 	// mirror.origin and mirror.oversize (no effect unless the stream is a mirror), read_only, mirror, and for a standby stream
 	// protocol_settings (nats_settings, kafka_settings and kafka_compact_delete). Without a mask, all fields that are set in stream,
 	// up to partitions. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
@@ -2625,7 +2644,8 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\t\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x15admin/v1/backup.proto\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb9\n" +
+	"\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2662,7 +2682,9 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x0ekafka_settings\x18\x1a \x03(\tR\rkafkaSettings\x12(\n" +
 	"\x10max_record_bytes\x18\x1b \x01(\rR\x0emaxRecordBytes\x128\n" +
 	"\tread_only\x18\x1c \x01(\v2\x1b.tidewire.admin.v1.ReadOnlyR\breadOnly\x12+\n" +
-	"\x04fork\x18\x1d \x01(\v2\x17.tidewire.admin.v1.ForkR\x04fork\"A\n" +
+	"\x04fork\x18\x1d \x01(\v2\x17.tidewire.admin.v1.ForkR\x04fork\x12(\n" +
+	"\x10max_publish_rate\x18\x1e \x01(\x04R\x0emaxPublishRate\x124\n" +
+	"\x16autopilot_publish_rate\x18\x1f \x01(\x04R\x14autopilotPublishRate\"A\n" +
 	"\bReadOnly\x12\x19\n" +
 	"\bmoves_to\x18\x01 \x01(\tR\amovesTo\x12\x1a\n" +
 	"\bdraining\x18\x02 \x01(\bR\bdraining\"}\n" +

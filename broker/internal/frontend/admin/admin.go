@@ -81,6 +81,8 @@ type Node interface {
 	ConsumerPage(context.Context, api.ConsumerRange) api.ConsumerPage
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
 	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
+	// SetThrottling says whether the autopilot gives streams rate limits. With check it changes nothing.
+	SetThrottling(ctx context.Context, on, check bool) error
 	// Upgrade begins the newest data format, and returns the format before. With check it changes nothing.
 	Upgrade(ctx context.Context, check bool) (before int, err error)
 }

@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -27,23 +29,35 @@ func (s *Server) GetAutopilot(ctx context.Context, _ *adminv1.GetAutopilotReques
 
 // SetAutopilot implements adminv1.AutopilotServiceServer.
 func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotRequest) (*adminv1.SetAutopilotResponse, error) {
-	if !slices.Contains(cluster.Modes, cluster.Mode(r.Mode)) {
+	keepsMode := r.Mode == "" && r.Throttle != nil
+	if !keepsMode && !slices.Contains(cluster.Modes, cluster.Mode(r.Mode)) {
 		return nil, badField("mode", "%.32q is none of off, advise and on", r.Mode)
 	}
-	before, err := s.node.SetAutopilot(ctx, cluster.Mode(r.Mode), r.ValidateOnly)
-	if err != nil {
-		return nil, err
+	if r.Throttle != nil { // first, so that a cluster that is too old for it keeps its mode
+		if err := s.node.SetThrottling(ctx, *r.Throttle, r.ValidateOnly); err != nil {
+			return nil, err
+		}
 	}
-	return &adminv1.SetAutopilotResponse{PreviousMode: string(before)}, nil
+	before := s.node.State().CurrentAutopilot().Mode
+	if !keepsMode {
+		var err error
+		if before, err = s.node.SetAutopilot(ctx, cluster.Mode(r.Mode), r.ValidateOnly); err != nil {
+			return nil, err
+		}
+	}
+	return &adminv1.SetAutopilotResponse{PreviousMode: string(before), Throttle: cmp.Or(r.Throttle, new(s.node.State().CurrentAutopilot().Throttling))}, nil
 }
 
-// autopilotOf describes the autopilot, without the partitions of streams that the caller does not see.
+// autopilotOf describes the autopilot, without the names and partitions of streams that the caller does not see.
 func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Stream) bool) *adminv1.GetAutopilotResponse {
 	pilot := state.CurrentAutopilot()
-	out := &adminv1.GetAutopilotResponse{Mode: string(pilot.Mode)}
+	out := &adminv1.GetAutopilotResponse{Mode: string(pilot.Mode), Throttle: pilot.Throttling}
 	named := make(map[uint64][]*adminv1.AutopilotMove) // by group; they lack their names so far
 	add := func(to []*adminv1.AutopilotStep, a *cluster.Action, status string) []*adminv1.AutopilotStep {
 		step := &adminv1.AutopilotStep{Status: status, Kind: string(a.Kind), Node: a.Node, Reason: a.Reason, Change: a.Change}
+		if st := state.Streams[a.Stream]; st != nil && sees(st) {
+			nameStream(step, st.Name, a.Throttle.Rate)
+		}
 		if a.Time != 0 {
 			step.Time = timestamppb.New(time.UnixMilli(a.Time))
 		}
@@ -53,12 +67,16 @@ func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Str
 		}
 		return append(to, step)
 	}
+	alone := len(state.Nodes) < 2 // it can only throttle
 	switch {
-	case len(state.Nodes) < 2 || pilot.Mode == cluster.ModeOff:
+	case pilot.Mode == cluster.ModeOff, alone && (info.Decision == nil || info.Decision.Mode != pilot.Mode):
 	case info.Decision == nil || info.Decision.Mode != pilot.Mode:
 		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, does not answer, or runs an older version"
 	default:
 		for _, step := range info.Decision.Steps {
+			if alone && step.Stream == 0 {
+				continue
+			}
 			if step.Status == cluster.StatusDue {
 				step.Status = cluster.StatusDoing
 			}
@@ -81,4 +99,13 @@ func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Str
 		step.Moves = slices.DeleteFunc(step.Moves, func(m *adminv1.AutopilotMove) bool { return m.Stream == "" })
 	}
 	return out
+}
+
+// nameStream adds to a step about a rate limit what only those may know who see the stream.
+func nameStream(step *adminv1.AutopilotStep, stream string, rate uint64) {
+	step.Stream, step.PublishRate = stream, rate
+	step.Reason += fmt.Sprintf(" That is stream %s.", stream)
+	if step.Status == string(cluster.StatusWould) || step.Status == string(cluster.StatusWaits) {
+		step.Change += fmt.Sprintf(" To limit it yourself, run `tidewire stream edit %s --max-publish-rate %dKiB`.", stream, rate>>10)
+	}
 }

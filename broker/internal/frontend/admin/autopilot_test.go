@@ -30,6 +30,16 @@ func TestAutopilotHidesStreams(t *testing.T) {
 		t.Errorf("the moves are %v", moves)
 	}
 
+	for id, want := range map[uint64]string{1: "", 2: "orders"} {
+		flood := cluster.Action{Kind: cluster.KindFlood, Stream: id, Throttle: cluster.Throttle{Rate: 4 << 10}}
+		info.Decision.Steps = []cluster.Step{{Action: flood, Status: cluster.StatusWould}}
+		step := autopilotOf(state, info, func(st *cluster.Stream) bool { return st.Name != "secret" }).Steps[0]
+		if text := prototext.Format(step); step.Stream != want || strings.Contains(text, "secret") ||
+			strings.Contains(text, "stream edit orders --max-publish-rate 4KiB") != (want != "") {
+			t.Errorf("the advice for stream %d is %v", id, step)
+		}
+	}
+
 	info.Decision.Mode = cluster.ModeAdvise
 	if got := autopilotOf(state, info, func(*cluster.Stream) bool { return true }); got.UnknownReason == "" || len(got.Steps) > 0 {
 		t.Errorf("with a decision of the mode before: %v", got)

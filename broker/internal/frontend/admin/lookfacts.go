@@ -87,7 +87,7 @@ func (v *viewer) seesFailure(f diagnose.Failure) bool {
 	case diagnose.Refused, diagnose.ShortLived, diagnose.ReaderLags:
 		createdSince := f.Topic != "" && v.catalog.Stream(f.Topic) != nil
 		return v.seesUser(f.User) && !createdSince
-	case diagnose.Deduplicated, diagnose.Conflict, diagnose.PublishDropped, diagnose.Matched, diagnose.Unmatched:
+	case diagnose.Deduplicated, diagnose.Conflict, diagnose.PublishDropped, diagnose.Throttled, diagnose.Matched, diagnose.Unmatched:
 		return v.seesStream(st)
 	case diagnose.Background: // its stream may be purged
 		return v.clients || v.seesStream(st)

@@ -40,6 +40,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	p.Sealed, p.FormerSubjects, p.MaxRecordBytes = st.Sealed, st.Former, uint32(st.RecordLimit)
+	p.MaxPublishRate, p.AutopilotPublishRate = st.RateLimit, s.node.State().Throttle(st.ID).Rate
 	describeRole(s.node.State(), st, p)
 	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
 	streamnotes.Export(st, p)
@@ -182,7 +183,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		return nil, err
 	}
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
-	spec.IDWindow, spec.RecordLimit = in.IdWindow.AsDuration(), wire.RecordLimit(in.MaxRecordBytes)
+	spec.IDWindow, spec.RecordLimit, spec.RateLimit = in.IdWindow.AsDuration(), wire.RecordLimit(in.MaxRecordBytes), in.MaxPublishRate
 	spec.Mirror = mirrorOf(in.Mirror)
 	if in.Restoring || in.Mirror != nil {
 		spec.ID, spec.Former = in.Id, in.FormerSubjects
@@ -274,6 +275,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		if in.MaxRecordBytes != 0 {
 			paths = append(paths, "max_record_bytes")
 		}
+		if in.MaxPublishRate != 0 {
+			paths = append(paths, "max_publish_rate")
+		}
 		if in.Tiering != nil {
 			paths = append(paths, "tiering")
 		}
@@ -306,6 +310,8 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.IDWindow = new(in.IdWindow.AsDuration())
 		case "max_record_bytes":
 			update.RecordLimit = new(wire.RecordLimit(in.MaxRecordBytes))
+		case "max_publish_rate":
+			update.RateLimit = &in.MaxPublishRate
 		case "tiering":
 			if update.Tiering = tiers; tiers == nil {
 				update.Tiering = &cluster.Tiering{} // nothing more moves
@@ -346,7 +352,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Seal = true
 		case "*":
 			return nil, badField("update_mask", "* is not served: name subjects, replicas, partitions, retention, or fields of it")
-		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "fork":
+		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "fork", "autopilot_publish_rate":
 			return nil, badField("update_mask", "%s cannot be changed", path)
 		default:
 			return nil, badField("update_mask", "%q is no field of a stream", path)

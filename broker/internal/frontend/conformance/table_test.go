@@ -153,6 +153,11 @@ var table = []behaviour{
 		on(readsAboveLimit, reads),
 		not(storesNothing, removals, changes),
 	}},
+	{"stream at its rate limit", "secure", []row{
+		on(waitsForRate, only(publish, put)),
+		on(ignoresRate, only(restore, consume, erase, seekConsumer)),
+		not(storesNothing, only(read, get, newest, purge, createStream, updateStream, deleteStream, removeConsumer)),
+	}},
 	{"replaced certificate", "secure", []row{
 		on(replacesCertificate, reads, writes),
 		not(sharesNothing, removals, changes),

@@ -207,9 +207,9 @@ func (s *session) publish(f wire.Frame) error {
 
 // refuseBatch answers a batch that does not get to the log.
 func (p *producer) refuseBatch(sequence uint64, size int64, err error) {
-	s := p.session
-	s.costly = true
-	s.loop.count.RefusedBatch(s.server.CodeOf(err), size)
+	if p.session.costly = true; !engine.Throttled(err) {
+		p.session.loop.count.RefusedBatch(p.session.server.CodeOf(err), size)
+	}
 	p.flushAck() // the answers keep the order of the sequences
 	p.refuse(sequence, err)
 }

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"encoding/json"
 	"strings"
 	"sync/atomic"
@@ -76,10 +77,12 @@ func (s *Server) forgetBacklogs() {
 // takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster
 // than the cluster stores. After a wait in vain it refuses that stream's messages at once, until there is room again.
 // Only the reading goroutine calls it.
-func (c *conn) takeTransit(to *backlog, bytes int64) error {
+func (c *conn) takeTransit(t *target, bytes int64) error {
+	to := t.backlog
 	err := c.tryTransit(to, bytes)
 	if err != nil && !c.crowded[to] {
-		for end := time.Now().Add(leaderTime); err != nil && time.Now().Before(end) && c.server.ctx.Err() == nil; {
+		for began := time.Now(); err != nil && time.Since(began) < leaderTime+c.server.throttledFor(t) && c.server.ctx.Err() == nil; {
+			c.notSilent()
 			time.Sleep(time.Millisecond)
 			err = c.tryTransit(to, bytes)
 		}
@@ -93,6 +96,15 @@ func (c *conn) takeTransit(to *backlog, bytes int64) error {
 		c.crowded[to] = true
 	}
 	return err
+}
+
+// throttledFor returns how long the backlog of a stream needs because of its rate limit, which may change meanwhile.
+func (s *Server) throttledFor(t *target) time.Duration {
+	catalog := s.node.Catalog()
+	if limit := catalog.RateLimit(cmp.Or(catalog.Streams[t.stream.ID], t.stream)); limit > 0 {
+		return time.Duration(uint64(t.backlog.bytes.Load())/limit) * time.Second
+	}
+	return 0
 }
 
 // tryTransit lets a stream hold at most what it leaves free. Its leader may be slow, or gone without the node knowing yet.

@@ -172,7 +172,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		if p.hold == nil {
 			p.size += int64(2 * (len(o.Subject) + len(o.Head) + len(o.Data)))
 		}
-		err = c.takeTransit(t.backlog, p.size)
+		err = c.takeTransit(t, p.size)
 	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
 		p.size, p.ID = p.batch.Held, ""
 		t.backlog.bytes.Add(p.size)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -26,7 +29,11 @@ that for the entire cluster:
 The autopilot moves the replicas of a node that is down for 15 minutes, a replica of a disk
 that is over 80% full, and the leaderships of a disk that is slow for 5 minutes. It also
 spreads the replicas of a partition over the zones. The settings autopilot.* change these
-limits. It never removes a node, lowers a number of replicas or deletes a record.`
+limits. It never removes a node, lowers a number of replicas or deletes a record.
+
+If one stream is about to fill a disk, the autopilot advises a rate limit for that stream.
+With --throttle, and in the mode on, it sets the limit, and lifts it after the flood.
+--throttle=false and the other modes lift its limits at once.`
 
 // autopilotModes says what follows from each mode.
 var autopilotModes = map[string]string{
@@ -41,6 +48,7 @@ const mostActions = 5
 // autopilotJSON is the autopilot as --json prints it.
 type autopilotJSON struct {
 	Mode     string     `json:"mode" doc:"off, advise or on"`
+	Throttle bool       `json:"throttle" doc:"in the mode on, it gives a rate limit to a stream that would fill a disk"`
 	Previous string     `json:"previous,omitempty" doc:"the mode before; only if the command has set one. Steps and actions are then empty"`
 	Unknown  string     `json:"unknown,omitempty" doc:"why the steps are not known"`
 	Steps    []stepJSON `json:"steps" doc:"what the autopilot does, would do, waits for or cannot do now"`
@@ -49,11 +57,13 @@ type autopilotJSON struct {
 
 type stepJSON struct {
 	Status string         `json:"status" doc:"doing, would, waits or cannot; done for an action of the past"`
-	Kind   string         `json:"kind" doc:"node-down, node-back, disk-fills, disk-slow, disk-well, zone or give-up"`
+	Kind   string         `json:"kind" doc:"node-down, node-back, disk-fills, disk-slow, disk-well, zone, give-up, flood or flood-over"`
 	Node   uint64         `json:"node" doc:"the node that has the trouble"`
 	Reason string         `json:"reason" doc:"the trouble, in a sentence"`
 	Change string         `json:"change" doc:"what the autopilot does, or why it does nothing and what helps"`
 	Time   *time.Time     `json:"time,omitempty" doc:"when the action began"`
+	Stream string         `json:"stream,omitempty" doc:"the stream whose rate limit the step is about"`
+	Rate   uint64         `json:"publish_rate,omitempty" doc:"that limit, in bytes a second"`
 	Moves  []stepMoveJSON `json:"moves" doc:"the partitions that move; if there are many, the first ones"`
 }
 
@@ -68,43 +78,65 @@ type stepMoveJSON struct {
 func AutopilotCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
+	var throttle bool
 	c := &cobra.Command{
 		Use: "autopilot [off|advise|on]", Short: "Let the cluster move work away from nodes that are down, full or slow", Long: autopilotLong,
-		Example:   "  tidewire autopilot            # what it does, or would do\n  tidewire autopilot on\n  tidewire autopilot -o wide    # with all of its last actions",
+		Example:   "  tidewire autopilot            # what it does, or would do\n  tidewire autopilot on\n  tidewire autopilot on --throttle\n  tidewire autopilot -o wide    # with all of its last actions",
 		Args:      cobra.MaximumNArgs(1),
 		ValidArgs: []string{"off\t" + autopilotModes["off"], "advise\t" + autopilotModes["advise"], "on\t" + autopilotModes["on"]},
 		RunE: func(c *cobra.Command, args []string) error {
-			if len(args) == 0 {
+			request := new(adminv1.SetAutopilotRequest)
+			if c.Flags().Changed("throttle") {
+				request.Throttle = &throttle
+			}
+			if len(args) == 0 && request.Throttle == nil {
 				j, err := autopilot(c.Context(), cn)
 				if err != nil {
 					return err
 				}
 				return v.Print(j, func() { showAutopilot(a, &j, v.Wide(), time.Now()) })
 			}
-			if autopilotModes[args[0]] == "" {
-				return cli.Usage(c, fmt.Errorf("the autopilot has no mode %q: give off, advise or on, or nothing to see what it does", args[0]))
+			if len(args) > 0 {
+				if request.Mode = args[0]; autopilotModes[request.Mode] == "" {
+					return cli.Usage(c, fmt.Errorf("the autopilot has no mode %q: give off, advise or on, or nothing to see what it does", args[0]))
+				}
 			}
-			j := autopilotJSON{Mode: args[0], Steps: []stepJSON{}, Actions: []stepJSON{}}
-			err := cn.AdminCall(c.Context(), explain.NodeRequest, "the mode of the autopilot was not set", func(ctx context.Context, conn *grpc.ClientConn) error {
-				got, err := adminv1.NewAutopilotServiceClient(conn).SetAutopilot(ctx, &adminv1.SetAutopilotRequest{Mode: j.Mode})
-				j.Previous = got.GetPreviousMode()
-				return err
-			})
+			j, err := setAutopilot(c.Context(), cn, request)
 			if err != nil {
 				return err
 			}
 			return v.Print(j, func() { showMode(a, &j) })
 		},
 	}
+	c.Flags().BoolVar(&throttle, "throttle", false, "in the mode on, give a rate limit to a stream that would fill a disk; =false: only advise it")
 	cn = a.Connection(c)
 	v = a.View(c, autopilotJSON{})
 	return c
 }
 
+func setAutopilot(ctx context.Context, cn *cli.Connection, r *adminv1.SetAutopilotRequest) (j autopilotJSON, err error) {
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the mode of the autopilot was not set", func(ctx context.Context, conn *grpc.ClientConn) error {
+		pilot := adminv1.NewAutopilotServiceClient(conn)
+		if r.Throttle != nil { // an older node would ignore it, and set the mode
+			trial, err := pilot.SetAutopilot(ctx, &adminv1.SetAutopilotRequest{Mode: string(cluster.ModeAdvise), ValidateOnly: true})
+			if err != nil {
+				return err
+			} else if trial.Throttle == nil {
+				return status.Error(codes.FailedPrecondition, "the node is too old for --throttle: upgrade the cluster, and run `tidewire cluster upgrade`")
+			}
+		}
+		got, err := pilot.SetAutopilot(ctx, r)
+		j = autopilotJSON{Mode: cmp.Or(r.Mode, got.GetPreviousMode()), Throttle: got.GetThrottle(), Previous: got.GetPreviousMode(),
+			Steps: []stepJSON{}, Actions: []stepJSON{}}
+		return err
+	})
+	return j, err
+}
+
 func autopilot(ctx context.Context, cn *cli.Connection) (j autopilotJSON, err error) {
 	err = cn.AdminCall(ctx, explain.NodeRequest, "the autopilot cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := adminv1.NewAutopilotServiceClient(conn).GetAutopilot(ctx, &adminv1.GetAutopilotRequest{})
-		j = autopilotJSON{Mode: got.GetMode(), Unknown: got.GetUnknownReason(), Steps: toStepsJSON(got.GetSteps()), Actions: toStepsJSON(got.GetActions())}
+		j = autopilotJSON{Mode: got.GetMode(), Throttle: got.GetThrottle(), Unknown: got.GetUnknownReason(), Steps: toStepsJSON(got.GetSteps()), Actions: toStepsJSON(got.GetActions())}
 		return err
 	})
 	return j, err
@@ -113,7 +145,8 @@ func autopilot(ctx context.Context, cn *cli.Connection) (j autopilotJSON, err er
 func toStepsJSON(steps []*adminv1.AutopilotStep) []stepJSON {
 	all := []stepJSON{}
 	for _, s := range steps {
-		one := stepJSON{Status: s.Status, Kind: s.Kind, Node: s.Node, Reason: s.Reason, Change: s.Change, Moves: []stepMoveJSON{}}
+		one := stepJSON{Status: s.Status, Kind: s.Kind, Node: s.Node, Reason: s.Reason, Change: s.Change, Stream: s.Stream, Rate: s.PublishRate,
+			Moves: []stepMoveJSON{}}
 		if s.Time != nil {
 			one.Time = prose.TimeOf(s.Time.AsTime())
 		}
@@ -128,6 +161,11 @@ func toStepsJSON(steps []*adminv1.AutopilotStep) []stepJSON {
 // showMode shows the mode, and what has ended with the mode before.
 func showMode(a *cli.App, j *autopilotJSON) {
 	fmt.Fprintf(a.Out, "autopilot %s: %s\n", j.Mode, autopilotModes[j.Mode])
+	if j.Throttle && j.Mode == "on" {
+		fmt.Fprintln(a.Out, "it throttles a stream that would fill a disk")
+	} else if j.Throttle {
+		fmt.Fprintln(a.Out, "in the mode on, it would also throttle a stream that would fill a disk")
+	}
 	switch {
 	case j.Previous == "" || j.Previous == j.Mode:
 	case j.Mode == "off":
@@ -149,7 +187,9 @@ func showAutopilot(a *cli.App, j *autopilotJSON, wide bool, now time.Time) {
 	for i := range j.Steps {
 		showStep(a, j.Steps[i].Status+":", "", &j.Steps[i])
 	}
-	if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" }) {
+	if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" && s.Kind == string(cluster.KindFlood) }) {
+		fmt.Fprintln(a.Out, "\n`tidewire autopilot on --throttle` lets it act")
+	} else if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" }) {
 		fmt.Fprintln(a.Out, "\n`tidewire autopilot on` lets it act")
 	}
 	earlier := slices.DeleteFunc(slices.Clone(j.Actions), func(action stepJSON) bool { // without those that go on

@@ -29,6 +29,8 @@ type StreamJSON struct {
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
 	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
 	RecordSize uint32          `json:"max_record_bytes,omitempty" doc:"the largest record that clients may publish; missing: 1 MiB"`
+	Rate       uint64          `json:"max_publish_rate,omitempty" doc:"bytes a second that all clients together may publish; missing: no limit"`
+	AutoRate   uint64          `json:"autopilot_publish_rate,omitempty" doc:"the rate limit that the autopilot has set for the moment; the lower one holds"`
 	Kafka      []string        `json:"kafka_settings,omitempty" doc:"topic configs that Kafka clients have asked for, each as NAME=VALUE"`
 	NATSName   string          `json:"nats_name,omitempty" doc:"the name by which NATS clients know the stream, if it is another one"`
 	PerSubject int64           `json:"max_msgs_per_subject,omitempty" doc:"the stream is not compacted, and a NATS client has limited it to this many of the newest records of each subject"`
@@ -123,6 +125,7 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	j.KeepLatest, j.KeepsWhenFull, j.Kafka = s.GetKeepLatest(), s.GetKeepsWhenFull(), s.GetKafkaSettings()
 	j.IDWindow, j.RecordSize = s.GetIdWindow().AsDuration().Seconds(), cmp.Or(s.GetMaxRecordBytes(), j.RecordSize)
+	j.Rate, j.AutoRate = s.GetMaxPublishRate(), s.GetAutopilotPublishRate()
 	if name := importnames.NATSName(s.GetName(), s.GetNatsSettings()); name != s.GetName() {
 		j.NATSName = name
 	}
@@ -152,6 +155,12 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 	}
 	if j.RecordSize > 0 {
 		facts = append(facts, []string{"record size", "it takes records of up to " + prose.Size(uint64(j.RecordSize))})
+	}
+	if j.Rate > 0 {
+		facts = append(facts, []string{"rate limit", "it takes " + prose.Size(j.Rate) + " a second"})
+	}
+	if j.AutoRate > 0 {
+		facts = append(facts, []string{"autopilot", "it limits the stream to " + prose.Size(j.AutoRate) + " a second, so that no disk fills"})
 	}
 	topic, _ := kafkatopic.Parse(j.Kafka) // a newer node may know more of them
 	if lag := topic.CompactionLag(); lag > 0 && j.KeepLatest > 0 {

@@ -1,0 +1,245 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/broker/internal/env"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+const floodRecord = 16 << 10
+
+// floodValue returns a value of floodRecord bytes that begins with a number.
+func floodValue(number int) []byte { return fmt.Appendf(nil, "%-*d", floodRecord, number) }
+
+// keepPublishing publishes to the stream "calm" until the test ends, and fails if an ack takes over a second.
+func (w *world) keepPublishing(c *client.Client) {
+	go func() {
+		for ; w.ctx.Err() == nil; time.Sleep(500 * time.Millisecond) {
+			ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+			_, err := c.Publish(ctx, client.Message{Subject: "calm", Value: []byte("x")})
+			cancel()
+			w.ok(err, "a publish to another stream")
+		}
+	}()
+}
+
+// awaitRecords waits until a stream has exactly so many records.
+func (w *world) awaitRecords(c *client.Client, stream string, count int) {
+	w.t.Helper()
+	w.catch("last record", patience, 200*time.Millisecond, func() bool { st := must(c.Stream(w.ctx, stream)); return st.Records() >= uint64(count) })
+	if st := must(c.Stream(w.ctx, stream)); st.Records() != uint64(count) {
+		w.fail("records", "stream %s has %d records, want %d", stream, st.Records(), count)
+	}
+}
+
+// Publishers that send as fast as they can get the rate of the limit, whatever their protocol and wherever the
+// partitions are. They lose nothing, and the Go client's records for another stream do not wait.
+func TestRateLimitHolds(t *testing.T) {
+	const count = 512
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.MemoryLimit = 4<<20, 128<<20 }
+	w.boot(3)
+	w.create(&adminv1.Stream{Name: "calm"})
+	c := w.connect(client.WithMaxInFlight(4 << 20))
+	w.keepPublishing(c)
+	native := func(key func(int) []byte) func(string) {
+		return func(stream string) {
+			for i := range count {
+				m := client.Message{Subject: stream, Key: key(i), Value: floodValue(i)}
+				w.ok(c.PublishAsync(w.ctx, m, func(_ client.Ack, err error) { w.ok(err, "an ack") }), "a publish")
+			}
+		}
+	}
+	for _, flood := range []struct {
+		stream     string
+		partitions uint32
+		limit      uint64
+		send       func(stream string)
+	}{
+		{"hot", 3, 512 << 10, native(func(int) []byte { return []byte("one key") })},
+		{"spread", 3, 512 << 10, native(func(i int) []byte { return fmt.Append(nil, i) })},
+		{"kafka", 3, 512 << 10, func(topic string) {
+			producer := w.defaultKafka(kgo.ProducerBatchCompression(kgo.NoCompression()))
+			for i := range count {
+				producer.Produce(w.ctx, &kgo.Record{Topic: topic, Key: fmt.Append(nil, i), Value: floodValue(i)},
+					func(_ *kgo.Record, err error) { w.ok(err, "a Kafka ack") })
+			}
+		}},
+		// Core NATS sends more than the node keeps in memory. A batch takes longer than a connection usually waits for that.
+		{"nats", 1, 56 << 10, func(subject string) {
+			if transit := w.machines[0].node().Memory.Transit.Limit(); 2*count*floodRecord <= transit/2 {
+				t.Fatalf("all messages fit into the node's %d bytes", transit)
+			}
+			conn := w.connectNATS(w.machines[0].ip.String() + natsPort).Conn()
+			conn.Opts.MaxPingsOut = 100 // its pings wait behind its messages
+			for i := range count {
+				w.ok(conn.Publish(subject, floodValue(i)), "a NATS publish")
+			}
+		}},
+		{"grpc", 1, 512 << 10, func(subject string) {
+			service := w.logServiceAt(w.machines[1])
+			for i := range count {
+				_, err := service.Produce(w.ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: subject, Value: floodValue(i)}})
+				w.ok(err, "a gRPC publish")
+			}
+		}},
+	} {
+		w.create(&adminv1.Stream{Name: flood.stream, Partitions: flood.partitions, MaxPublishRate: flood.limit})
+		began := time.Now()
+		flood.send(flood.stream)
+		w.awaitRecords(c, flood.stream, count)
+		// The last batch of each node is stored before the rate has paid for it, and may have 1 MiB.
+		rate, most := count*floodRecord/time.Since(began).Seconds()/float64(flood.limit), 8/(7.8-float64(flood.partitions))
+		if t.Logf("%s: %.2f times the limit", flood.stream, rate); rate < 0.8 || rate > most {
+			w.fail("rate", "%s gets %.2f times its limit", flood.stream, rate)
+		}
+	}
+}
+
+// A large record waits for the rate before its upload. Dead letters and acks do not wait.
+func TestRateLimitAndQueues(t *testing.T) {
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes = 4 << 20 }
+	w.boot(1)
+	w.create(&adminv1.Stream{Name: "jobs", MaxPublishRate: 512 << 10, MaxRecordBytes: 4 << 20})
+	w.create(&adminv1.Stream{Name: "dead", MaxPublishRate: 1 << 10})
+	c, began := w.connect(), time.Now()
+	for range 2 {
+		must(c.Publish(w.ctx, client.Message{Subject: "jobs.large", Value: make([]byte, 2<<20)}))
+	}
+	if took := time.Since(began); took < 3*time.Second {
+		t.Errorf("the second large record is stored after %v", took)
+	}
+
+	must(c.Publish(w.ctx, client.Message{Subject: "dead.other", Value: make([]byte, 900<<10)})) // its publishers now wait for 15 minutes
+	q := must(c.Queue(w.ctx, "q", "jobs.>", client.FromFirst(), client.DeadLetter("dead.jobs")))
+	rejected := 0
+	for d, err := range q.All(w.ctx) {
+		w.ok(err, "a delivery")
+		d.Reject("too large")
+		if rejected++; rejected == 2 {
+			break
+		}
+	}
+	w.ok(q.Close(), "the end of the worker")
+	w.awaitRecords(c, "dead", 3)
+}
+
+// A flood that would fill the disks gets advice by default, and a limit with the setting. The disks keep room, another
+// stream keeps working, every record is stored once, and the limit ends after the flood.
+func TestAutopilotThrottlesFlood(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) { throttleFlood(t, nodes) })
+	}
+}
+
+func throttleFlood(t *testing.T, nodes int) {
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) {
+		if c.SegmentBytes, c.AutopilotLiftAfter = 256<<10, 30*time.Second; nodes == 1 {
+			c.Secret = ""
+		}
+	}
+	w.boot(nodes)
+	w.create(&adminv1.Stream{Name: "calm"})
+	w.create(&adminv1.Stream{Name: "flood"})
+	for _, m := range w.machines {
+		m.disk.Fill(24 << 20) // for three minutes of the flood
+	}
+	c, first := w.connect(client.WithMaxInFlight(256<<10)), w.machines[0]
+	w.keepPublishing(c)
+	sent, flooding, ended := 0, true, make(chan struct{})
+	go func() {
+		defer close(ended)
+		for ; flooding && w.ctx.Err() == nil; time.Sleep(time.Second / 8) {
+			want := uint64(sent)
+			sent++
+			w.ok(c.PublishAsync(w.ctx, client.Message{Subject: "flood", Value: floodValue(int(want))}, func(ack client.Ack, err error) {
+				if err != nil || ack.Offset != want {
+					w.fail("ack", "record %d gets offset %d, %v", want, ack.Offset, err)
+				}
+			}), "a publish")
+		}
+	}()
+	pilot := func(set *adminv1.SetAutopilotRequest) (got *adminv1.GetAutopilotResponse) {
+		w.ok(w.admin(first, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			service := adminv1.NewAutopilotServiceClient(conn)
+			if set != nil {
+				_, err = service.SetAutopilot(ctx, set)
+			}
+			var failed error
+			got, failed = service.GetAutopilot(ctx, &adminv1.GetAutopilotRequest{})
+			return errors.Join(err, failed)
+		}), "the autopilot")
+		return got
+	}
+	limit := func() uint64 { s := first.node().Catalog.State(); return s.RateLimit(s.Stream("flood")) }
+
+	pilot(&adminv1.SetAutopilotRequest{Mode: "on"})
+	w.catch("advice", patience, 5*time.Second, func() bool {
+		return slices.ContainsFunc(pilot(nil).GetSteps(), func(s *adminv1.AutopilotStep) bool {
+			return s.Status == "would" && s.Stream == "flood" && strings.Contains(s.Change, "stream edit flood --max-publish-rate")
+		})
+	})
+	if limit() != 0 {
+		t.Fatal("the autopilot throttles without its setting")
+	}
+	pilot(&adminv1.SetAutopilotRequest{Throttle: new(true)})
+	w.until("the limit", func() bool { return limit() != 0 })
+
+	if nodes > 1 { // the limit outlasts a leader of the catalog
+		leader := w.coordinator()
+		w.ok(leader.node().Catalog.Group().Transfer(w.ctx, w.machines[leader.id%nodes].node().Self), "a transfer")
+	}
+	for end := time.Now().Add(3 * time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
+		if limit() == 0 || slices.ContainsFunc(w.machines, func(m *machine) bool { return m.node().Disk.Space.Full.Load() }) {
+			t.Fatalf("during the flood the limit is %d, and node 1 has %d bytes free", limit(), first.disk.free())
+		}
+	}
+	found, err := w.why(first)
+	if !slices.ContainsFunc(found, func(f diagnose.Finding) bool {
+		return f.Kind == "quota-reached" && f.About == "stream flood" && strings.Contains(f.Why, "The autopilot has set it")
+	}) || slices.ContainsFunc(found, func(f diagnose.Finding) bool { return f.Kind == "client-refused" }) {
+		t.Errorf("why finds %+v, %v", found, err)
+	}
+
+	actions := []string{"flood-over flood", "flood flood"} // the newest first
+	if nodes == 1 {                                        // the command that why offers lifts the limit, and the setting brings it back
+		if pilot(&adminv1.SetAutopilotRequest{Throttle: new(false)}); limit() != 0 {
+			t.Error("the limit outlasts its setting")
+		}
+		pilot(&adminv1.SetAutopilotRequest{Throttle: new(true)})
+		w.until("the second limit", func() bool { return limit() != 0 })
+		actions = append(actions, "flood flood")
+	}
+
+	flooding = false
+	for _, m := range w.machines {
+		m.disk.Unfill() // with more room the limit rises, so the client's backlog ends
+	}
+	<-ended
+	w.awaitRecords(c, "flood", sent)
+	w.until("the end of the limit", func() bool { return limit() == 0 })
+	var kinds []string
+	for _, a := range pilot(nil).GetActions() {
+		kinds = append(kinds, a.Kind+" "+a.Stream)
+	}
+	if !slices.Equal(kinds, actions) {
+		t.Errorf("the actions are %q", kinds)
+	}
+}
