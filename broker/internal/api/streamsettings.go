@@ -11,7 +11,7 @@ import (
 func SettingsOf(st *cluster.Stream) *adminv1.Stream {
 	p := &adminv1.Stream{Name: st.Name, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
-		KeepLatest: st.KeepLatest, Sealed: st.Sealed, MaxRecordBytes: uint32(st.RecordLimit)}
+		KeepLatest: st.KeepLatest, Sealed: st.Sealed, MaxRecordBytes: uint32(st.RecordLimit), MaxPublishRate: st.RateLimit}
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
 	}
