@@ -49,7 +49,7 @@ func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
 		})
 		found.addShared(levelWarning, "clients-lost", ids,
 			"The connections between %s and the clients at %s have timed out, and have not come back.",
-			namesOfNodes(ids), prose.SomeNames(slices.Compact(hosts))).
+			prose.Nodes(ids), prose.SomeNames(slices.Compact(hosts))).
 			because("The nodes reach each other, so no partition gets another leader. A client that cannot reach a leader has to wait.").
 			do("Check that these hosts run, and the routes and firewalls between them and the nodes.")
 	}
@@ -97,13 +97,13 @@ func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 	})
 	if ids, hosts := hostsOf(breaking); len(ids) > 0 && !found.has("clients-lost") {
 		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s keep timing out.",
-			namesOfNodes(ids), prose.SomeNames(hosts)).because("The clients reconnect, but their requests wait each time.").
+			prose.Nodes(ids), prose.SomeNames(hosts)).because("The clients reconnect, but their requests wait each time.").
 			do("Check the network of these hosts: outages, its MTU, and a firewall, NAT or load balancer that forgets connections.")
 	}
 	slow := constant(nodes, ClientSlow)
 	if ids, hosts := hostsOf(slow); len(ids) > 0 {
 		found.addShared(levelWarning, "client-network-slow", ids, "The network between %s and the clients at %s is slow, congested or lossy.",
-			namesOfNodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
+			prose.Nodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
 			do("Check the route to these hosts, and whether their link is full. See which clients read most:",
 				"client", "ls", "--sort", "read-bytes").
 			nameBusiest(s.Node(ids[0]))
@@ -139,7 +139,7 @@ func (s *Snapshot) examineResets(found *Findings) {
 	ids, hosts := hostsOf(all)
 	if len(ids) > 0 && len(found.Unsettling()) == 0 && !found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {
 		found.addShared(levelWarning, "client-reconnects", ids, "The connections between %s and the clients at %s keep ending abruptly.",
-			namesOfNodes(ids), prose.SomeNames(hosts)).
+			prose.Nodes(ids), prose.SomeNames(hosts)).
 			because("%s A proxy, firewall or NAT closes them, or the clients crash or time out.", all[0].Words).
 			do("Raise the idle timeouts of the devices between them, or have the clients ping more often. Look in the logs of the clients.")
 	}

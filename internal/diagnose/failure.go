@@ -176,15 +176,7 @@ func (t *tally) period() string {
 	return fmt.Sprintf("in the last %s, last %s ago", prose.Roughly(time.Duration(len(t.Counts))*FailureStep), prose.Roughly(t.Ago))
 }
 
-func (t *tally) where() string { return namesOfNodes(t.nodes) }
-
-func namesOfNodes(ids []uint64) string {
-	names := make([]string, len(ids))
-	for i, id := range ids {
-		names[i] = fmt.Sprint(id)
-	}
-	return nodeNames(names)
-}
+func (t *tally) where() string { return prose.Nodes(t.nodes) }
 
 func byCause(c Cause) Cause { return c }
 

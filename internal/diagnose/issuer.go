@@ -50,7 +50,7 @@ func nodesOfIssuer(all []issuerAt) string {
 	for _, one := range all {
 		ids = append(ids, one.node.Id)
 	}
-	return namesOfNodes(ids)
+	return prose.Nodes(ids)
 }
 
 // examineIssuers finds the issuers whose keys the nodes cannot get, those that some nodes lack, and those whose clock
@@ -82,7 +82,7 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 			}
 		}
 		if len(without) > 0 {
-			f := found.add(levelWarning, "issuers-differ", "cluster", "The issuer %s (%s) is not in the settings of %s.", all[0].Prefix, all[0].URL, namesOfNodes(without)).
+			f := found.add(levelWarning, "issuers-differ", "cluster", "The issuer %s (%s) is not in the settings of %s.", all[0].Prefix, all[0].URL, prose.Nodes(without)).
 				because("Clients with its tokens cannot connect there, so they cannot publish to the partitions that are led there.").
 				do("Give all nodes the same setting auth.issuers, and restart those that you change.")
 			f.variant = all[0].Prefix

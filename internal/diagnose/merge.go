@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // The judge finds troubles node by node, as the metrics, the alerts and the autopilot need them. A report merges those with
@@ -41,7 +43,7 @@ func (all Findings) merged() (out Findings) {
 			for i := range parts {
 				one.Nodes = append(one.Nodes, parts[i].common.node)
 			}
-			one.What, one.Why = fmt.Sprintf(one.common.what, namesOfNodes(one.Nodes)), "On "+one.About+": "+one.Why
+			one.What, one.Why = fmt.Sprintf(one.common.what, prose.Nodes(one.Nodes)), "On "+one.About+": "+one.Why
 			one.About, one.common = "cluster", common{parts: parts}
 			out = append(out, one)
 		}

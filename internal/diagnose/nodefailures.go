@@ -87,7 +87,7 @@ func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
 		if len(ids) == 0 {
 			return
 		}
-		f := found.addShared(level, kind, ids, format, namesOfNodes(ids))
+		f := found.addShared(level, kind, ids, format, prose.Nodes(ids))
 		for _, id := range ids {
 			n := s.Node(id)
 			f.because("Node %d has had %s in %s, %d after a crash, kill or power cut, and has been up for %s.", id, prose.Plural(len(n.Restarts), "restart"),
@@ -157,7 +157,7 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 	}
 	if len(ids) > 0 {
 		f := found.addShared(levelWarning, "node-flapping", ids,
-			"The peer connections of %s have broken repeatedly %s.", namesOfNodes(ids), all.period()).
+			"The peer connections of %s have broken repeatedly %s.", prose.Nodes(ids), all.period()).
 			because("No restart explains it, so the network drops out or the process pauses. Each time, partitions may elect new leaders.").
 			do("Check the network for packet loss, and the machine for swapping and CPU throttling.")
 		if len(ids) == 1 && most > 1 && s.Node(ids[0]).mayLead() {

@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/tidewire/tidewire/internal/prose"
@@ -99,15 +98,15 @@ func examineRecovered(found *Findings, st *Stream) {
 }
 
 // waitsFor returns the nodes without which a replica in doubt takes no part, and that are down or have lost their copy.
-func (s *Snapshot) waitsFor(g *Group, r *Replica) (ids []string) {
+func (s *Snapshot) waitsFor(g *Group, r *Replica) (ids []uint64) {
 	for _, id := range r.Unheard {
 		if n := s.Node(id); n == nil || !n.Reachable {
-			ids = append(ids, fmt.Sprint(id))
+			ids = append(ids, id)
 		}
 	}
 	for _, other := range g.voters() {
 		if r.Doubt && other.Blank {
-			ids = append(ids, fmt.Sprint(other.Node))
+			ids = append(ids, other.Node)
 		}
 	}
 	return ids
@@ -115,7 +114,7 @@ func (s *Snapshot) waitsFor(g *Group, r *Replica) (ids []string) {
 
 // explainDoubts says for which nodes the replicas in doubt wait.
 func (s *Snapshot) explainDoubts(f *Finding, groups []*Group) {
-	var ids []string
+	var ids []uint64
 	undecided := false
 	for _, g := range groups {
 		for _, r := range g.Replicas {
@@ -123,7 +122,7 @@ func (s *Snapshot) explainDoubts(f *Finding, groups []*Group) {
 		}
 	}
 	if slices.Sort(ids); len(ids) > 0 {
-		f.because("The replicas wait for %s, which may have the only good copy.", nodeNames(slices.Compact(ids)))
+		f.because("The replicas wait for %s, which may have the only good copy.", prose.Nodes(slices.Compact(ids)))
 	} else if undecided {
 		f.because("All replicas have answered, and it is still unknown what the corrupt entries were. If that lasts, recover the partition.")
 	}
@@ -181,8 +180,8 @@ func (s *Snapshot) examineCatalogDoubt(found *Findings) bool {
 	for _, n := range s.Nodes {
 		if ids := s.waitsFor(new(Group), &Replica{Unheard: n.CatalogUnheard}); len(ids) > 0 {
 			found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted, and nodes cannot finish their start.").unsettling().
-				because("Node %d may have lost changes of the catalog that it acknowledged. It waits for %s, which may have the only good copy.", n.Id, nodeNames(ids)).
-				do("Start or fix " + nodeNames(ids) + ". If that is impossible, `tidewire cluster recover` lets the cluster continue from one node.")
+				because("Node %d may have lost changes of the catalog that it acknowledged. It waits for %s, which may have the only good copy.", n.Id, prose.Nodes(ids)).
+				do("Start or fix " + prose.Nodes(ids) + ". If that is impossible, `tidewire cluster recover` lets the cluster continue from one node.")
 			return true
 		}
 	}

@@ -79,7 +79,7 @@ func (s *Snapshot) examineCopying(found *Findings) {
 	}
 	if slices.Sort(nodes); len(nodes) > 0 {
 		found.add(levelWarning, "moves-stuck", "cluster", "The new replicas on %s have copied nothing for %s or more.",
-			namesOfNodes(slices.Compact(nodes)), prose.Duration(copyPatience)).after(copyPatience).
+			prose.Nodes(slices.Compact(nodes)), prose.Duration(copyPatience)).after(copyPatience).
 			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:", "cluster", "status").variant = fmt.Sprint(progress)
 	}
 }

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
@@ -44,25 +43,17 @@ func (s *Snapshot) clocks() (first, last *Node, differ bool) {
 	return first, last, first != nil && last.Clock.Sub(first.Clock) > MostClockSpread
 }
 
-// nodeNames lists the numbers of nodes after the word node or nodes.
-func nodeNames(ids []string) string {
-	if last := len(ids) - 1; last > 0 {
-		return "nodes " + strings.Join(ids[:last], ", ") + " and " + ids[last]
-	}
-	return "node " + ids[0]
-}
-
 // examineStore adds one finding for all nodes for which why returns a reason.
 func (s *Snapshot) examineStore(found *Findings, level, format string, why func(*Node) string) {
-	var ids []string
+	var ids []uint64
 	reason := ""
 	for _, n := range s.Nodes {
 		if why(n) != "" {
-			ids, reason = append(ids, fmt.Sprint(n.Id)), why(n)
+			ids, reason = append(ids, n.Id), why(n)
 		}
 	}
 	if len(ids) > 0 {
-		found.add(level, "store-fails", "cluster", format, nodeNames(ids)).unsettling().because("The last error: %s.", reason).
+		found.add(level, "store-fails", "cluster", format, prose.Nodes(ids)).unsettling().because("The last error: %s.", reason).
 			do("Check that the object storage is running or mounted, and check its address (tiering.store) and credentials. " +
 				"The nodes try again by themselves.")
 	}
@@ -70,19 +61,19 @@ func (s *Snapshot) examineStore(found *Findings, level, format string, why func(
 
 // examineDamage says what is damaged, and what becomes of it. Records that are lost are mostly damaged on several nodes.
 func (s *Snapshot) examineDamage(found *Findings) {
-	nodes := make(map[Damage][]string)
+	nodes := make(map[Damage][]uint64)
 	var all []Damage
 	for _, n := range s.Nodes {
 		for _, d := range n.Damaged {
 			if nodes[d] == nil && s.Named[d.Stream] != nil {
 				all = append(all, d)
 			}
-			nodes[d] = append(nodes[d], fmt.Sprint(n.Id))
+			nodes[d] = append(nodes[d], n.Id)
 		}
 	}
 	for _, d := range all {
 		f := found.add(levelWarning, "records-damaged", "stream "+d.Stream, "Offsets %d to %d of stream %s, partition %d, are corrupt on the disk of %s.",
-			d.Start, d.End-1, d.Stream, d.Partition, nodeNames(nodes[d])).unsettling()
+			d.Start, d.End-1, d.Stream, d.Partition, prose.Nodes(nodes[d])).unsettling()
 		switch d.Repair {
 		case RepairLost:
 			f.because("No node has a good copy, so these records are lost.").Level = LevelProblem
@@ -93,7 +84,7 @@ func (s *Snapshot) examineDamage(found *Findings) {
 			f.because("They will be fetched again when a node with a good copy answers.")
 		case RepairNever:
 			f.because("The stream is compacted, and the node cannot tell which records it had there.").
-				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %s.", nodes[d][0]))
+				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %d.", nodes[d][0]))
 		default:
 			f.because("They are being fetched again from another node.")
 		}

@@ -17,6 +17,15 @@ func SomeNames(all []string) string {
 	return names
 }
 
+// Nodes names one node or more: node 1, nodes 1, 2 and 3.
+func Nodes(ids []uint64) string {
+	numbers := strings.Fields(strings.Trim(fmt.Sprint(ids), "[]"))
+	if last := len(numbers) - 1; last > 0 {
+		return "nodes " + strings.Join(numbers[:last], ", ") + " and " + numbers[last]
+	}
+	return "node " + strings.Join(numbers, "")
+}
+
 // OrDash returns s, or a dash if s is empty.
 func OrDash(s string) string {
 	if s == "" {

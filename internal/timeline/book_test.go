@@ -86,7 +86,7 @@ func TestRead(t *testing.T) {
 		Event{Kind: ConsumerResumed, Time: at(301), Name: "billing"},
 		Event{Kind: "of-a-later-version", Time: at(302)})
 	want := []string{
-		`the nats client "shop" at 127.0.0.1 left nodes 1, 2 (it publishes to orders, audit)`,
+		`the nats client "shop" at 127.0.0.1 left nodes 1 and 2 (it publishes to orders, audit)`,
 		`the nats client "shop" at 127.0.0.1 left node 1 (it publishes to orders)`,
 		`the nats client "shop" at 127.0.0.1 left node 3 (it publishes to orders)`,
 		"admin changed the quota of a b: streams from 5 to none tidewire quota set 'a b'",

@@ -166,7 +166,7 @@ func (e *Event) About() string {
 
 // Object names what a change was made to, such as "the quota of shop".
 func (e *Event) Object() string {
-	return prose.Printable(strings.NewReplacer("{name}", e.Name, "{node}", fmt.Sprint("node ", e.Node), "{seen}", nodeList(e.SeenBy),
+	return prose.Printable(strings.NewReplacer("{name}", e.Name, "{node}", fmt.Sprint("node ", e.Node), "{seen}", prose.Nodes(e.SeenBy),
 		"{client}", e.Client.String()).Replace(kinds[e.Kind].text))
 }
 
@@ -227,15 +227,4 @@ func (e *Event) UndoCommand() string {
 		line += " " + prose.QuoteArg(prose.Printable(arg))
 	}
 	return line
-}
-
-func nodeList(ids []uint64) string {
-	if len(ids) == 1 {
-		return fmt.Sprint("node ", ids[0])
-	}
-	var numbers []string
-	for _, id := range ids {
-		numbers = append(numbers, fmt.Sprint(id))
-	}
-	return "nodes " + prose.SomeNames(numbers)
 }
