@@ -49,6 +49,8 @@ func TestEventsAndTheirUndo(t *testing.T) {
 		{"acl deny shop read orders", "added ACL 4 (deny shop read orders)", true},
 		{"acl rm 2", "removed ACL 2 (allow shop publish,read orders.**)", true},
 		{"acl rm 3", "removed ACL 3 (alice has role shop)", true},
+		{"stream edit orders --max-publish-rate 1MiB", "max_publish_rate from none to 1MiB", true},
+		{"autopilot --throttle", "changed the cluster: throttle from none to yes", true},
 		{"autopilot off", "changed the cluster: autopilot from advise to off", true},
 
 		{"stream edit orders --max-age 30d", "max_age from 7d to 30d", false}, // its undo would delete records

@@ -289,6 +289,7 @@ func TestMCPChanges(t *testing.T) {
 		{"preview_stream_limits", `{"name":"orders","max_age":"23h"}`, "TW-6065"},
 		{"preview_stream_limits", `{"name":"orders","max_age":"2d","max_records":"99"}`, "TW-6065"},
 		{"preview_stream_limits", `{"name":"orders","max_record_bytes":"none"}`, "TW-6065"},
+		{"preview_stream_limits", `{"name":"orders","max_publish_rate":"1MiB"}`, "TW-6065"},
 		{"preview_stream_limits", `{"name":"all","max_bytes":"100TiB"}`, "TW-6065"},
 		{"preview_stream_limits", `{"name":"orders","max_age":"soon"}`, "TW-6001"},
 		{"preview_stream_limits", `{"name":"orders","yes":true}`, "TW-6001"},
@@ -308,7 +309,7 @@ func TestMCPChanges(t *testing.T) {
 		a.fails(x[0], x[1], x[2])
 	}
 	for _, s := range streamsettings.All { // also those that are added later
-		if !slices.Contains([]string{"max_age", "max_bytes", "max_records", "max_record_bytes"}, s.Key) {
+		if !slices.Contains([]string{"max_age", "max_bytes", "max_records", "max_record_bytes", "max_publish_rate"}, s.Key) {
 			a.fails("preview_stream_limits", fmt.Sprintf(`{"name":"orders","max_age":"2d",%q:"1"}`, s.Key), "TW-6001", "has no argument")
 		}
 	}

@@ -98,7 +98,7 @@ func (s Setting) Harmless(from, to uint64) bool {
 		return to >= from
 	case "keep_latest":
 		return from != 0 && to >= from
-	case "id_window", "max_record_bytes", "tier_after", "tier_bytes":
+	case "id_window", "max_record_bytes", "max_publish_rate", "tier_after", "tier_bytes":
 		return true
 	}
 	return false

@@ -34,6 +34,9 @@ func (s *Scope) Has(e *Event) bool {
 	case OfLeaders:
 		return s.hasStreamOf(e) || (len(s.Streams) == 0 || e.Kind.IsChange() && len(e.Streams) == 0) && s.hasNodeOf(e)
 	}
+	if len(e.Streams) > 0 {
+		return s.hasStreamOf(e)
+	}
 	return slices.Contains(s.Nodes, e.Node) || e.Node == 0 && len(s.Nodes) > 0
 }
 

@@ -86,7 +86,8 @@ func valuesOfNode(n *cluster.Node) map[string]string {
 }
 
 func valuesOfCluster(s *cluster.State) map[string]string {
-	return map[string]string{"autopilot": string(s.CurrentAutopilot().Mode), "rebalancing": yes(s.Rebalance)}
+	pilot := s.CurrentAutopilot()
+	return map[string]string{"autopilot": string(pilot.Mode), "throttle": yes(pilot.Throttling), "rebalancing": yes(s.Rebalance)}
 }
 
 func clusterEvents(before, after *cluster.State) (all []timeline.Event) {
@@ -94,6 +95,8 @@ func clusterEvents(before, after *cluster.State) (all []timeline.Event) {
 	e := timeline.Event{Kind: timeline.ClusterChanged, Changes: timeline.Differences(valuesOfCluster(before), valuesOfCluster(after))}
 	if was.Mode != is.Mode {
 		e.Undo = []string{"autopilot", string(was.Mode)}
+	} else if was.Throttling != is.Throttling {
+		e.Undo = []string{"autopilot", fmt.Sprint("--throttle=", was.Throttling)}
 	}
 	isNew := len(before.Nodes) < 2 && len(before.Streams) == 0 // a new cluster begins with the format
 	if after.Uses(cluster.FormatUpgrade) && !before.Uses(cluster.FormatUpgrade) && !isNew {
@@ -104,8 +107,12 @@ func clusterEvents(before, after *cluster.State) (all []timeline.Event) {
 	}
 	if n := len(is.Actions); n > 0 && (len(was.Actions) == 0 || !sameAction(&was.Actions[len(was.Actions)-1], &is.Actions[n-1])) {
 		a := &is.Actions[n-1]
-		all = append(all, timeline.Event{Kind: timeline.AutopilotActed, Node: a.Node,
-			Detail: fmt.Sprintf("(%s): %s %s", a.Kind, a.Reason, strings.TrimSuffix(a.Change, "."))})
+		acted := timeline.Event{Kind: timeline.AutopilotActed, Node: a.Node,
+			Detail: fmt.Sprintf("(%s): %s %s", a.Kind, a.Reason, strings.TrimSuffix(a.Change, "."))}
+		if st := after.Streams[a.Stream]; st != nil {
+			acted.Node, acted.Streams, acted.Detail = 0, []timeline.Stream{streamOf(st)}, "on stream "+st.Name+" "+acted.Detail
+		}
+		all = append(all, acted)
 	}
 	return all
 }

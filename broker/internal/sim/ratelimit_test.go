@@ -242,4 +242,5 @@ func throttleFlood(t *testing.T, nodes int) {
 	if !slices.Equal(kinds, actions) {
 		t.Errorf("the actions are %q", kinds)
 	}
+	first.wantEvents(`changed the cluster: throttle from none to yes`, `the autopilot acted on stream flood \(flood\)`, `flood \(flood-over\)`)
 }

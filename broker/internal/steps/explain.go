@@ -280,8 +280,8 @@ func addUndo(f *diagnose.Finding, e *timeline.Event) {
 	}
 }
 
-// recentChanges returns a note about the changes that no step names. Something new does not disturb what existed.
-// A brief note offers no undo.
+// recentChanges returns a note about the changes that no step names. Something new does not disturb what existed,
+// and the autopilot has its own findings. A brief note offers no undo.
 func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, named map[*timeline.Event]bool,
 	brief bool) (diagnose.Finding, bool) {
 	var found []*timeline.Event
@@ -289,7 +289,7 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 		e := &ev.Events[i]
 		creates := e.Kind == timeline.StreamCreated || e.Kind == timeline.ConsumerCreated || e.Kind == timeline.TokenCreated
 		recent := ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
-		if recent && e.Kind.IsChange() && !creates && !named[e] && (scope == nil || scope.Has(e)) {
+		if recent && e.Kind.IsChange() && !creates && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
 			found = append(found, e)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // During a restore or a mirror, an address begins to lead to another cluster.
 func TestCopiesWriteToNoOtherCluster(t *testing.T) {
 	own, other := clitest.StartNode(t, t.TempDir(), false).Addr().String(), clitest.StartNode(t, t.TempDir(), false).Addr().String()
-	cn := &cli.Connection{Timeout: time.Minute}
+	cn := &cli.Connection{App: new(cli.App), Timeout: time.Minute}
 	at := func(address string) *grpc.ClientConn {
 		target := &restoreTarget{cn: cn, addresses: []string{address}}
 		t.Cleanup(target.close)

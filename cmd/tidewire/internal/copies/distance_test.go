@@ -39,7 +39,7 @@ type heldTarget struct {
 
 func startHeld(t *testing.T, free, together int) *heldTarget {
 	address := clitest.StartNode(t, t.TempDir(), false).Addr().String()
-	nodes := &restoreTarget{cn: &cli.Connection{Timeout: time.Minute}, addresses: []string{address}, client: sure(client.Connect(t.Context(), address))}
+	nodes := &restoreTarget{cn: &cli.Connection{App: new(cli.App), Timeout: time.Minute}, addresses: []string{address}, client: sure(client.Connect(t.Context(), address))}
 	t.Cleanup(func() { nodes.close(); _ = nodes.client.Close() })
 	return &heldTarget{anyNode: anyNode{nodes}, restoreTarget: nodes, free: free, together: together, arrived: make(chan struct{})}
 }

@@ -37,6 +37,7 @@ var streamLimits = []param{
 	{name: "max_bytes", doc: "How much each partition keeps: 10GiB, or none for all."},
 	{name: "max_records", doc: "How many records each partition keeps: 1000000, or none for all."},
 	{name: "max_record_bytes", doc: "The largest record that clients may publish, at most 16MiB."},
+	{name: "max_publish_rate", doc: "The bytes a second that clients may publish: 10MiB, or none for no limit."},
 }
 
 func changingTools() []*tool {
@@ -196,6 +197,8 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 			return refused("a lower limit deletes records, now or later")
 		case wire.RecordLimit(next.MaxRecordBytes).Bytes() < wire.RecordLimit(now.MaxRecordBytes).Bytes():
 			return refused("a lower max_record_bytes makes publishes fail")
+		case next.MaxPublishRate != 0 && (now.MaxPublishRate == 0 || next.MaxPublishRate < now.MaxPublishRate):
+			return refused("a lower max_publish_rate can make publishes time out")
 		}
 		p.Consequences = []string{"The stream can take more disk space. Once it has, only deleting records frees that space."}
 		_, err = s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: next, UpdateMask: mask, ValidateOnly: true})
@@ -292,9 +295,9 @@ func planAutopilot(ctx context.Context, s adminv1.AutopilotServiceClient, mode s
 	p := &preview{About: "the autopilot", line: line{command: "autopilot", operands: []string{mode}}, Changes: []change{{"mode", got.Mode, mode}}}
 	switch mode {
 	case "off":
-		p.Consequences = []string{"It cancels the moves that it has begun, and gives no more advice."}
+		p.Consequences = []string{"It cancels the moves that it has begun, lifts its rate limits, and gives no more advice."}
 	case "advise":
-		p.Consequences = []string{"It only says what it would do. Moves that it has begun continue."}
+		p.Consequences = []string{"It only says what it would do. Moves that it has begun continue. It lifts its rate limits."}
 	default:
 		p.Consequences = []string{"It acts by itself from then on, without further previews. It deletes no records."}
 	}

@@ -1,5 +1,5 @@
 import { call, listConsumers } from '../api.js'
-import { clock, count, counted, rate, size, span } from '../format.js'
+import { clock, count, counted, rate, size, sizeRate, span } from '../format.js'
 import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
@@ -74,6 +74,8 @@ export function Stream({ params: { name = '' } }) {
                   ['Acks', `after fsync on ${Math.floor(stream.replicas / 2) + 1} of ${stream.replicas}`],
                   ['Keeps', keeps(stream)],
                   ['Largest record', size(stream.maxRecordBytes || 1 << 20)],
+                  stream.maxPublishRate > 0 && ['Rate limit', sizeRate(Number(stream.maxPublishRate))],
+                  stream.autopilotPublishRate > 0 && ['Throttled by the autopilot', `to ${sizeRate(Number(stream.autopilotPublishRate))}`],
                   ['Created', clock(stream.createTime).slice(0, 16)],
                 ]} />
               </div>
