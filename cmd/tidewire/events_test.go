@@ -54,6 +54,7 @@ func TestEventsAndTheirUndo(t *testing.T) {
 		{"autopilot off", "changed the cluster: autopilot from advise to off", true},
 
 		{"stream edit orders --max-age 30d", "max_age from 7d to 30d", false}, // its undo would delete records
+		{"quota set --streams 3 -- -dash", "the quota of -dash", false},
 		{"stream edit orders --partitions 2 --yes", "partitions from 1 to 2", false},
 		{"consumer seek billing first --yes", "reset the position of consumer billing to the first record", false},
 		{"consumer seek billing 1 --stream orders --partition 0 --yes", "reset the position of consumer billing to offset 1 in partition 0", false},
@@ -84,7 +85,7 @@ func TestUndoEndsWithItsStream(t *testing.T) {
 	for _, args := range []string{"create orders --max-age 7d", "edit orders --max-age 1d --yes", "rm orders --yes", "create orders --max-age 1d"} {
 		c.ok(strings.Fields("stream " + args)...)
 	}
-	if out := c.ok("events", "-o", "wide"); strings.Contains(out, "--max-age 7d") {
+	if out := c.ok("events", "-o", "wide"); strings.Contains(out, "undo:") {
 		t.Errorf("events says %s", out)
 	}
 }

@@ -88,7 +88,7 @@ var kinds = map[Kind]traits{
 	StreamUndeleted:    {OfStream, "undeleted", "stream {name}"},
 	StreamPurged:       {OfStream, "purged", "the deleted stream {name}"},
 	RecordsErased:      {OfStream, "erased", "data in stream {name}"},
-	RecordsDeleted:     {OfStream, "", "a NATS or Kafka client deleted records of stream {name}"},
+	RecordsDeleted:     {OfStream, "deleted", "data in stream {name} through NATS or Kafka"},
 	PartitionRecovered: {OfStream, "recovered", "a partition of stream {name}"},
 
 	ConsumerCreated:  {OfConsumer, "created", "consumer {name}"},
@@ -148,6 +148,11 @@ func (k Kind) Topic() Topic { return kinds[k].topic }
 
 // IsChange reports whether the kind is an administrative change, and not something that the nodes have observed.
 func (k Kind) IsChange() bool { return kinds[k].verb != "" || k == AutopilotActed }
+
+// IsRoutine reports whether the kind is a change that clients make in their normal work, or that only adds something new.
+func (k Kind) IsRoutine() bool {
+	return k == StreamCreated || k == ConsumerCreated || k == TokenCreated || k == RecordsDeleted
+}
 
 // About returns "cluster", or a kind and a name, as a finding has them.
 func (e *Event) About() string {

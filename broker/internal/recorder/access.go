@@ -59,7 +59,10 @@ func without[T any, K comparable](all, others []T, key func(T) K) []T {
 func detailOf(r *auth.Rule) string { return "(" + r.String() + ")" }
 
 func ruleEvent(kind timeline.Kind, r *auth.Rule, undo ...string) timeline.Event {
-	e := timeline.Event{Kind: kind, Name: fmt.Sprint(r.ID), Detail: detailOf(r), Undo: append([]string{"acl"}, undo...)}
+	e := timeline.Event{Kind: kind, Name: fmt.Sprint(r.ID), Detail: detailOf(r)}
+	if !slices.ContainsFunc(undo, looksLikeFlag) {
+		e.Undo = append([]string{"acl"}, undo...)
+	}
 	if r.Effect == auth.Member {
 		e.Holder = r.Role
 	} else {

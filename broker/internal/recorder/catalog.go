@@ -22,9 +22,15 @@ func (r *Recorder) Applied(before, after *cluster.State, at time.Time, user stri
 		if e.Kind.IsChange() {
 			e.User = user
 		}
+		if looksLikeFlag(e.Name) {
+			e.Undo = nil
+		}
 	}
 	r.Timeline.Add(events...)
 }
+
+// looksLikeFlag reports whether a command would take a name for a flag.
+func looksLikeFlag(name string) bool { return strings.HasPrefix(name, "-") }
 
 func streamOf(st *cluster.Stream) timeline.Stream { return timeline.Stream{ID: st.ID, Name: st.Name} }
 

@@ -37,7 +37,7 @@ func inForce(state *cluster.State, e *timeline.Event) bool {
 	case timeline.StreamChanged:
 		return st != nil && st.Deleted == 0 && has(valuesOfStream(st))
 	case timeline.StreamDeleted:
-		return st != nil && st.Deleted != 0
+		return st != nil && st.Deleted != 0 && state.Stream(st.Name) == nil
 	case timeline.ConsumerPaused:
 		return state.Consumers != nil && slices.ContainsFunc(state.Consumers.Named(e.Name), func(c *definitions.Consumer) bool {
 			return c.PausedUntil > time.Now().UnixMilli() && definitions.Subset(e.Filters, c.Config.Filters)

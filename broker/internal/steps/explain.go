@@ -155,23 +155,27 @@ func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeli
 	if len(found) > 0 && !far(found[len(found)-1]) {
 		found = slices.DeleteFunc(found, far)
 	}
-	// A node's trouble makes leaders and clients move, and a change can make anything happen. So of the events around the
-	// step, the earlier link of that chain comes first.
-	order := func(e *timeline.Event) []int {
-		gap, link := x.At.Sub(e.Time).Abs(), 0
-		switch topic := e.Kind.Topic(); {
-		case e.Kind.IsChange():
-		case topic == timeline.OfNode:
-			link = 1
-		case topic == timeline.OfClient:
-			link = 2
-		default:
-			link = 3
-		}
-		return []int{link, int(gap / time.Millisecond)}
-	}
-	slices.SortStableFunc(found, func(a, b *timeline.Event) int { return slices.Compare(order(a), order(b)) })
+	gap := func(e *timeline.Event) time.Duration { return x.At.Sub(e.Time).Abs() }
+	slices.SortStableFunc(found, func(a, b *timeline.Event) int {
+		return cmp.Or(cmp.Compare(rankOf(a), rankOf(b)), cmp.Compare(gap(a), gap(b)))
+	})
 	return found[:min(len(found), mostNamed)]
+}
+
+// rankOf orders the events around a step. A change of the very stream or its users says more than one that concerns all
+// streams of a node. What happens to a node makes clients and leaders move, so it comes before these.
+func rankOf(e *timeline.Event) int {
+	topic := e.Kind.Topic()
+	ofAll := len(e.Streams) == 0 && slices.Contains([]timeline.Topic{timeline.OfCluster, timeline.OfNode, timeline.OfSettings}, topic)
+	switch {
+	case ofAll:
+		return 1
+	case e.Kind.IsChange() && !e.Kind.IsRoutine():
+		return 0
+	case topic == timeline.OfLeaders:
+		return 3
+	}
+	return 2
 }
 
 // mayFollow reports whether an event is on the same side as a step. What readers do does not change what is published.
@@ -280,16 +284,15 @@ func addUndo(f *diagnose.Finding, e *timeline.Event) {
 	}
 }
 
-// recentChanges returns a note about the changes that no step names. Something new does not disturb what existed,
-// and the autopilot has its own findings. A brief note offers no undo.
+// recentChanges returns a note about the changes that no step names. The autopilot has its own findings. A brief note
+// offers no undo.
 func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, named map[*timeline.Event]bool,
 	brief bool) (diagnose.Finding, bool) {
 	var found []*timeline.Event
 	for i := range slices.Backward(ev.Events) {
 		e := &ev.Events[i]
-		creates := e.Kind == timeline.StreamCreated || e.Kind == timeline.ConsumerCreated || e.Kind == timeline.TokenCreated
 		recent := ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
-		if recent && e.Kind.IsChange() && !creates && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
+		if recent && e.Kind.IsChange() && !e.Kind.IsRoutine() && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
 			found = append(found, e)
 		}
 	}

@@ -66,6 +66,8 @@ func TestExplain(t *testing.T) {
 		"a reader leaves": {events: []timeline.Event{left(200, orders, false)}, want: []string{"sudden-change: The processing rate", fell + ". "}},
 		"a change before a departure": {events: []timeline.Event{quota(195, "shop"), left(203, orders, true)},
 			want: []string{fell + ", 9s after admin"}},
+		"a change of the user before one of a node": {events: []timeline.Event{quota(198, "shop"), {Time: second(203), Kind: timeline.SettingsChanged, Node: 1}},
+			want: []string{fell + ", 6s after admin changed the quota"}},
 		"a near event before a far one": {events: []timeline.Event{quota(150, "shop"), left(200, orders, true)},
 			want: []string{fell + ", 4s after the nats client", "recent-change"}},
 		"about another stream": {target: diagnose.Target{Kind: "stream", Name: "logs"}, events: []timeline.Event{quota(200, "shop")}},

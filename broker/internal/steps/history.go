@@ -52,7 +52,6 @@ var metrics = map[string][]metric{
 	diagnose.KindConsumer: {
 		{"speed", sensitivity{1, 1.4}, rateWindow, -1, "The processing rate of %s", prose.Rate},
 		{"members", sensitivity{1, 1.3}, 0, -1, "The members of %s", count},
-		{"lag", sensitivity{10, 3}, 0, +1, "The lag of %s", func(v float64) string { return prose.Roughly(time.Duration(v * float64(time.Second))) }},
 	},
 	diagnose.KindNode: {
 		{"fsync", sensitivity{.005, 3}, 0, +1, "The fsync time of %s", seconds},
@@ -170,7 +169,7 @@ func (h *History) Add(s *diagnose.Snapshot) {
 	}
 	for _, c := range s.Consumers {
 		if c.UnknownPartitions == 0 && !s.Unanswered {
-			set(consumerObject(c), c.Speed, float64(len(c.Members)), s.Lag(c).Seconds())
+			set(consumerObject(c), c.Speed, float64(len(c.Members)))
 		}
 	}
 }

@@ -156,13 +156,12 @@ func checkEvents(c *cobra.Command, r *adminv1.ListEventsRequest, limit int) erro
 
 func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRequest, limit int) (out eventsJSON, err error) {
 	const mostPage = 1000
-	older := false
-	err = cn.AdminCall(ctx, explain.NodeRequest, "the events cannot be listed", func(ctx context.Context, conn *grpc.ClientConn) error {
+	older, untried := false, len(cli.HostPorts(cn.Address()))-1
+	list := func(ctx context.Context, conn *grpc.ClientConn) error {
 		out, r.PageToken = eventsJSON{Events: []eventJSON{}}, ""
 		for {
 			r.PageSize = uint32(min(limit-len(out.Events), mostPage))
 			page, err := adminv1.NewEventServiceClient(conn).ListEvents(ctx, r)
-			older = status.Code(err) == codes.Unimplemented
 			for _, e := range page.GetEvents() {
 				out.Events = append(out.Events, toEventJSON(e))
 			}
@@ -171,6 +170,14 @@ func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRe
 				return err
 			}
 		}
+	}
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the events cannot be listed", func(ctx context.Context, conn *grpc.ClientConn) error {
+		err := list(ctx, conn)
+		if older = status.Code(err) == codes.Unimplemented; older && untried > 0 {
+			untried--
+			return status.Error(codes.Unavailable, "the node has no timeline") // during an upgrade, the next one may have one
+		}
+		return err
 	})
 	if p, ok := errors.AsType[*problem.Error](err); ok && older {
 		p.Todo = "the node runs a version without a timeline: upgrade it, or ask another node with --server"

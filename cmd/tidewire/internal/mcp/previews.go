@@ -329,6 +329,9 @@ func planDrain(ctx context.Context, s adminv1.ClusterServiceClient, id uint64, d
 	got, err := s.GetCluster(ctx, new(adminv1.GetClusterRequest))
 	for _, n := range got.GetCluster().GetNodes() {
 		if n.Id != id {
+			if drain && n.Drained { // so the preview ends if another node is drained meanwhile
+				p.About += fmt.Sprintf(", while node %d is drained", n.Id)
+			}
 			continue
 		}
 		p.Changes = []change{{"drained", strconv.FormatBool(n.Drained), strconv.FormatBool(drain)}}
