@@ -29,6 +29,8 @@ type Event struct {
 	Filters []string `json:"filters,omitempty"` // the subjects that a consumer reads, or that an ACL is about
 	Holder  string   `json:"holder,omitempty"`  // the client or role whose permissions or limits have changed
 
+	Grants bool `json:"grants,omitempty"` // it adds an ACL that is no deny
+
 	// Publishes and Reads say what Client does.
 	Publishes bool `json:"publishes,omitempty"`
 	Reads     bool `json:"reads,omitempty"`

@@ -149,9 +149,9 @@ func (k Kind) Topic() Topic { return kinds[k].topic }
 // IsChange reports whether the kind is an administrative change, and not something that the nodes have observed.
 func (k Kind) IsChange() bool { return kinds[k].verb != "" || k == AutopilotActed }
 
-// IsRoutine reports whether the kind is a change that clients make in their normal work, or that only adds something new.
-func (k Kind) IsRoutine() bool {
-	return k == StreamCreated || k == ConsumerCreated || k == TokenCreated || k == RecordsDeleted
+// IsRoutine reports whether the event is a change that clients make in their normal work, or that only adds something new.
+func (e *Event) IsRoutine() bool {
+	return e.Grants || slices.Contains([]Kind{StreamCreated, ConsumerCreated, TokenCreated, RecordsDeleted}, e.Kind)
 }
 
 // About returns "cluster", or a kind and a name, as a finding has them.

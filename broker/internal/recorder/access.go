@@ -60,6 +60,7 @@ func detailOf(r *auth.Rule) string { return "(" + r.String() + ")" }
 
 func ruleEvent(kind timeline.Kind, r *auth.Rule, undo ...string) timeline.Event {
 	e := timeline.Event{Kind: kind, Name: fmt.Sprint(r.ID), Detail: detailOf(r)}
+	e.Grants = kind == timeline.ACLAdded && r.Effect != auth.Deny
 	if !slices.ContainsFunc(undo, looksLikeFlag) {
 		e.Undo = append([]string{"acl"}, undo...)
 	}

@@ -170,7 +170,7 @@ func rankOf(e *timeline.Event) int {
 	switch {
 	case ofAll:
 		return 1
-	case e.Kind.IsChange() && !e.Kind.IsRoutine():
+	case e.Kind.IsChange() && !e.IsRoutine():
 		return 0
 	case topic == timeline.OfLeaders:
 		return 3
@@ -184,6 +184,8 @@ func (x *explained) mayFollow(e *timeline.Event) bool {
 	switch {
 	case x.OfPublishers():
 		return !ofReaders
+	case x.Metric == fsyncTime, x.Metric == ackLatency: // a node is put on probation because it is slow
+		return e.Kind != timeline.ProbationBegan
 	case x.Metric == subscriptions:
 		return e.Reads || !e.Publishes
 	}
@@ -247,7 +249,7 @@ func (x *explained) finding(others []explained, why []string) diagnose.Finding {
 	f := diagnose.Note(KindSuddenChange, x.Object.String())
 	if len(x.events) == 0 {
 		f.What = fmt.Sprintf("%s at %s.", x.text(), clock(x.At))
-		why = append(why, "The timeline has no event before it that you may see, so look outside the cluster: at the clients, the machines and the network.")
+		why = append(why, "The timeline has no event before it that you may see.")
 	} else {
 		at, gap := x.At, "just"
 		if first := x.events[0].Time; at.Sub(first) >= 2*time.Second {
@@ -278,8 +280,9 @@ func (x *explained) finding(others []explained, why []string) diagnose.Finding {
 	return f
 }
 
+// addUndo offers no undo of something new, which may well be in use.
 func addUndo(f *diagnose.Finding, e *timeline.Event) {
-	if command := e.UndoCommand(); command != "" {
+	if command := e.UndoCommand(); command != "" && !e.IsRoutine() {
 		f.Do = append(f.Do, diagnose.Remedy{Text: "If the change to " + e.Object() + " is not intended, undo it:", Command: command})
 	}
 }
@@ -292,7 +295,7 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 	for i := range slices.Backward(ev.Events) {
 		e := &ev.Events[i]
 		recent := ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
-		if recent && e.Kind.IsChange() && !e.Kind.IsRoutine() && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
+		if recent && e.Kind.IsChange() && !e.IsRoutine() && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
 			found = append(found, e)
 		}
 	}

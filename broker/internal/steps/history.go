@@ -54,7 +54,7 @@ var metrics = map[string][]metric{
 		{"members", sensitivity{1, 1.3}, 0, -1, "The members of %s", count},
 	},
 	diagnose.KindNode: {
-		{"fsync", sensitivity{.005, 3}, 0, +1, "The fsync time of %s", seconds},
+		{fsyncTime, sensitivity{.005, 3}, 0, +1, "The fsync time of %s", seconds},
 		{"connections", sensitivity{10, 2}, 0, +1, "The connections of %s", count},
 	},
 }
@@ -64,6 +64,7 @@ const (
 	ackLatency    Metric = "ack"
 	recordSize    Metric = "record-size"
 	subscriptions Metric = "subscriptions"
+	fsyncTime     Metric = "fsync"
 )
 
 // Object is a stream, a consumer or a node.
