@@ -61,7 +61,7 @@ long: build build/nats-server ## run the long end-to-end tests, and those that e
 
 faults: build ## run the tests that cut networks and the power of disks, and the examples in Python; needs root
 	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '$(call tagged,faults|python,test proto)' ./test ./proto/wire
-	cd bench/peers && $(GO) test -vet=off -tags faults -run CountSyncs .
+	cd bench/peers && $(GO) test -vet=off -tags faults -run 'CountSyncs|Watcher' .
 
 faults-core: ## run one test each of kills, power cuts and network partitions in a real cluster; needs root
 	TIDEWIRE_KILLS=4 TIDEWIRE_POWER_CUTS=4 $(GOTEST) -count 1 -vet=off -tags $(SYSTEM_TAGS) -run '^TestCluster(Kill|PowerCut|Partition)$$' ./test

@@ -42,8 +42,8 @@ func main() {
 		err = runNeighbor(ctx, os.Args[2], os.Stdin, os.Stdout)
 	case len(os.Args) > 1 && os.Args[1] == floorCommand:
 		err = runFloor(ctx, os.Args[2:])
-	case len(os.Args) == 2 && os.Args[1] == stopsCommand:
-		err = runStops()
+	case len(os.Args) == 3 && os.Args[1] == stopsCommand:
+		err = runWatcher(os.Args[2])
 	case len(os.Args) == 2 && os.Args[1] == trialCommand:
 		err = runTrial(ctx, os.Stdin, os.Stdout)
 	default:

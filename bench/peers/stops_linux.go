@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
-	"os"
-	"runtime"
+	"os/exec"
+	"strconv"
 	"syscall"
 	"time"
 	"unsafe"
@@ -15,17 +16,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopsCommand is the argument of a process that notes when cores do not run. On each watched core, a thread with
-// real-time priority sleeps again and again. No ordinary process can make it late, however busy the machine is.
+// stopsCommand is the first argument of a watcher: a process that notes when one core does not run. It has real-time
+// priority, and sleeps again and again. No ordinary process can make it late, however busy the machine is.
 const stopsCommand = "stops"
 
 const watchInterval = 2 * time.Millisecond
 
-// lateness is what that process writes for a late wake-up. The times are those of CLOCK_MONOTONIC.
-type lateness struct {
-	Core     int64 // index in watchedCores
-	From, To time.Duration
-}
+// lateness is what a watcher writes for a late wake-up. The times are those of CLOCK_MONOTONIC.
+type lateness struct{ From, To time.Duration }
 
 // watchedCores returns the first four cores on which this process may run.
 func watchedCores() (cores []int, err error) {
@@ -48,27 +46,24 @@ func watchStops(ctx context.Context, on bool) (end func() (*Stops, error), err e
 	if err != nil {
 		return nil, err
 	}
-	cmd := selfCommand(ctx, stopsCommand)
-	// Go's runtime must never take the processor from a watcher, which would then wait for an ordinary thread.
-	cmd.Env = []string{"GODEBUG=asyncpreemptoff=1", "GOGC=off", fmt.Sprint("GOMAXPROCS=", len(cores)+1)}
-	var out, said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &said
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
+	watchers := make([]*watcher, len(cores))
+	for i, core := range cores {
+		if watchers[i], err = startWatcher(ctx, core); err != nil {
+			for _, w := range watchers[:i] {
+				_, _ = w.end()
+			}
+			return nil, err
+		}
 	}
 	began := time.Now()
 	return func() (*Stops, error) {
-		_ = in.Close()
-		if err := cmd.Wait(); err != nil {
-			return nil, fmt.Errorf("%w: %s", err, bytes.TrimSpace(said.Bytes()))
+		measured := time.Since(began)
+		late, errs := make([][]span, len(watchers)), make([]error, len(watchers))
+		for i, w := range watchers {
+			late[i], errs[i] = w.end()
 		}
-		late := make([][]span, len(cores))
-		for l := (lateness{}); binary.Read(&out, binary.NativeEndian, &l) == nil; {
-			late[l.Core] = append(late[l.Core], span{l.From, l.To})
-		}
-		return stopsOf(late, time.Since(began)), nil
-	}, cmd.Start()
+		return stopsOf(late, measured), errors.Join(errs...)
+	}, nil
 }
 
 // tryStops returns an error if stops cannot be measured here.
@@ -80,38 +75,64 @@ func tryStops(ctx context.Context) error {
 	return err
 }
 
-// runStops watches the cores until the standard input ends.
-func runStops() error {
-	cores, err := watchedCores()
+// watcher is the process for one core. Its loop never yields, so Go's scheduler may never run another of its goroutines.
+// That is why cores do not share a process, and why only a kill ends it.
+type watcher struct {
+	cmd *exec.Cmd
+	out bytes.Buffer
+}
+
+// startWatcher returns when the watcher has its core and its priority.
+func startWatcher(ctx context.Context, core int) (*watcher, error) {
+	w := &watcher{cmd: selfCommand(ctx, stopsCommand, strconv.Itoa(core))}
+	// Go's runtime must never take the processor from a watcher, which would then wait for an ordinary thread.
+	w.cmd.Env, w.cmd.Stdout = []string{"GODEBUG=asyncpreemptoff=1", "GOGC=off"}, &w.out
+	stderr, err := w.cmd.StderrPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := w.cmd.Start(); err != nil {
+		return nil, err
+	}
+	if said, _ := io.ReadAll(stderr); len(said) > 0 {
+		return nil, fmt.Errorf("%w: %s", w.cmd.Wait(), bytes.TrimSpace(said))
+	}
+	return w, nil
+}
+
+// end kills the watcher, and returns when its core did not run.
+func (w *watcher) end() (late []span, err error) {
+	_ = w.cmd.Process.Kill()
+	err = w.cmd.Wait()
+	if w.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
+		return nil, fmt.Errorf("a watcher of stops ended early: %w", err)
+	}
+	for l := (lateness{}); binary.Read(&w.out, binary.NativeEndian, &l) == nil; {
+		late = append(late, span{l.From, l.To})
+	}
+	return late, nil
+}
+
+// runWatcher watches the core with that number until the process is killed. It closes the standard error when it begins.
+// The caller's goroutine must be locked to its thread.
+func runWatcher(number string) error {
+	core, err := strconv.Atoi(number)
 	if err != nil {
 		return err
 	}
-	for i, core := range cores {
-		thread := make(chan int, 1)
-		go func() {
-			runtime.LockOSThread()
-			thread <- unix.Gettid()
-			watchCore(int64(i))
-		}()
-		id := <-thread
-		var only unix.CPUSet
-		only.Set(core)
-		if err := unix.SchedSetaffinity(id, &only); err != nil {
-			return err
-		}
-		if err := unix.SchedSetAttr(id, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: 1}, 0); err != nil {
-			return fmt.Errorf("real-time priority needs root: %w", err)
-		}
+	var only unix.CPUSet
+	only.Set(core)
+	if err := unix.SchedSetaffinity(0, &only); err != nil {
+		return fmt.Errorf("cannot run on core %d: %w", core, err)
 	}
-	_, err = io.Copy(io.Discard, os.Stdin)
-	return err
-}
-
-// watchCore never returns. It makes only raw system calls, because any other call may enter Go's scheduler.
-func watchCore(core int64) {
+	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: 1}, 0); err != nil {
+		return fmt.Errorf("real-time priority needs root: %w", err)
+	}
+	// From here on there are only raw system calls, because any other call may enter Go's scheduler.
+	_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, uintptr(unix.Stderr), 0, 0)
 	interval := unix.NsecToTimespec(int64(watchInterval))
 	var now unix.Timespec
-	for l := (lateness{Core: core}); ; l.From = l.To + watchInterval {
+	for l := (lateness{}); ; l.From = l.To + watchInterval {
 		_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&interval)), 0, 0)
 		_, _, _ = syscall.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&now)), 0)
 		if l.To = time.Duration(now.Nano()); l.From > 0 && l.To-l.From >= shortestStop {
