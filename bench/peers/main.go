@@ -170,16 +170,30 @@ func measure(ctx context.Context) error {
 		return err
 	}
 	r.Servers = append(r.Servers, missing...)
+	failed := in.measureAll(ctx, cases, r, *out)
+	return errors.Join(r.text(os.Stdout), failed)
+}
+
+// measureAll adds the results of the cases to r, and writes r to the directory out. It continues after a case that fails, and
+// returns the errors of all.
+func (in *runner) measureAll(ctx context.Context, cases []*Case, r *Report, out string) (failed error) {
 	for i, c := range cases {
 		var rows []*Row
 		var eventRows []*EventRow
+		var err error
 		if c.Event != nil {
 			eventRows, err = in.measureEvent(ctx, c)
 		} else {
 			rows, err = in.measure(ctx, c)
 		}
+		if ctx.Err() != nil {
+			return errors.Join(failed, ctx.Err())
+		}
 		if err != nil {
-			return err
+			failed = errors.Join(failed, err)
+			line := fmt.Sprintf("%d of %d FAILS: %v", i+1, len(cases), err)
+			r.Servers = append(r.Servers, line)
+			in.printLine(line)
 		}
 		r.Events = append(r.Events, eventRows...)
 		for _, row := range rows {
@@ -187,11 +201,11 @@ func measure(ctx context.Context) error {
 			in.printLine(fmt.Sprintf("%d of %d: %s", i+1, len(cases), row.short()))
 		}
 		r.Took = time.Since(r.Began)
-		if err := r.write(*out); err != nil { // after each case, so that a run that ends early keeps its results
-			return err
+		if err := r.write(out); err != nil { // after each case, so that a run that ends early keeps its results
+			return errors.Join(failed, err)
 		}
 	}
-	return errors.Join(r.text(os.Stdout), r.eventFailures())
+	return errors.Join(failed, r.eventFailures())
 }
 
 // setBinary returns the function for a flag that gives the path of a server.

@@ -175,7 +175,7 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 	}
 	c := at.rows[0].Case
 	in.showStatus(fmt.Sprintf("%s: %s %s, %s", c.Name, first.System, first.Client, when))
-	return in.withServer(ctx, c, system, first.Client, func(s **server, spec Spec) error {
+	err = in.withServer(ctx, c, system, first.Client, func(s **server, spec Spec) error {
 		for i, col := range at.columns() {
 			if at.rows[i].Case.SameRuns {
 				col.Runs = at.columns()[i-1].Runs
@@ -200,13 +200,17 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 				}
 				run, err := measure(ctx, s, spec)
 				if err != nil {
-					return fmt.Errorf("%s: %s: %w", c.Name, col.System, err)
+					return err
 				}
 				col.Runs = append(col.Runs, run)
 			}
 		}
 		return nil
 	})
+	if err != nil {
+		return fmt.Errorf("%s on %s: %w", c.Name, first.System, err)
+	}
+	return nil
 }
 
 // idleSettle is how long a server stays idle before the measurement. idleMeasure is how long it is then measured: long enough to
@@ -289,7 +293,7 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 	spec := c.Spec
 	spec.Client = client
 	if err := system.Prepare(ctx, s.address, spec); err != nil {
-		return fmt.Errorf("%s: %w", system.Name(), err)
+		return err
 	}
 	spec.Records = max(spec.Records/in.fillDivisor, min(spec.Records, 1))
 	if c.Fill > 0 {

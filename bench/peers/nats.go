@@ -96,20 +96,29 @@ func (j *jetStream) leader(ctx context.Context, nc *nats.Conn) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
 	for {
-		st, err := js.Stream(ctx, subject)
-		if err != nil {
-			return "", err
+		asking, stop := context.WithTimeout(ctx, time.Second) // a cluster may leave the request unanswered while it elects a leader
+		st, err := js.Stream(asking, subject)
+		stop()
+		if err == nil && allCurrent(st.CachedInfo().Cluster) {
+			return st.CachedInfo().Cluster.Leader, nil
 		}
-		if at := st.CachedInfo().Cluster; at != nil && at.Leader != "" && !slices.ContainsFunc(at.Replicas, func(r *jetstream.PeerInfo) bool { return !r.Current }) {
-			return at.Leader, nil
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			return "", err
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-ctx.Done():
-			return "", fmt.Errorf("the replicas of the stream are not current: %w", ctx.Err())
+			return "", fmt.Errorf("the stream has no leader, or its replicas are not current: %w", ctx.Err())
 		}
 	}
+}
+
+// allCurrent reports whether a stream has a leader, and no replica is behind it.
+func allCurrent(c *jetstream.ClusterInfo) bool {
+	return c != nil && c.Leader != "" && !slices.ContainsFunc(c.Replicas, func(r *jetstream.PeerInfo) bool { return !r.Current })
 }
 
 func (j *jetStream) Ready(ctx context.Context, address string) error {

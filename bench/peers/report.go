@@ -23,7 +23,7 @@ type Report struct {
 	Took    time.Duration `json:"took_ns"`
 	Quick   bool          `json:"quick"` // the run was too short to quote its figures
 	Rounds  int           `json:"rounds"`
-	Servers []string      `json:"servers"` // version of each server, as the server prints it
+	Servers []string      `json:"servers"` // version of each server, as the server prints it, and what was left out or failed
 	Machine Machine       `json:"machine"`
 	Floors  []Floor       `json:"floors"`
 	Rows    []*Row        `json:"rows"`
