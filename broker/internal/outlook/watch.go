@@ -44,6 +44,7 @@ type meterKey struct {
 // counter is how far the records of a partition have arrived, or were processed.
 type counter struct {
 	offset      uint64
+	leader      uint64
 	latest, avg float64 // records a second since the last measurement, and their moving average
 	member      string
 }
@@ -118,20 +119,29 @@ func (m *measurement) isLate(p *adminv1.ConsumerPartition) bool {
 	return m.age(p) >= late || isLosing(p) && p.Lag.GetRecords() > 0
 }
 
+// isLosing reports whether a consumer has just lost records in a partition. A new leader does not know when that was. A
+// consumer that has lost some then counts as losing while it is in the older half of the log.
 func isLosing(p *adminv1.ConsumerPartition) bool {
-	return p.SinceLost != nil && p.SinceLost.AsDuration() < late
+	if p.SinceLost != nil {
+		return p.SinceLost.AsDuration() < late
+	}
+	return p.Lost > 0 && p.Position < (p.StartOffset+p.HighWatermark)/2
 }
 
 // count measures a partition that has reached an offset. Offsets are exact also if commits are seldom or the leader changes.
-// It takes the rate that the leader reports the first time, and while the offset also moves over lost records.
+// It takes the rate that the leader reports the first time, and while the offset also moves over lost records. A new
+// leader has measured no rate yet, so the last one stays.
 func (m *measurement) count(k meterKey, g *diagnose.Group, offset uint64, reported float64, losing bool) counter {
 	c, known := m.last.counters[k]
-	if !known {
-		return counter{offset: offset, latest: reported, avg: reported}
-	}
-	if c.offset, c.latest = offset, float64(g.Skipped.Records(c.offset, offset))/m.seconds; losing {
+	switch {
+	case !known:
+		c.latest, c.avg = reported, reported
+	case !losing:
+		c.latest = float64(g.Skipped.Records(c.offset, offset)) / m.seconds
+	case c.leader == g.Leader:
 		c.latest = reported
 	}
+	c.offset, c.leader = offset, g.Leader
 	c.avg += (c.latest - c.avg) * (1 - math.Exp(-m.seconds/shareTime.Seconds()))
 	return c
 }

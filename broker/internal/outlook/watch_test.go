@@ -158,6 +158,30 @@ func TestSpeedWhileLosing(t *testing.T) {
 	}
 }
 
+// A new leader has seen no loss yet, and has measured no speed.
+func TestElectionKeepsTheForecastWhileLosing(t *testing.T) {
+	observe := func(w *Watch, passed time.Duration, leader uint64, retained uint64) *adminv1.ConsumerForecast {
+		s := snapshot(passed, part{"orders", "a", 15 * time.Second, 3})
+		p, st := s.Consumers[0].PartitionStates[0], s.Named["orders"]
+		st.Retention.MaxAge, p.Lost, p.StartOffset, p.SinceLost = durationpb.New(30*time.Second), 900, p.HighWatermark-retained, durationpb.New(time.Second)
+		if st.Groups[0].Leader = leader; leader != 3 {
+			p.Speed, p.SinceLost = 0, nil
+		}
+		return whole(w.Observe(s, nil))
+	}
+	var w Watch
+	observe(&w, 0, 3, 200)
+	if got := observe(&w, 10*time.Second, 1, 200); got.GetLosesTime() == nil || got.Speed != 3 {
+		t.Errorf("after an election: %v", got)
+	}
+	if got := observe(new(Watch), 0, 1, 200); got.GetLosesTime() == nil {
+		t.Errorf("at another node that forecasts: %v", got)
+	}
+	if got := observe(new(Watch), 0, 1, 3000); got != nil {
+		t.Errorf("with a short lag, long after a loss: %v", got)
+	}
+}
+
 // Only the member that loses records has to be faster.
 func TestNeededSpeedOfOneMember(t *testing.T) {
 	c := steady.cluster()
