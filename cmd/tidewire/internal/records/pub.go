@@ -41,7 +41,8 @@ By default, a record can have up to 1 MiB, including its subject, key, headers a
 more bytes. "tidewire stream edit --max-record-bytes" raises that limit to at most 16 MiB.
 Publishing stops at the first oversized line; earlier lines are stored. If it stops early
 for another reason, the command says which lines are stored. If you press Ctrl-C while the
-command waits for input, it stores all complete lines and ends.
+command waits for input, it stores all complete lines and ends. At the rate limit of a stream,
+lines wait as long as it takes, unless you give --timeout.
 
 Two flags read JSON Lines. Both skip blank lines, and stop at an invalid one:
   --events     each line is a JSON event, and becomes the value of a record
@@ -88,6 +89,7 @@ type pub struct {
 	delay        delay
 	offset       uint64 // --expect-offset
 	atOffset     bool   // it was given
+	patient      bool   // --timeout was not given, so lines wait as long as a rate limit takes
 
 	subject string
 	noted   bool // note has spoken
@@ -166,7 +168,7 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 			fmt.Fprintf(v.App.Err, "%s is the subject of all records; to publish the file of that name: tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
 		}
 	}
-	v.atOffset = c.Flags().Changed("expect-offset")
+	v.atOffset, v.patient = c.Flags().Changed("expect-offset"), !c.Flags().Changed("timeout")
 	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.Age)}
 	if v.spread {
 		m.Placement = client.Spread()
@@ -414,6 +416,9 @@ var errTooLong = fmt.Errorf("longer than %s bytes, which no stream takes", prose
 func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) error {
 	t := newTracker()
 	t.timeout = v.Timeout
+	if v.patient {
+		t.throttled = cl.Throttled
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stopWatching := t.watch(cancel)

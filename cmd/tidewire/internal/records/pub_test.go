@@ -1,6 +1,15 @@
 package records
 
-import "testing"
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+)
 
 func TestFateNamesEveryLine(t *testing.T) {
 	got := (&tracker{ackedUpTo: 3, failedFrom: 4, unknownFrom: 7, unknownUpTo: 9}).fate().Text
@@ -8,4 +17,27 @@ func TestFateNamesEveryLine(t *testing.T) {
 		"look with `tidewire sub`, then publish each line that is missing"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+// One batch can take minutes of a rate limit. The timeout begins when the node no longer asks the client to wait.
+func TestLinesOutwaitRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		lines := newTracker()
+		lines.timeout = 10 * time.Second
+		lines.throttled = func() error {
+			if time.Since(began) <= 5*time.Minute {
+				return client.ErrOverloaded
+			}
+			return nil
+		}
+		ctx, cancel := context.WithCancelCause(t.Context())
+		lines.handOver(1, 1, 1, cancel)
+		defer lines.watch(cancel)()
+		<-ctx.Done()
+		const want = 5*time.Minute + 11*time.Second // the watch looks once a second
+		if took, err := time.Since(began), context.Cause(ctx); took != want || !errors.Is(err, cli.ErrNoAck) {
+			t.Errorf("%v after %s, want no ack after %s", err, took, want)
+		}
+	})
 }

@@ -18,9 +18,10 @@ import (
 
 // tracker follows records from the hand-over to the ack.
 type tracker struct {
-	timeout time.Duration // for an ack
-	began   time.Time
-	spare   []*inFlight // of the goroutine that hands over
+	timeout   time.Duration // for an ack
+	throttled func() error  // Client.Throttled, if the timeout does not run at a rate limit; else nil
+	began     time.Time
+	spare     []*inFlight // of the goroutine that hands over
 
 	mu             sync.Mutex
 	back           []*inFlight // returned by acks, taken over by spare as a whole
@@ -189,7 +190,7 @@ func (t *tracker) watch(cancel context.CancelCauseFunc) (stop func()) {
 	return bench.Watch(t.timeout, func() (handed, acked uint64) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if time.Now().Before(t.patientUntil) {
+		if time.Now().Before(t.patientUntil) || t.throttled != nil && t.throttled() != nil {
 			return t.acked, t.acked
 		}
 		return t.handed, t.acked
