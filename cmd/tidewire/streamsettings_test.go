@@ -90,3 +90,24 @@ func TestEverySettingIsCopied(t *testing.T) {
 	source.says("stream edit tier_after --tier-bytes 1MiB", "after 2h, or if a partition has more than")
 	source.fails(2, []string{"stream", "edit", "max_age", "--seal=false", "--max-age="}, "nothing to change")
 }
+
+// The mirror of one stream follows a changed setting, or reports it.
+func TestMirrorReportsEveryChangedSetting(t *testing.T) {
+	t.Parallel()
+	source := clitest.StartNode(t, t.TempDir(), false)
+	from, to := newCLI(t, source), newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	for _, s := range streamsettings.All {
+		if s.Local || s.Key == "sealed" { // promote seals
+			continue
+		}
+		for step, verb := range []string{"create", "edit --yes"} {
+			_, flag := sampleOf(s, uint64(step+1))
+			from.says(fmt.Sprintf("stream %s %s %s", verb, s.Key, flag))
+			got := to.run("mirror", s.Key, "--from", source.Addr().String(), "--once")
+			want := step == 1 && s.Key != "max_record_bytes"
+			if got.code != 0 || strings.Contains(got.out+got.err, "the target does not follow") != want {
+				t.Errorf("after %s %s: %+v", verb, flag, got)
+			}
+		}
+	}
+}

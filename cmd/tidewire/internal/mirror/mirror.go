@@ -324,6 +324,7 @@ func (m *Mirror) look(ctx context.Context, st *Stream) error {
 	if !m.target.Mirror.Standby && digest(st) != m.target.Mirror.Settings {
 		m.note("settings", "the settings of the stream have changed at the source since the mirror began, and the target does not follow them: compare both")
 	}
+	m.noteDifferences()
 	return m.storeOrigin(ctx)
 }
 

@@ -20,6 +20,19 @@ func standbySettings(source *adminv1.Stream) *adminv1.Stream {
 	return want
 }
 
+// noteDifferences reports the settings that the mirror of one stream does not follow, and that digest lacks. They cannot
+// join it, because existing mirrors have stored theirs. Only a Tidewire source has these settings.
+func (m *Mirror) noteDifferences() {
+	if _, native := m.Source.(*tidewireSource); !native || m.target.Mirror.Standby {
+		return
+	}
+	for _, s := range streamsettings.All {
+		if (s.Key == "id_window" || s.Key == "max_publish_rate") && s.Get(m.source.Settings) != s.Get(m.target) {
+			m.note(s.Key, "the stream has another %s at the source, and the target does not follow it: compare both", s.Key)
+		}
+	}
+}
+
 // giveWay frees the subjects that the source has lost, because two standbys may wait for each other's. A stream needs a
 // subject, so it may get one that the source has had in between. If none is free, the caller's error stays.
 func (m *Mirror) giveWay(ctx context.Context) {
