@@ -206,3 +206,18 @@ func TestReferenceHasAllEvents(t *testing.T) {
 		}
 	}
 }
+
+// A stream never exists without the settings of stream create, also if the native protocol lacks them.
+func TestCreationIsOneEvent(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	const create = "stream create a --partitions 2 --max-age 7d --max-publish-rate 5KiB --id-window 2m --max-record-bytes 1MiB"
+	for _, says := range []string{"stream a captures", "stream a already exists"} {
+		c.says(create, says, "2 partitions", "7d", "5.00 KiB a second")
+		if e := c.lastChange(); !strings.Contains(e.Text, "created stream a") || e.Undo != "" {
+			t.Errorf("%s: the last change is %+v", says, e)
+		}
+	}
+	c.fails(1, []string{"stream", "create", "b", "--tier-after", "1h"}, "stream b was not created") // the node has no store
+	c.fails(1, []string{"stream", "show", "b"})
+}

@@ -63,7 +63,7 @@ type Setting struct {
 	Default     uint64 // of the flag of stream create
 	Help        string // of the flag; empty: stream create has none
 	EditHelp    string // of the flag of stream edit; default: Help
-	Native      bool   // client.StreamConfig has it. stream create sets the others with an update.
+	Native      bool   // client.StreamConfig has it. stream create needs the admin API for the others.
 	Local       bool   // a mirror does not copy it from the settings of its source
 
 	path string // of the field in adminv1.Stream; default: Key

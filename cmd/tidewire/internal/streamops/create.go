@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -15,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -29,8 +32,19 @@ type Settings struct {
 // Create creates a stream, and gives it the further settings. If it existed and has the same configuration, that is no
 // error. what is "stream" or "KV bucket".
 func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
-	if err := checkRecordLimit(ctx, cn, cfg, more.Values.GetMaxRecordBytes(), what); err != nil {
-		return j, st, false, err
+	var made *adminv1.Stream
+	if len(more.Paths) > 0 {
+		if made, err = createWhole(ctx, cn, cl, cfg, more, what); err != nil {
+			return j, st, false, err
+		}
+	}
+	if made != nil {
+		if st, err = cl.Stream(ctx, cfg.Name); err == nil { // else this node lags, and the steps below change nothing
+			j = ToJSON(&st)
+			j.SetSettings(made)
+			j.SetTiering(made)
+			return j, st, false, nil
+		}
 	}
 	if j, st, existed, err = create(ctx, cn, cl, cfg, what); err != nil || len(more.Paths) == 0 {
 		return j, st, existed, err
@@ -46,22 +60,32 @@ func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 	return j, st, existed, err
 }
 
-// checkRecordLimit returns an error if the cluster is too old for max_record_bytes, so that it gets no stream without it.
-func checkRecordLimit(ctx context.Context, cn *cli.Connection, cfg *client.StreamConfig, limit uint32, what string) error {
-	if limit == 0 {
-		return nil
+// createWhole creates a stream and its further settings in one step, so that it never exists without them. It returns nil
+// if the stream exists.
+func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (made *adminv1.Stream, err error) {
+	if _, err := cl.Stream(ctx, cfg.Name); err == nil {
+		return nil, nil
 	}
-	return cn.Admin(ctx, what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{ValidateOnly: true,
-			Stream: &adminv1.Stream{Name: cfg.Name, Subjects: cfg.Subjects, Replicas: uint32(cfg.Replicas), MaxRecordBytes: limit}})
-		switch {
-		case err == nil && got.Stream.MaxRecordBytes != limit: // an older node ignores the field
-			return status.Error(codes.FailedPrecondition, "the node is too old for --max-record-bytes: upgrade the cluster, and run `tidewire cluster upgrade`")
-		case cli.HasCode(err, wire.CodeStreamExists): // create compares it
+	want := proto.CloneOf(more.Values)
+	want.Name, want.Subjects, want.KeepLatest = cfg.Name, cfg.Subjects, uint32(cfg.KeepLatest)
+	want.Partitions, want.Replicas = uint32(cfg.Partitions), uint32(cfg.Replicas)
+	want.Retention = &adminv1.Retention{MaxAge: durationpb.New(cfg.MaxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
+	err = cn.Admin(ctx, what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
+		if err == nil {
+			for _, setting := range streamsettings.All { // an older node ignores a field that it does not know
+				if setting.Get(more.Values) != 0 && setting.Get(got.Stream) == 0 {
+					return status.Errorf(codes.FailedPrecondition, "the node is too old for --%s: upgrade the cluster, and run `tidewire cluster upgrade`", setting.Flag())
+				}
+			}
+			got, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
+		}
+		if made = got.GetStream(); cli.HasCode(err, wire.CodeStreamExists) { // create compares it
 			return nil
 		}
 		return err
 	})
+	return made, err
 }
 
 func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
