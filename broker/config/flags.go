@@ -111,7 +111,7 @@ func TypeFlags(fs *pflag.FlagSet) {
 			return
 		}
 		switch f.Value.Type() {
-		case "int", "int64", "uint64", "float64", "duration", "bool", "BYTES", "DURATION":
+		case "int", "int64", "uint64", "float64", "duration", "bool", "BYTES", "COUNT", "DURATION":
 			f.Value = &typed{Value: f.Value}
 			if f.DefValue == "0s" {
 				f.DefValue = "0" // pflag hides this default for a type that it does not know, but would show "0s"

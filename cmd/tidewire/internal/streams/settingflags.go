@@ -69,6 +69,8 @@ func (f *settingFlag) Type() string {
 		return "BYTES"
 	case f.Unit == streamsettings.Switch:
 		return "bool"
+	case f.Key == "max_records": // not a plain number, because it may be none
+		return "COUNT"
 	case f.create && f.Most > 0:
 		return "int"
 	}
@@ -77,6 +79,9 @@ func (f *settingFlag) Type() string {
 
 func (f *settingFlag) Set(text string) (err error) {
 	f.value, f.given = 0, true
+	if text == "none" && (f.Unit == streamsettings.Bytes || f.Key == "max_records") {
+		return nil
+	}
 	switch f.Unit {
 	case streamsettings.Count:
 		f.value, err = config.ParseCount(text)

@@ -30,8 +30,8 @@ func streamEditCommand(a *cli.App) *cobra.Command {
 		Use:   "edit NAME",
 		Short: "Change a stream: limits, subjects, replicas, partitions",
 		Long: `Change the limits, subjects, replicas and partitions of a stream. Only the given flags change
-anything; a limit of 0 means no limit. If someone else changes the stream at the same time,
-the command fails and changes nothing.
+anything; a limit of 0 or none means no limit. If someone else changes the stream at the same
+time, the command fails and changes nothing.
 
 A lower limit permanently deletes the records beyond it. Before that, the command
 estimates how many records would be deleted, and asks.
