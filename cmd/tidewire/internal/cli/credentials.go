@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/spf13/pflag"
@@ -351,7 +352,14 @@ func (p *Proof) DialAdmin(address string, more ...grpc.DialOption) (*grpc.Client
 // Get returns the text at a path of a node, and the answer, whose body is closed.
 func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true} // and no proxy: a node is asked as a client reaches it
-	transport.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return localname.Dial(ctx, address) }
+	transport.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+		conn, err := localname.Dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		used := make(chan struct{})
+		return &askFirst{conn, used, sync.OnceFunc(func() { close(used) })}, nil
+	}
 	scheme := "http://"
 	if p != nil {
 		scheme, transport.TLSClientConfig = "https://", p.TLS(address, "http/1.1")
@@ -371,6 +379,18 @@ func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Re
 	b, err := io.ReadAll(io.LimitReader(answer.Body, healthBytes))
 	return string(b), answer, err
 }
+
+// askFirst is a connection that reads nothing before its first write. A node at its connection limit refuses unasked, and
+// net/http would log that to standard error.
+type askFirst struct {
+	net.Conn
+	used chan struct{}
+	use  func() // closes used
+}
+
+func (c *askFirst) Read(b []byte) (int, error)  { <-c.used; return c.Conn.Read(b) }
+func (c *askFirst) Write(b []byte) (int, error) { c.use(); return c.Conn.Write(b) }
+func (c *askFirst) Close() error                { c.use(); return c.Conn.Close() }
 
 var (
 	errNoTLS    = errors.New("the node does not use TLS")
