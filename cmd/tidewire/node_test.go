@@ -181,7 +181,10 @@ func TestHealthAtTheConnectionLimit(t *testing.T) {
 		defer only.Close()
 		c := newCLI(t, n)
 		c.env["TIDEWIRE_CERTS"] = dir
-		c.fails(problem.ExitError, []string{"health"}, "raise limits.max-connections")
+		c.fails(problem.ExitError, []string{"health"}, "refuses the connection", "raise limits.max-connections", "Wait a moment")
+		if got, want := c.run("health").out, n.Addr().String()+" refuses the connection\n"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 

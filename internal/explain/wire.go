@@ -36,7 +36,7 @@ var wireEntries = []Entry{
 	{Wire(10), "overloaded",
 		"A queue or memory limit of the node is reached, its disk is almost full, it has not finished its start, or the stream is at its rate limit. " +
 			"The node refuses new requests and keeps all its data.",
-		"Wait for the delay that the error names, then try again. Clients do this by themselves. " +
+		"Wait a moment, then try again. Clients do this by themselves. " +
 			"If the error remains, read the node log, and check the node's memory and disk. " +
 			"Under load, publish more slowly or read with fewer clients."},
 	{Wire(11), "another cluster",

@@ -35,6 +35,9 @@ type CheckJSON struct {
 	Note   string `json:"note,omitempty" doc:"a warning although the check passes: partitions without a leader, corrupt records on disk, or a catalog older than the data"`
 }
 
+// Refuses reports whether the node has answered that it takes no more connections.
+func (h *HealthJSON) Refuses() bool { return errors.Is(h.Err, client.ErrOverloaded) }
+
 // Problem is why the node is not ready; nil if it is.
 func (h *HealthJSON) Problem() error {
 	switch {
@@ -42,6 +45,8 @@ func (h *HealthJSON) Problem() error {
 		p := &problem.Error{ID: explain.NotConnected, What: "no answer from " + h.Address, Err: h.Err}
 		if errors.Is(h.Err, errWantsTLS) {
 			p.Todo = adviseProof("")
+		} else if h.Refuses() {
+			p.What = h.Address + " refuses the connection"
 		}
 		return p
 	case h.Ready:

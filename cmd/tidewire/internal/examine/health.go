@@ -94,6 +94,9 @@ func waitReady(ctx context.Context, p *cli.Proof, addresses []string, timeout, w
 func showHealth(a *cli.App, nodes []cli.HealthJSON) {
 	for _, h := range nodes {
 		switch {
+		case h.Refuses():
+			fmt.Fprintf(a.Out, "%s %s\n", h.Address, a.Bad("refuses the connection"))
+			continue
 		case h.Err != nil:
 			fmt.Fprintf(a.Out, "%s %s\n", h.Address, a.Bad("does not answer"))
 			continue
