@@ -3,6 +3,8 @@ package port
 import (
 	"net"
 	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 // TLSRecords is the net.Conn below a tls.Conn. During the handshake it is the socket, which blocks. Then the connection goes to an event loop,
@@ -51,4 +53,13 @@ func (r *TLSRecords) SetWriteDeadline(t time.Time) error {
 		return nil
 	}
 	return r.Conn.SetWriteDeadline(t)
+}
+
+// Close sends a FIN first. The client's close_notify may be unread, and then closing alone would send only a TCP reset. Some
+// proxies take that for a failure: kubectl port-forward exits.
+func (r *TLSRecords) Close() error {
+	if socket, is := r.Conn.(sys.Conn); is {
+		_ = socket.CloseWrite() // fails only if the connection has ended
+	}
+	return r.Conn.Close()
 }
