@@ -1,7 +1,7 @@
 // Tests every commit. On the branch main, it also builds the packages and the image, publishes the image, and updates the cluster on Kubernetes.
 // .github/workflows/pipeline.yaml does the same. The steps are scripts, so both stay alike.
 //
-// The agent needs root, Go, make, buildah, skopeo, helm and kubectl. Jenkins needs two credentials: tidewire-registry, a user name and password for
+// The agent needs root, Go, Node.js 26, make, buildah, skopeo, helm and kubectl. Jenkins needs two credentials: tidewire-registry, a user name and password for
 // the registry, and tidewire-kubeconfig, a file for kubectl. The environment variable IMAGE names the image in that
 // registry, such as registry.example.org/tidewire.
 pipeline {

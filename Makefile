@@ -151,7 +151,7 @@ kafka: build ## run Go programs written for Kafka against clusters, also under k
 	cd test/kafka && $(GO) test -count 1 -vet=off -skip '^TestOther' ./...
 
 kafka-others: build test/kafka/js/node_modules build/watermill-kafka.test ## do the same with KafkaJS, @platformatic/kafka, kcat, confluent-kafka, rsyslog and Watermill's own tests; needs make tools
-	PATH=$$(deploy/tools/path kafka-python3 kafka-node kafka-rsyslogd) && cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOther' .
+	PATH=$$(deploy/tools/path kafka-python3 kafka-rsyslogd) && cd test/kafka && $(GO) test -count 1 -vet=off -run '^TestOther' .
 
 build/watermill-kafka.test: test/kafka/watermill.mod
 	cd test/kafka && $(GO) test -c -vet=off -modfile=watermill.mod -o ../../$@ github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka

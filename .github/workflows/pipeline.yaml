@@ -23,6 +23,9 @@ jobs:
       - uses: actions/setup-go@v6.0.0
         with:
           go-version-file: go.mod
+      - uses: actions/setup-node@v6.0.0
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2.0.2 # installs the programs that check deploy/
         with:
           init-shell: none

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v2"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/tidewire/tidewire/deploy/monitoring"
 )
@@ -78,7 +78,7 @@ func TestAlerts(t *testing.T) {
 			}
 		}
 	}
-	if err := yaml.UnmarshalStrict([]byte(b), &file); err != nil {
+	if err := yaml.Load([]byte(b), &file, yaml.WithKnownFields()); err != nil {
 		t.Fatal(err)
 	}
 	seen := make(map[string]bool)

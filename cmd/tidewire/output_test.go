@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/mattn/go-runewidth"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/deaf"

@@ -24,7 +24,7 @@ var (
 	librdkafka = program("current-librdkafka", allCodecs, "kafka-python3", "python/client.py")
 
 	// Debian's Node.js is too old for @platformatic/kafka.
-	platformatic = program("platformatic", allCodecs, "kafka-node", "js/platformatic.mjs")
+	platformatic = program("platformatic", allCodecs, "node", "js/platformatic.mjs")
 )
 
 // program returns a client that runs a command, which takes these arguments as kcat does:

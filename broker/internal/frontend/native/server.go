@@ -159,7 +159,7 @@ func (srv *Server) Take(c net.Conn, from port.Entrant) error {
 
 // enrollment tells whether gnet has called OnOpen for a connection. If so, it will call OnClose too.
 //
-// EnrollContext closes c in any case; the loop has a duplicate of c. In gnet v2.9.8, EnrollContext can return an error here only if the
+// EnrollContext closes c in any case; the loop has a duplicate of c. In gnet v2.10.2, EnrollContext can return an error here only if the
 // duplicate cannot be made. The loop's epoll can refuse the duplicate: then the loop closes it without an error, and OnOpen is not called.
 // After its other errors gnet would leave the duplicate open, so the node makes them impossible: Go sets TCP_NODELAY when it accepts, and
 // gnet leaves the option alone (see listen); the address comes from a socket, so gnet can parse it; and loops can be woken until the engine

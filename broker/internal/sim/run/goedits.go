@@ -1,7 +1,7 @@
 package main
 
 // goRelease is the release of Go that goEdits fit.
-const goRelease = "go1.26"
+const goRelease = "go1.27"
 
 // goEdits change Go's runtime and standard library, so that a seed decides all that a process does. ../runtime.go uses
 // the names that they add. Only tests are built with them: they make all random numbers predictable, keys included.
@@ -39,8 +39,9 @@ var goEdits = []edit{
 	// Addresses differ between runs, so all keys with an address get the same hash. Such a map must fit in one table.
 	{file: "internal/runtime/maps/sim.go", new: mapsAdditions},
 	{file: "internal/runtime/maps/map.go", old: "typ.Hasher(", new: "simHasher(typ)(", times: 5},
-	{file: "internal/runtime/maps/runtime.go", old: "typ.Hasher(", new: "simHasher(typ)(", times: 3},
-	{file: "internal/runtime/maps/runtime_fast64.go", old: "typ.Hasher(", new: "simHasher(typ)(", times: 4},
+	{file: "internal/runtime/maps/runtime.go", old: "typ.Hasher(", new: "simHasher(typ)(", times: 2},
+	{file: "internal/runtime/maps/runtime_fast64.go", old: "if memHashAESImplemented &&",
+		new: "if simSameHash(typ) { hash = 0 } else if memHashAESImplemented &&", times: 3},
 	{file: "internal/runtime/maps/table.go", old: "typ.Hasher(", new: "simHasher(typ)(", times: 4},
 	{file: "internal/runtime/maps/table.go", old: "maxTableCapacity = 1024", new: "maxTableCapacity = 8192"},
 
@@ -154,8 +155,10 @@ import (
 	"unsafe"
 )
 
+func simSameHash(typ *abi.MapType) bool { return typ.Key.Pointers() && hasAddress(typ.Key) }
+
 func simHasher(typ *abi.MapType) func(unsafe.Pointer, uintptr) uintptr {
-	if typ.Key.Pointers() && hasAddress(typ.Key) {
+	if simSameHash(typ) {
 		return func(unsafe.Pointer, uintptr) uintptr { return 0 }
 	}
 	return typ.Hasher
