@@ -66,7 +66,7 @@ var goEdits = []edit{
 const runtimeAdditions = `package runtime
 
 import (
-	"internal/runtime/math"
+	"math/bits"
 	_ "unsafe"
 )
 
@@ -119,7 +119,7 @@ func simPaused() bool { return getg().simOwner != nil && getg().simOwner.paused 
 //go:nosplit
 func simNext() uint64 {
 	simState += 0xa0761d6478bd642f
-	hi, lo := math.Mul64(simState, simState^0xe7037ed1a0b428db)
+	hi, lo := bits.Mul64(simState, simState^0xe7037ed1a0b428db)
 	return hi ^ lo
 }
 `
