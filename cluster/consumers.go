@@ -24,7 +24,7 @@ func (s *State) beginConsumers() {
 	if s.Consumers != nil || s.Format < FormatUpgrade {
 		return
 	}
-	s.Consumers = &definitions.Table{History: definitions.History{Unsurveyed: make(map[uint64]bool)}}
+	s.Consumers = &definitions.Table{Unsurveyed: make(map[uint64]bool)}
 	for id := range s.Streams {
 		s.Consumers.Unsurveyed[id] = true
 	}

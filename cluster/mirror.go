@@ -99,7 +99,7 @@ func (s *Stream) RefusesConsumers() error {
 
 // readOnlyError is not retriable, because nobody knows whether the stream will ever take writes again.
 func (s *Stream) readOnlyError(format string, args ...any) error {
-	return &wire.Error{Code: wire.CodeUnsupported, About: wire.About{Stream: s.Name, Detail: wire.DetailReadOnly},
+	return &wire.Error{Code: wire.CodeUnsupported, Stream: s.Name, Detail: wire.DetailReadOnly,
 		Message: fmt.Sprintf("stream %q ", s.Name) + fmt.Sprintf(format, args...)}
 }
 

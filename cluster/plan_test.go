@@ -137,7 +137,7 @@ func (m *planModel) observe() *Observations {
 	if !m.sized {
 		return nil
 	}
-	o := &Observations{Time: simEpoch, Nodes: map[uint64]Observed{}, Limits: Limits{DownAfter: time.Hour, Fill: 1e-5}}
+	o := &Observations{Time: simEpoch, Nodes: map[uint64]Observed{}, DownAfter: time.Hour, Fill: 1e-5}
 	for id := range m.Nodes {
 		n := Observed{Health: Well, Capacity: int64(1+id%3) * 1e6, Replicas: map[uint64]int64{}}
 		for group, has := range m.data {

@@ -295,10 +295,8 @@ func validSubjects(name string, subjects []string) error {
 		if err := wire.ValidFilter(f); err != nil {
 			return err
 		}
-		for _, g := range subjects[:i] {
-			if f == g {
-				return &StreamError{name, 0, fmt.Sprintf("lists subject %q twice", f), ErrOverlap}
-			}
+		if slices.Contains(subjects[:i], f) {
+			return &StreamError{name, 0, fmt.Sprintf("lists subject %q twice", f), ErrOverlap}
 		}
 	}
 	return nil

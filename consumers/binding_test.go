@@ -20,7 +20,7 @@ func TestBind(t *testing.T) {
 		}
 		return s.Progress("n")
 	}
-	b := Bind{Binding: Binding{Definition: 7, Revision: 7}, Name: "n", Config: queueConfig, Offset: 3}
+	b := Bind{Definition: 7, Revision: 7, Name: "n", Config: queueConfig, Offset: 3}
 	bind := func(c *Commands) { c.Bind(&b) }
 	do(bind)
 	if c := do(func(c *Commands) { c.Seek(1, 5); c.Done(2, Range{7, 8}) }); c.Binding != b.Binding || s.UsedLocally() {

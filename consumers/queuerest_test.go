@@ -19,7 +19,7 @@ type restTest struct {
 }
 
 func newRestTest(t *testing.T, records int, workers ...*Worker) *restTest {
-	r := &restTest{t: t, now: 1000, source: source{keys: make([]uint64, records), wanted: make([]bool, records)}}
+	r := &restTest{t: t, now: 1000, keys: make([]uint64, records), wanted: make([]bool, records)}
 	for i := range r.wanted {
 		r.wanted[i] = true
 	}

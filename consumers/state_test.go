@@ -230,7 +230,7 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add([]byte{1}, noted.Snapshot())
-	c.Bind(&Bind{Binding: Binding{Definition: 7, Revision: 9}, Name: "bound", Config: queueConfig})
+	c.Bind(&Bind{Definition: 7, Revision: 9, Name: "bound", Config: queueConfig})
 	var bound State
 	if err := bound.Apply(c.Entries()[0]); err != nil {
 		f.Fatal(err)

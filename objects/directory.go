@@ -41,8 +41,7 @@ func (d *directory) String() string { return d.root }
 // fail describes an error of the file system.
 func (d *directory) fail(verb, name string, err error) error {
 	kind, why := ErrRefused, err.Error()
-	var p *fs.PathError
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		why = fmt.Sprintf("%s: %v", p.Path, p.Err)
 	}
 	switch {

@@ -428,8 +428,7 @@ func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 	if errors.As(err, &response) && response.StatusCode != 0 {
 		return s.answered(response)
 	}
-	var file *fs.PathError
-	if errors.As(err, &file) {
+	if file, ok := errors.AsType[*fs.PathError](err); ok {
 		return "the data to store cannot be read: " + file.Error(), ErrRefused
 	}
 	var dns *net.DNSError

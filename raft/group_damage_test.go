@@ -36,7 +36,7 @@ func (p trimmedLeader) Call(group uint64, to ServerID, request, response any, bo
 	if !ok {
 		return p.NoPeers.Call(group, to, request, response, body)
 	}
-	*response.(*rpc.SurveyResponse) = rpc.SurveyResponse{End: rpc.Position{Term: 1, Index: 10}, First: 11, Leads: true, EntriesResponse: EntriesResponse{Next: req.To}}
+	*response.(*rpc.SurveyResponse) = rpc.SurveyResponse{End: rpc.Position{Term: 1, Index: 10}, First: 11, Leads: true, Next: req.To}
 	return nil
 }
 

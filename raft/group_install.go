@@ -58,8 +58,8 @@ func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, s
 	}
 	current := r.raft.CurrentTerm()
 	resp := &hraft.InstallSnapshotResponse{
-		RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(g.cfg.Server), Addr: []byte(g.cfg.Server)},
-		Term:      current,
+		ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(g.cfg.Server), Addr: []byte(g.cfg.Server),
+		Term: current,
 	}
 	if req.Term < current {
 		return resp, nil

@@ -52,7 +52,7 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 	var now hraft.AppendEntriesResponse
 	err := g.confirmAt(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(ConfirmResponse))
 	if err == nil { // every build answers an append of term 0 with its own term
-		probe := &hraft.AppendEntriesRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
+		probe := &hraft.AppendEntriesRequest{ProtocolVersion: hraft.ProtocolVersionMax}
 		err = g.call(ctx, ServerID(sender), probe, &now, nil)
 	}
 	if err != nil || now.Term != term {

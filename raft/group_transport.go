@@ -264,11 +264,10 @@ func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, re
 // timeoutNow makes this server start an election at once, as it does when a leader transfers leadership to it. Without it, a server that is
 // the only voter would wait 2-4 s at every start.
 func (t *transport) timeoutNow() error {
-	_, err := t.deliver(&hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{
+	_, err := t.deliver(&hraft.TimeoutNowRequest{
 		ProtocolVersion: hraft.ProtocolVersionMax,
 		ID:              []byte(t.group.cfg.Server),
-		Addr:            []byte(t.group.cfg.Server),
-	}})
+		Addr:            []byte(t.group.cfg.Server)})
 	return err
 }
 

@@ -157,7 +157,7 @@ func (t *transport) standNext(term uint64) {
 	}
 	if r := g.current(); r != nil && r.raft.State() == hraft.Candidate {
 		term++
-		_, _ = t.deliver(&hraft.RequestVoteRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}, Term: term})
+		_, _ = t.deliver(&hraft.RequestVoteRequest{ProtocolVersion: hraft.ProtocolVersionMax, Term: term})
 	}
 	if g.undecided(term) {
 		_ = g.Campaign() // if it fails, the timers decide

@@ -107,7 +107,7 @@ func TestClusterRecover(t *testing.T) {
 	}
 	c.journal.MustCheck(t, left.Address())
 	c.Tidewire("pub", "orders", "4")
-	for _, key := range strings.Fields("a b c d e f") {
+	for key := range strings.FieldsSeq("a b c d e f") {
 		c.Tidewire("pub", "single", key, "--key", key)
 	}
 	if got := c.Tidewire("sub", "orders", "--as", "billing", "--count", "2"); got != "3\n4\n" {

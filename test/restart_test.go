@@ -30,7 +30,7 @@ func TestRestart(t *testing.T) {
 	c := harness.Connect(t, s.Address())
 	ctx := longContext(t)
 	value := make([]byte, size)
-	for n := 0; n < total/size; n++ {
+	for range total / size {
 		for i := 0; i < size; i += 64 {
 			value[i] = byte(rng.Uint32())
 		}

@@ -52,8 +52,8 @@ func TestTable(t *testing.T) {
 			}
 		}
 	}
-	for i := range reflect.TypeFor[broker.Config]().NumField() {
-		name := reflect.TypeFor[broker.Config]().Field(i).Name
+	for field := range reflect.TypeFor[broker.Config]().Fields() {
+		name := field.Name
 		if set[name] == (notSettings[name] != "") {
 			t.Errorf("broker.Config.%s must be in the table of settings, or in notSettings with the reason: one of them", name)
 		}

@@ -171,8 +171,8 @@ func (logAdapter) Keep(string, uint64, uint64, *wire.ConsumerConfig, string) (ui
 
 func (l logAdapter) Kept(name string) (external.Kept, bool) {
 	c, ok := l.Consumer(name)
-	return external.Kept{Kind: wire.KindQueue, Stored: external.Stored{ID: c.ID, From: c.From, To: c.To, Open: c.Open,
-		Untold: consumers.Range{Start: c.Untold.Start, End: c.Untold.End}}}, ok
+	return external.Kept{Kind: wire.KindQueue, ID: c.ID, From: c.From, To: c.To, Open: c.Open,
+		Untold: consumers.Range{Start: c.Untold.Start, End: c.Untold.End}}, ok
 }
 
 func (l logAdapter) Notes() map[string]string {

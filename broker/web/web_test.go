@@ -159,7 +159,7 @@ func TestPanickingCheck(t *testing.T) {
 func TestHangingCheck(t *testing.T) {
 	let := make(chan struct{})
 	var calls atomic.Int32
-	g := &guarded{Check: Check{Name: "disk", Func: func() error { calls.Add(1); <-let; return nil }}}
+	g := &guarded{Name: "disk", Func: func() error { calls.Add(1); <-let; return nil }}
 	late := make(chan struct{})
 	close(late)
 	for range 5 {

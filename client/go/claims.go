@@ -45,7 +45,7 @@ func (p *queuePart) carryLocked(s *memberSession, a answer) {
 func (p *queuePart) claimLocked() wire.Claims {
 	var all []wire.Claim
 	add := func(r span, deliveries uint32, wait time.Duration, key uint64) {
-		all = append(all, wire.Claim{OffsetRange: wire.OffsetRange{Offset: r.start, Count: r.end - r.start},
+		all = append(all, wire.Claim{Offset: r.start, Count: r.end - r.start,
 			Deliveries: deliveries, Wait: wholeMs(wait), Key: key})
 	}
 	var acked spans

@@ -152,7 +152,7 @@ func (p *producer) unknownOutcome(ctx context.Context) error {
 // seconds, and otherwise nil. The error names the stream and its limit. Use it to explain why acks do not come.
 func (c *Client) Throttled() error {
 	if r := c.throttle.Load(); r.recent() {
-		return &Error{Code: wire.CodeOverloaded, About: About{Detail: r.detail}, Message: r.message, Retriable: true, Transient: true}
+		return &Error{Code: wire.CodeOverloaded, Detail: r.detail, Message: r.message, Retriable: true, Transient: true}
 	}
 	return nil
 }

@@ -279,8 +279,8 @@ func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filt
 	}
 	if int64(partition) >= int64(len(s.Partitions)) {
 		return wire.Start{}, &Error{
-			Code:    wire.CodeUnknownPart,
-			About:   wire.About{Stream: name, Partition: partition, HasPartition: true},
+			Code:   wire.CodeUnknownPart,
+			Stream: name, Partition: partition, HasPartition: true,
 			Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", name, len(s.Partitions), partition),
 			Value:   uint64(len(s.Partitions)),
 		}

@@ -86,18 +86,18 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 	ask := wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session,
 		Rebalance: cmp.Or(cfg.handover, cfg.session, defaultSession)}
 	return &member{
-		c:           c,
-		window:      int64(cfg.window),
-		room:        roomFor(ctx, cfg.fixed),
-		held:        held{link.MemoryOf(ctx)},
-		joinAll:     cfg.joinAll,
-		firstJoin:   cfg.join,
-		ask:         ask,
-		declaration: declaration{stored: cfg.settings},
-		parts:       make(map[partitionKey]*memberPart),
-		wake:        make(chan struct{}, 1),
-		done:        make(chan struct{}),
-		changed:     make(chan struct{}),
+		c:         c,
+		window:    int64(cfg.window),
+		room:      roomFor(ctx, cfg.fixed),
+		held:      held{link.MemoryOf(ctx)},
+		joinAll:   cfg.joinAll,
+		firstJoin: cfg.join,
+		ask:       ask,
+		stored:    cfg.settings,
+		parts:     make(map[partitionKey]*memberPart),
+		wake:      make(chan struct{}, 1),
+		done:      make(chan struct{}),
+		changed:   make(chan struct{}),
 	}, nil
 }
 

@@ -107,8 +107,7 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 	if errors.Is(err, ErrDisconnected) || !errors.As(err, &e) {
 		return 0, "", true // no connection
 	}
-	var r *redirect
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*redirect](err); ok {
 		hint = r.leader
 	}
 	switch {

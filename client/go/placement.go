@@ -40,7 +40,7 @@ func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (
 	switch n := uint32(len(producers)); {
 	case at.number >= n:
 		return nil, &Error{Code: wire.CodeUnknownPart, Value: uint64(n),
-			About:   wire.About{Stream: st.name, Partition: at.number, HasPartition: true},
+			Stream: st.name, Partition: at.number, HasPartition: true,
 			Message: fmt.Sprintf("stream %s has no partition %d: its partitions are 0 to %d", st.name, at.number, n-1)}
 	case at.spread && (len(m.Key) > 0 || t != nil && t.alone()):
 		return nil, &Error{Code: wire.CodeMalformed,

@@ -223,7 +223,7 @@ func TestThrottled(t *testing.T) {
 	done := flush(t, c)
 	for _, b := range batches {
 		p.fail(corr, wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorOneBatch | wire.ErrorRetriable | wire.ErrorHasAbout, Sequence: b.first,
-			RetryAfter: time.Millisecond, About: wire.About{Detail: wire.DetailRateLimit}})
+			RetryAfter: time.Millisecond, Detail: wire.DetailRateLimit})
 	}
 	for i, b := range batches {
 		if again := p.publish(); again.bytes != b.bytes {
@@ -258,7 +258,7 @@ func TestTimeoutNamesOwnRefusal(t *testing.T) {
 	}
 	limited := giveUp("orders.new", func() {
 		p.fail(corr, wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorOneBatch | wire.ErrorRetriable | wire.ErrorHasAbout, Sequence: p.publish().first,
-			RetryAfter: time.Millisecond, About: wire.About{Detail: wire.DetailRateLimit}, Message: "orders is at its limit"})
+			RetryAfter: time.Millisecond, Detail: wire.DetailRateLimit, Message: "orders is at its limit"})
 		p.publish()
 	})
 	if limited.Detail != wire.DetailRateLimit || !strings.Contains(limited.Message, "orders is at its limit") {

@@ -358,8 +358,7 @@ func (p *producer) openFailedLocked(err error) (delay time.Duration, hint string
 	if errors.Is(err, ErrDisconnected) || !errors.As(err, &e) {
 		return 0, "", true // no connection
 	}
-	var r *redirect
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*redirect](err); ok {
 		hint = r.leader
 	}
 	why := fmt.Errorf("stream %s, partition %d: %w", p.stream.name, p.partition, err)

@@ -234,7 +234,7 @@ func (c *Client) stream(info *wire.StreamInfo) Stream {
 }
 
 func unknownStream(format, stream string) error {
-	return &Error{Code: wire.CodeUnknownStream, About: About{Stream: stream}, Message: fmt.Sprintf(format, stream)}
+	return &Error{Code: wire.CodeUnknownStream, Stream: stream, Message: fmt.Sprintf(format, stream)}
 }
 
 var errStreamGone = errors.New("client: the stream was deleted")

@@ -142,7 +142,7 @@ func TestTakeBackSome(t *testing.T) {
 			var want []string
 			for _, digits := range tc.batches {
 				var values []string
-				for _, digit := range strings.Split(digits, "") {
+				for digit := range strings.SplitSeq(digits, "") {
 					values = append(values, value(digit))
 					if digit != "1" {
 						want = append(want, fmt.Sprintf("%s@%d", digit, 40+next+uint64(len(values)-1)))

@@ -69,7 +69,7 @@ func (s *signIn) refuses(credentials string, detail wire.Detail) {
 }
 
 func authError(detail wire.Detail, bits wire.ErrorBits) *wire.Error {
-	return &wire.Error{Code: wire.CodeAuth, Bits: bits | wire.ErrorHasAbout, Message: "refused: " + string(detail), About: wire.About{Detail: detail}}
+	return &wire.Error{Code: wire.CodeAuth, Bits: bits | wire.ErrorHasAbout, Message: "refused: " + string(detail), Detail: detail}
 }
 
 // auth waits for an AUTH with this token.

@@ -479,7 +479,7 @@ func (c *Client) askStreamOf(ctx context.Context, subject string, create bool) (
 			return st, nil
 		}
 	}
-	return nil, &Error{Code: wire.CodeUnknownStream, About: About{Subject: subject},
+	return nil, &Error{Code: wire.CodeUnknownStream, Subject: subject,
 		Message: fmt.Sprintf("no stream captures subject %q; create one with CreateStream", subject)}
 }
 

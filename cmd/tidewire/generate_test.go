@@ -17,7 +17,7 @@ func TestGenerate(t *testing.T) {
 	c := newCLI(t, nil)
 	dir := filepath.Join(t.TempDir(), "new")
 	for _, what := range []string{"alerts", "dashboards"} {
-		for _, path := range strings.Fields(c.ok("generate", what, dir)) {
+		for path := range strings.FieldsSeq(c.ok("generate", what, dir)) {
 			if b, err := os.ReadFile(path); err != nil || len(b) == 0 {
 				t.Errorf("%s: %d bytes, %v", path, len(b), err)
 			}

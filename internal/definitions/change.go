@@ -148,7 +148,7 @@ func (t *Table) noteRemoval(name string, spared []*Consumer) {
 
 // ErrCollision returns the error for filters that reach the stream of another consumer with the same name.
 func ErrCollision(name, stream string) error {
-	return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: name}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeConsumerExists, Consumer: name, Message: fmt.Sprintf(
 		"stream %q has another consumer %q, and the two would become one: choose another name", stream, name)}
 }
 
@@ -176,7 +176,7 @@ func (t *Table) Admits(st Stream) error {
 
 // ErrCapture returns the error for a stream with subjects of two consumers that have the same name.
 func ErrCapture(name, stream string) error {
-	return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: name}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeConsumerExists, Consumer: name, Message: fmt.Sprintf(
 		"two consumers have the name %q, and both would read stream %q, so the two would become one: "+
 			"give their subjects to different streams, or have one of them removed with `tidewire consumer rm --id`", name, stream)}
 }

@@ -25,7 +25,7 @@ func TestWhatARefusalConcerns(t *testing.T) {
 		{wire.About{Consumer: "billing.eu"}, `The group billing.eu has a member that`, ""},
 		{wire.About{Consumer: "orders"}, `ann may not use the consumer "orders"`, ""},
 	} {
-		other := diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: "DENIED"}, Counts: []uint64{1, 1, 1}, Total: 3}
+		other := diagnose.Failure{Kind: diagnose.Refused, Reason: "DENIED", Counts: []uint64{1, 1, 1}, Total: 3}
 		typed, old := other, other
 		typed.About, typed.Words, old.Words = x.about, "clicks orders.new billing", x.oldText
 		for _, failures := range [][]diagnose.Failure{{other, typed}, diagnose.OfOldNode([]diagnose.Failure{other, old})} {
@@ -50,7 +50,7 @@ func TestWhatARefusalConcerns(t *testing.T) {
 func TestUnnamedSubjectsConcernOnlyTheirStream(t *testing.T) {
 	s := diagnosetest.Planted()
 	s.Nodes[0].Failures = []diagnose.Failure{{Counts: []uint64{1, 1, 1}, Total: 3,
-		Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: "DENIED", About: wire.About{Stream: "orders"}, SomeSubjects: true}}}
+		Kind: diagnose.Refused, Reason: "DENIED", About: wire.About{Stream: "orders"}, SomeSubjects: true}}
 	for target, want := range map[diagnose.Target]int{{Kind: "stream", Name: "orders"}: 1, {Kind: "subject", Name: "orders.new"}: 0} {
 		if got := s.Why(target).Findings.Serious(); len(got) != want {
 			t.Errorf("%v has the warnings %+v, want %d", target, got, want)

@@ -148,7 +148,7 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 // after returns the state after a sample.
 func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 	if !s.Up || !s.Beats { // a node that stops or crashes closes its links before it is silent
-		return linkState{Link: Link{Silent: l.Silent && !s.Up}, run: l.run, down: l.down + slept}
+		return linkState{Silent: l.Silent && !s.Up, run: l.run, down: l.down + slept}
 	}
 	if l.broke -= slept; s.Run == l.run && l.down >= silentAfter {
 		l.broke = brokeFor

@@ -168,7 +168,7 @@ func (c *Check) describe(r *wire.Record, partition uint32, offset uint64, stored
 		key = Key{Name: string(r.Subject), IsSubject: true}
 	}
 	rank := keyorder.Rank(partition, wire.PartitionOf("", r.Key, uint32(len(c.extents))))
-	out := record{Version: keyorder.Version{Stored: stored, Rank: rank, Offset: offset}, partition: partition}
+	out := record{Stored: stored, Rank: rank, Offset: offset, partition: partition}
 	out.expireAfter(c.maxAge)
 	out.expireAfter(time.Duration(r.TTL()) * time.Millisecond)
 	for h := range r.Headers {

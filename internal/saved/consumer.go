@@ -45,8 +45,8 @@ type Progress struct {
 
 // Of copies a consumer. It leaves out which member of a consumer group has the partition, and the roster of a queue.
 func Of(c *consumers.Consumer) *Consumer {
-	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since, Progress: Progress{
-		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Counters(), Metadata: c.Metadata}}
+	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since,
+		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Counters(), Metadata: c.Metadata}
 	if s.PausedUntil = c.PausedUntil; c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
 	}

@@ -14,13 +14,13 @@ import (
 func queue() *Consumer {
 	return &Consumer{Name: "jobs.w", Note: `w {"config":{"filter_subject":"jobs.a"}}`,
 		Config: wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs.a"}, MaxDeliveries: 3, DeadLetter: "dead"},
-		Progress: Progress{Floor: 5, Done: []consumers.Range{{Start: 7, End: 10}}, Lost: 2, Untold: consumers.Range{Start: 1, End: 3}, Mark: "m",
-			Failures: []consumers.Failure{{Offset: 5, Count: 2, Deliveries: 2, Due: 99, Reason: "no", Number: 4}}}}
+		Floor:  5, Done: []consumers.Range{{Start: 7, End: 10}}, Lost: 2, Untold: consumers.Range{Start: 1, End: 3}, Mark: "m",
+		Failures: []consumers.Failure{{Offset: 5, Count: 2, Deliveries: 2, Due: 99, Reason: "no", Number: 4}}}
 }
 
 func TestRoundTrip(t *testing.T) {
 	group := &Consumer{Name: "g", Config: wire.ConsumerConfig{Kind: wire.KindPositions}, Committed: true,
-		Progress: Progress{Floor: 3, Lost: 1, Metadata: "\xff"}}
+		Floor: 3, Lost: 1, Metadata: "\xff"}
 	for _, want := range []*Consumer{queue(), group} {
 		if got, err := Decode(want.Encode()); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, %v; want %+v", got, err, want)
@@ -30,7 +30,7 @@ func TestRoundTrip(t *testing.T) {
 
 func TestExtends(t *testing.T) {
 	group := func() *Consumer {
-		return &Consumer{Name: "g", Config: wire.ConsumerConfig{Kind: wire.KindPositions}, Committed: true, Progress: Progress{Floor: 3, Metadata: "m"}}
+		return &Consumer{Name: "g", Config: wire.ConsumerConfig{Kind: wire.KindPositions}, Committed: true, Floor: 3, Metadata: "m"}
 	}
 	for name, c := range map[string]struct {
 		of      func() *Consumer
@@ -70,7 +70,7 @@ func TestPieces(t *testing.T) {
 		want.Done = append(want.Done, consumers.Range{Start: at, End: at + 1})
 		want.Failures = append(want.Failures, consumers.Failure{Offset: at + 1, Count: 1, Reason: strings.Repeat("x", wire.MaxReason)})
 	}
-	state := (&Consumer{Name: want.Name, Config: want.Config, Note: want.Note, Progress: Progress{Floor: want.Floor}}).state()
+	state := (&Consumer{Name: want.Name, Config: want.Config, Note: want.Note, Floor: want.Floor}).state()
 	for _, b := range want.Pieces() {
 		piece, err := Decode(b)
 		if err != nil || len(b) > wire.MaxBatch/2 {

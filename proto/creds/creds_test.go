@@ -44,7 +44,7 @@ func TestHolderOf(t *testing.T) {
 		{common: strings.Repeat("a", 201), want: "too long"},
 	} {
 		c := &x509.Certificate{Subject: pkix.Name{CommonName: x.common}, DNSNames: strings.Fields(x.dns), EmailAddresses: strings.Fields(x.mail)}
-		for _, s := range strings.Fields(x.uris) {
+		for s := range strings.FieldsSeq(x.uris) {
 			u, err := url.Parse(s)
 			if err != nil {
 				t.Fatal(err)

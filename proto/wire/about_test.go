@@ -30,11 +30,11 @@ func TestAboutNeedsItsFeature(t *testing.T) {
 
 func TestTransient(t *testing.T) {
 	for e, want := range map[Error]bool{
-		{Code: CodeOverloaded, Bits: ErrorRetriable, About: About{Detail: DetailStarting}}: true,
-		{Code: CodeOverloaded, Bits: ErrorRetriable, About: About{Detail: DetailDiskFull}}: false,
-		{Code: CodeLimit, Bits: ErrorRetriable}:                                            false,
-		{Code: CodeNotLeader, Bits: ErrorRetriable}:                                        true,
-		{Code: CodeUnknownOutcome, Bits: ErrorRetriable}:                                   false,
+		{Code: CodeOverloaded, Bits: ErrorRetriable, Detail: DetailStarting}: true,
+		{Code: CodeOverloaded, Bits: ErrorRetriable, Detail: DetailDiskFull}: false,
+		{Code: CodeLimit, Bits: ErrorRetriable}:                              false,
+		{Code: CodeNotLeader, Bits: ErrorRetriable}:                          true,
+		{Code: CodeUnknownOutcome, Bits: ErrorRetriable}:                     false,
 		{Code: CodeDenied}: false,
 	} {
 		if e.Transient() != want {

@@ -48,10 +48,10 @@ func CheckDelay(headers []Header, maxAge time.Duration) (delayed bool, err error
 	}
 	switch _, ttl, _ := first(ttlHeader); {
 	case maxAge > 0 && delay >= maxAge:
-		err = &Error{Code: CodeLimit, About: About{Detail: DetailNeverDue}, Value: uint64(maxAge.Milliseconds()), Message: fmt.Sprintf(
+		err = &Error{Code: CodeLimit, Detail: DetailNeverDue, Value: uint64(maxAge.Milliseconds()), Message: fmt.Sprintf(
 			"retention would delete this record"+beforeDue+"%s, and the stream keeps records for %s; shorten the delay, or raise --max-age", delay, maxAge)}
 	case ttl > 0 && delay >= ttl:
-		err = &Error{Code: CodeLimit, About: About{Detail: DetailNeverDue}, Value: uint64(ttl.Milliseconds()), Message: fmt.Sprintf(
+		err = &Error{Code: CodeLimit, Detail: DetailNeverDue, Value: uint64(ttl.Milliseconds()), Message: fmt.Sprintf(
 			"this record would expire"+beforeDue+"%s, and its time to live of %s begins when it is stored", delay, ttl)}
 	}
 	return true, err

@@ -83,7 +83,7 @@ var (
 		Version: 1, Cluster: cluster, Node: 1, FrameLimit: DefaultFrameLimit, BatchLimit: MaxBatch,
 		InFlightBatches: 256, InFlightBytes: 16 << 20, CreditLimit: 64 << 20, Idle: 2 * time.Minute, Server: "tidewire/0.1.0",
 	}}
-	metadata = &metadataBody{Metadata: Metadata{Select: SelectSubject, Name: "orders", Create: true}}
+	metadata = &metadataBody{Select: SelectSubject, Name: "orders", Create: true}
 	topology = &topologyBody{Topology{
 		MapVersion: 9,
 		Nodes:      []NodeInfo{{ID: 1, Address: "127.0.0.1:7420", Bits: NodeSelf}},
@@ -121,7 +121,7 @@ var vectors = []vector{
 	}}},
 	{"error_about", OpError, 3, &errorBody{Error{
 		Code: CodeOffsetRange, Bits: ErrorEndsCorr | ErrorHasAbout, Value: 42, Message: "too far",
-		About: About{Stream: "pay", HasPartition: true, Subject: "pay.>", Consumer: "bill", Detail: DetailBeyondEnd},
+		Stream: "pay", HasPartition: true, Subject: "pay.>", Consumer: "bill", Detail: DetailBeyondEnd,
 	}}},
 	{"ok", OpOK, 3, &emptyBody{}},
 	{"metadata", OpMetadata, 1, metadata},
@@ -161,18 +161,15 @@ var vectors = []vector{
 	{"ack", OpAck, 3, &ackBody{sixteenAck}},
 	{"duplicates", OpDups, 3, &dupsBody{Duplicates{Quorum: 2, Voters: 3, Sequence: 40, Records: []Duplicate{{Index: 0, Offset: 1120}}}}},
 	{"close", OpClose, 3, &emptyBody{}},
-	{"fetch", OpFetch, 4, &fetchBody{Fetch: Fetch{
-		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, MaxWait: 500 * time.Millisecond, Read: ReadMinOffset, MinOffset: 1140,
-	}}},
-	{"fetch_newest", OpFetch, 4, &fetchBody{version: 3, Fetch: Fetch{
-		Stream: 5, MaxBytes: 256 << 10, Read: ReadLinearizable, Filter: "users", Newest: true, KeysOnly: true,
-	}}},
-	{"fetch_filtered", OpFetch, 4, &fetchBody{version: 1, Fetch: Fetch{
-		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, Filter: "orders.new",
-	}}},
-	{"fetch_history", OpFetch, 4, &fetchBody{version: 4, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 64, Key: "4711", Below: 1140}}},
-	{"fetch_page", OpFetch, 4, &fetchBody{version: 5, Fetch: Fetch{Stream: 5, Start: Start{From: FromOffset, Value: 1140}, MaxBytes: 1 << 18, PageBytes: 8 << 20}}},
-	{"fetch_latest", OpFetch, 4, &fetchBody{version: 2, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 1, Key: "4711"}}},
+	{"fetch", OpFetch, 4, &fetchBody{
+		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, MaxWait: 500 * time.Millisecond, Read: ReadMinOffset, MinOffset: 1140}},
+	{"fetch_newest", OpFetch, 4, &fetchBody{version: 3,
+		Stream: 5, MaxBytes: 256 << 10, Read: ReadLinearizable, Filter: "users", Newest: true, KeysOnly: true}},
+	{"fetch_filtered", OpFetch, 4, &fetchBody{version: 1,
+		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, Filter: "orders.new"}},
+	{"fetch_history", OpFetch, 4, &fetchBody{version: 4, Stream: 5, Read: ReadLinearizable, Latest: 64, Key: "4711", Below: 1140}},
+	{"fetch_page", OpFetch, 4, &fetchBody{version: 5, Stream: 5, Start: Start{From: FromOffset, Value: 1140}, MaxBytes: 1 << 18, PageBytes: 8 << 20}},
+	{"fetch_latest", OpFetch, 4, &fetchBody{version: 2, Stream: 5, Read: ReadLinearizable, Latest: 1, Key: "4711"}},
 	{"records", OpRecords, 4, &recordsBody{
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1140, Next: 1145},
 		Runs: []run{
@@ -180,20 +177,18 @@ var vectors = []vector{
 			{Base: 1142, Epoch: 7, Time: newYear + 14, Batches: []batch{filtered}},
 		},
 	}},
-	{"subscribe", OpSub, 6, &subBody{Subscribe: Subscribe{
-		Filter: "orders.>", Start: Start{From: FromFirst}, Credit: 1 << 20, Positions: []Position{{5, 0, 1142}},
-	}}},
-	{"subscribe_partitions", OpSub, 7, &subBody{version: 1, Subscribe: Subscribe{
+	{"subscribe", OpSub, 6, &subBody{
+		Filter: "orders.>", Start: Start{From: FromFirst}, Credit: 1 << 20, Positions: []Position{{5, 0, 1142}}}},
+	{"subscribe_partitions", OpSub, 7, &subBody{version: 1,
 		Filter: "orders.>", Start: Start{From: FromFirst}, Credit: 1 << 20, Positions: []Position{{5, 1, 730}},
-		Partitions: []PartitionRef{{5, 1}, {5, 2}},
-	}}},
-	{"credit", OpCredit, 6, &creditBody{Credit: Credit{Bytes: 262144}}},
-	{"credit_in_flight", OpCredit, 6, &creditBody{version: 1, Credit: Credit{Bytes: 262144, MaxInFlight: 400}}},
-	{"credit_budget", OpCredit, 6, &creditBody{version: 3, Credit: Credit{Budget: 1 << 20}}},
-	{"credit_on_demand", OpCredit, 6, &creditBody{version: 2, Credit: Credit{OnDemand: true, Records: 10}}},
+		Partitions: []PartitionRef{{5, 1}, {5, 2}}}},
+	{"credit", OpCredit, 6, &creditBody{Bytes: 262144}},
+	{"credit_in_flight", OpCredit, 6, &creditBody{version: 1, Bytes: 262144, MaxInFlight: 400}},
+	{"credit_budget", OpCredit, 6, &creditBody{version: 3, Budget: 1 << 20}},
+	{"credit_on_demand", OpCredit, 6, &creditBody{version: 2, OnDemand: true, Records: 10}},
 	{"unsubscribe", OpUnsub, 6, &emptyBody{}},
-	{"consumed", OpConsumed, 6, &consumedBody{Consumed: Consumed{Stream: 5, Offset: 1142, Count: 3, Outcome: OutcomeRetry, Delay: time.Second}}},
-	{"consumed_reason", OpConsumed, 6, &consumedBody{version: 1, Consumed: Consumed{Stream: 5, Offset: 1142, Count: 1, Outcome: OutcomeReject, Reason: "no such customer"}}},
+	{"consumed", OpConsumed, 6, &consumedBody{Stream: 5, Offset: 1142, Count: 3, Outcome: OutcomeRetry, Delay: time.Second}},
+	{"consumed_reason", OpConsumed, 6, &consumedBody{version: 1, Stream: 5, Offset: 1142, Count: 1, Outcome: OutcomeReject, Reason: "no such customer"}},
 	{"consume", OpConsume, 5, consume},
 	{"consume_queue", OpConsume, 6, &consumeBody{Consume{
 		Stream: 5, Consumer: "workers", Member: "host-1/4712", Config: ConsumerConfig{
@@ -223,10 +218,9 @@ var vectors = []vector{
 	{"lag", OpLag, 7, &lagBody{Lag{Member: 5}}},
 	{"backlog", OpBacklog, 7, &backlogBody{Backlog{Committed: 41, HighWatermark: 100, Records: 12, Oldest: 1767225600000}}},
 	{"settings", OpSettings, 6, &settingsBody{Settings{AckWait: 30 * time.Second, MaxDeliveries: 5}}},
-	{"deliver", OpDeliver, 6, &deliverBody{Deliveries: 2, recordsBody: recordsBody{
+	{"deliver", OpDeliver, 6, &deliverBody{Deliveries: 2,
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1142, Next: 1145},
-		Runs:   []run{{Base: 1142, Epoch: 7, Time: newYear + 14, Batches: []batch{filtered}}},
-	}}},
+		Runs:   []run{{Base: 1142, Epoch: 7, Time: newYear + 14, Batches: []batch{filtered}}}}},
 	{"settled", OpSettled, 6, &settledBody{Settled{Count: 7}}},
 	{"ownership", OpOwner, 5, &ownershipBody{Ownership{Change: OwnershipGranted, Offset: 1140}}},
 	{"raft", OpRaft, 8, &raftBody{Raft{Group: 300, Kind: 1, Payload: []byte("...")}}},
@@ -382,13 +376,13 @@ func dialogues() map[string][]turn {
 		},
 		"dialogue_consumer": {
 			first, answer(welcome, OpWelcome, 0),
-			ask(&subBody{Subscribe: Subscribe{Filter: "orders", Start: Start{From: FromOffset, Value: 1140}, Credit: 1 << 20}}, OpSub, 1),
+			ask(&subBody{Filter: "orders", Start: Start{From: FromOffset, Value: 1140}, Credit: 1 << 20}, OpSub, 1),
 			answer(&emptyBody{}, OpOK, 1),
 			answer(&recordsBody{
 				Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1141, First: 1140, Next: 1141},
 				Runs:   []run{{Base: 1140, Epoch: 7, Time: newYear + 2, Batches: []batch{one}}},
 			}, OpRecords, 1),
-			ask(&creditBody{Credit: Credit{Bytes: 84}}, OpCredit, 1),
+			ask(&creditBody{Bytes: 84}, OpCredit, 1),
 			ask(&emptyBody{}, OpUnsub, 1), answer(&emptyBody{}, OpOK, 1),
 		},
 	}
@@ -488,7 +482,7 @@ func readDialogue(t testing.TB, name string) (turns []turn) {
 	turns = []turn{{}}
 	for line := range strings.Lines(string(text)) {
 		line, _, _ = strings.Cut(line, "#")
-		for _, field := range strings.Fields(line) {
+		for field := range strings.FieldsSeq(line) {
 			if field == ">" || field == "<" {
 				turns = append(turns, turn{fromNode: field == "<"})
 				continue

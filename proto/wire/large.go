@@ -119,7 +119,7 @@ func (l RecordLimit) Check(stream string, s Size) error {
 	if size > MaxRecord {
 		advice = fmt.Sprintf("it can be at most %d, so store the data elsewhere and publish a reference", MaxRecord)
 	}
-	return &Error{Code: CodeTooLarge, Value: uint64(l.Bytes()), About: About{Stream: stream, Detail: DetailRecordLimit},
+	return &Error{Code: CodeTooLarge, Value: uint64(l.Bytes()), Stream: stream, Detail: DetailRecordLimit,
 		Message: fmt.Sprintf("the record has %d bytes%s, and max_record_bytes of stream %q is %d: %s", size, counted, stream, l.Bytes(), advice)}
 }
 

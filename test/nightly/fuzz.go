@@ -15,7 +15,7 @@ func fuzzTargets() ([]target, error) {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
 	var targets []target
-	for _, pkg := range strings.Fields(string(packages)) {
+	for pkg := range strings.FieldsSeq(string(packages)) {
 		out, err := exec.Command("go", "test", "-list", "^Fuzz", pkg).CombinedOutput()
 		if err != nil {
 			return nil, fmt.Errorf("go test -list %s: %w\n%s", pkg, err, out)

@@ -228,11 +228,11 @@ var (
 	errNobody = &wire.Error{Code: wire.CodeAuth, Message: "this node has to know who you are: give the client a directory of certificates " +
 		"(`tidewire cert client NAME` makes one) or a token (`tidewire token create NAME` makes one)"}
 	errJoining = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		About: wire.About{Detail: wire.DetailStarting}, Message: "this node does not have the catalog of its cluster yet: " +
+		Detail: wire.DetailStarting, Message: "this node does not have the catalog of its cluster yet: " +
 			"try again, or use another node. If this lasts, start the nodes that are down"}
 	// errNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
 	// names no nodes and no cause.
-	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: wire.About{Detail: wire.DetailStarting},
+	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Detail: wire.DetailStarting,
 		Message: "this node cannot check permissions, because it has not caught up with a leader of the catalog since its start: " +
 			"try again, or use another node. If this lasts, start the nodes that are down, and read the node logs"}
 )

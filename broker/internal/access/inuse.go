@@ -52,7 +52,7 @@ func (u *used) note(id *auth.Identity, life *diagnose.Certificate, hash []byte) 
 		if life == nil || len(u.all) >= mostUsed {
 			return
 		}
-		one = &use{Credential: diagnose.Credential{Certificate: *life, User: id.Name, Token: id.Token}, hash: hash}
+		one = &use{Certificate: *life, User: id.Name, Token: id.Token, hash: hash}
 		u.all[idOf(id)] = one
 	}
 	one.Host, one.last = id.Remote.Addr(), time.Now()

@@ -34,7 +34,7 @@ func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, er
 	if err := state.AllRead(cluster.FormatIssuers); err != nil && gd.Rules() == nil {
 		return errNoRules
 	} else if err != nil {
-		return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailNeedsUpgrade},
+		return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailNeedsUpgrade,
 			Message: "the cluster does not accept the tokens of issuers yet: " + err.Error()}
 	}
 	holder.Remote, holder.Key = id.Remote, id.Key
@@ -68,7 +68,7 @@ func (gd *Guard) shutOut(a *cluster.Access, id *auth.Identity) error {
 	}
 	for i := range shut.names {
 		if auth.Holds(shut.names[i:i+1], id.Principal()) {
-			return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailShutOut}, Message: fmt.Sprintf(
+			return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailShutOut, Message: fmt.Sprintf(
 				"%s is shut out by ACL %d: an administrator can remove the ACL with `tidewire acl rm %[2]d`", id.Name, shut.rules[i])}
 		}
 	}

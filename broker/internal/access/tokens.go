@@ -48,7 +48,7 @@ func usable(t *cluster.Token, node bool) (*cluster.Token, error) {
 }
 
 func errExpired(t *cluster.Token) error {
-	return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailTokenExpired}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailTokenExpired, Message: fmt.Sprintf(
 		"the token %s expired on %s UTC: make a new one with `tidewire token create`",
 		t.ID, time.UnixMilli(t.Expires).UTC().Format(time.DateTime))}
 }
@@ -117,7 +117,7 @@ func validIn(a *cluster.Access, id *auth.Identity, now time.Time) error {
 	case t == nil:
 		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s was revoked", id.Token)}
 	case now.UnixMilli() >= t.Expires:
-		return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailTokenExpired},
+		return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailTokenExpired,
 			Message: fmt.Sprintf("the token %s has expired: make a new one with `tidewire token create`", id.Token)}
 	}
 	return nil

@@ -88,7 +88,7 @@ func TestConsumerSurvivesAnOlderCatalog(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
 	Publish(t, n, st, Values("jobs", 5, "%d")...)
-	lost := consumers.Bind{Binding: consumers.Binding{Definition: 7, Revision: 8}, Name: "workers", Config: queueOf("jobs"), Offset: 3}
+	lost := consumers.Bind{Definition: 7, Revision: 8, Name: "workers", Config: queueOf("jobs"), Offset: 3}
 	lost.Config.MaxDeliveries = 9
 	a := consume.Of(ReplicaOn(t, n, st))
 	if err := a.Command(func(c *consumers.Commands) { c.Bind(&lost) }); err != nil {
@@ -176,7 +176,7 @@ func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
 func restoring(t *testing.T, n *node.Node, name string, config wire.ConsumerConfig) (end func() consume.State) {
 	st := CreateOn(t, n, cluster.StreamSpec{Name: name, Restoring: true})
 	_, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, End: 9})
-	if c := (saved.Consumer{Name: "w", Config: config, Progress: saved.Progress{Floor: 5}}); err == nil {
+	if c := (saved.Consumer{Name: "w", Config: config, Floor: 5}); err == nil {
 		_, err = Operator(n).RestoreConsumer(t.Context(), st.ID, 0, c.Encode())
 	}
 	if err != nil {

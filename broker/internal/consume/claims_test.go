@@ -37,7 +37,7 @@ func TestClaimsReachOnlyRecordsOfTheQueue(t *testing.T) {
 	part.Lead(false)
 	part.Lead(true)
 
-	all := wire.Claim{OffsetRange: wire.OffsetRange{Count: 100}, Deliveries: 1, Wait: time.Hour}
+	all := wire.Claim{Count: 100, Deliveries: 1, Wait: time.Hour}
 	p, second := join(wire.JoinAgain, wire.Claims{Ticket: first.Ticket, Time: math.MaxInt64, Jobs: []wire.Claim{all}})
 	if second.Ticket != first.Ticket || !slices.Equal(second.Refused, []wire.OffsetRange{{Offset: 3, Count: 97}}) {
 		t.Fatalf("%+v after %+v, want the same ticket and a refusal of all beyond the log", second, first)

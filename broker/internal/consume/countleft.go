@@ -131,12 +131,12 @@ func (a *Partition) countMatching(filters []string, ranges []consumers.Range, bu
 func recount(c *scan.Scanner, now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
 	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start || !slices.Equal(now.filters, c.Filters) {
-		now = counted{Range: consumers.Range{Start: r.Start, End: r.Start}}
+		now = counted{Start: r.Start, End: r.Start}
 	}
 	if now.Start < r.Start {
 		n, until := c.Count(consumers.Range{Start: now.Start, End: r.Start})
 		if until < r.Start {
-			return counted{Range: consumers.Range{Start: r.Start, End: r.Start}}
+			return counted{Start: r.Start, End: r.Start}
 		}
 		now.records -= min(n, now.records)
 		now.Start = r.Start

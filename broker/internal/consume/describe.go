@@ -229,8 +229,8 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	chosen := choose()
 	all = slices.Grow(all, len(chosen))
 	for _, c := range chosen {
-		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), ConsumerState: api.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
-			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}}
+		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
+			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}
 		s.skippedAbove = p.SkippedIn(max(c.Floor, start), high)
 		for _, r := range c.Finished(c.Floor) {
 			s.Above += p.Span(r.Start, r.End)

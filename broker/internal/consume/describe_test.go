@@ -12,7 +12,7 @@ func TestConsumerProgress(t *testing.T) {
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
 	consumers := func(second int) []State {
 		one := func(id, floor, high uint64, oldest time.Time) State {
-			return State{ID: id, Processed: floor, ConsumerState: api.ConsumerState{Floor: floor, High: high, Left: high - floor, Oldest: oldest.UnixMilli()}}
+			return State{ID: id, Processed: floor, Floor: floor, High: high, Left: high - floor, Oldest: oldest.UnixMilli()}
 		}
 		return []State{
 			one(1, uint64(second)*7, 1000, start),       // works

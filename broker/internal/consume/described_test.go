@@ -3,7 +3,6 @@ package consume
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -11,7 +10,7 @@ import (
 
 func TestDeposedLeaderDoesNotDoubleTheLag(t *testing.T) {
 	state := func(partition uint32, high uint64) State {
-		return State{StreamID: 1, ConsumerState: api.ConsumerState{Stream: &cluster.Stream{ID: 1}, Name: "n", Partition: partition, High: high}}
+		return State{StreamID: 1, Stream: &cluster.Stream{ID: 1}, Name: "n", Partition: partition, High: high}
 	}
 	got := (&answers{states: []State{state(0, 4), state(1, 7), state(0, 5), state(1, 6)}}).described()
 	if len(got) != 2 || got[0].High != 5 || got[1].High != 7 {
@@ -38,7 +37,7 @@ func TestStatesMustFitTheCatalog(t *testing.T) {
 		"deleted consumer": {unread, 2, 0, 0},
 		"deleted stream":   {deleted, 1, 0, 0},
 	} {
-		got := answers{states: []State{{StreamID: x.stream, Definition: x.definition, ConsumerState: api.ConsumerState{Name: "n"}}}}
+		got := answers{states: []State{{StreamID: x.stream, Definition: x.definition, Name: "n"}}}
 		if silent := got.fit(catalog, nil); len(got.states) != x.kept || len(silent) != x.silent {
 			t.Errorf("%s: %d states and %d silent partitions, want %d and %d", name, len(got.states), len(silent), x.kept, x.silent)
 		}

@@ -18,7 +18,7 @@ import (
 // failure describes a failure of the group's consumer. words is the error of a worker.
 func (g *group) failure(kind, words string) diagnose.Failure {
 	return diagnose.Failure{Words: words, Filters: g.filters,
-		Cause: diagnose.Cause{Kind: kind, Stream: g.partition.part.Stream().ID, Consumer: g.consumer.Name}}
+		Kind: kind, Stream: g.partition.part.Stream().ID, Consumer: g.consumer.Name}
 }
 
 func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
@@ -86,6 +86,6 @@ const farBack = 100
 // countRewind tells the findings if the offset of a consumer moves far back.
 func (a *Partition) countRewind(c *consumers.Consumer, to uint64) {
 	if a.part.Span(to, c.Floor) >= farBack {
-		a.consumers.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name}})
+		a.consumers.Failures.Add(diagnose.Failure{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name})
 	}
 }

@@ -40,7 +40,7 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {
 				done[k] = true
 				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, Definition: c.Definition,
-					ConsumerState: api.ConsumerState{Name: c.Name, Config: c.Config}})
+					Name: c.Name, Config: c.Config})
 			}
 		}
 		a.mu.Unlock()

@@ -25,7 +25,7 @@ func (a *Partition) sampleMatch(all []State, budget *int64) {
 	}
 	c := scan.Scanner{Part: a.part, Filters: st.AllSubjects(), Budget: budget}
 	c.Each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
-		f := diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Matched, Stream: st.ID}}
+		f := diagnose.Failure{Kind: diagnose.Matched, Stream: st.ID}
 		if !slices.ContainsFunc(all, func(s State) bool { return env.Matches(s.Config.Filters, []byte(subject)) }) {
 			f.Kind, f.Words, f.Filters = diagnose.Unmatched, subject, st.AllSubjects()
 		}

@@ -205,7 +205,7 @@ func (g *gate) allow(st *cluster.Stream, subject []byte) error {
 		return err
 	}
 	if !st.Captures(name) && !(g.restores && st.MayHave(name)) {
-		e := &wire.Error{Code: wire.CodeSubjectMismatch, About: wire.About{Subject: strings.Clone(string(name))},
+		e := &wire.Error{Code: wire.CodeSubjectMismatch, Subject: strings.Clone(string(name)),
 			Message: fmt.Sprintf("subject %q is not captured by stream %q (%q): ask METADATA for its stream", name, st.Name, st.Subjects)}
 		if st.MayHave(name) {
 			e.Value = wire.SubjectRemoved

@@ -81,13 +81,13 @@ func (en *Engine) compact(ctx context.Context, old *cluster.Stream, update clust
 
 // notCompacted refuses to turn on compaction.
 func notCompacted(st *cluster.Stream, code wire.Code, format string, args ...any) *wire.Error {
-	return &wire.Error{Code: code, About: wire.About{Stream: st.Name},
+	return &wire.Error{Code: code, Stream: st.Name,
 		Message: fmt.Sprintf("stream %q cannot become compacted: ", st.Name) + fmt.Sprintf(format, args...)}
 }
 
 // notCompactedYet is notCompacted for a cause that passes.
 func notCompactedYet(st *cluster.Stream, format string, args ...any) error {
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: wire.About{Stream: st.Name},
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Stream: st.Name,
 		Message: fmt.Sprintf("stream %q is not compacted yet: ", st.Name) + fmt.Sprintf(format, args...)}
 }
 

@@ -26,7 +26,7 @@ type forwardRequest struct {
 func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []byte) error {
 	st := en.Catalog.State().StreamOf(subject)
 	if st == nil {
-		return &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: subject},
+		return &wire.Error{Code: wire.CodeUnknownStream, Subject: subject,
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject", subject)}
 	}
 	r := forwardRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}

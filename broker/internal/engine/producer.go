@@ -178,7 +178,7 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 // errCatalogBehind refuses records in a node that starts. After a crash, the node may lack a change of a stream that it has
 // confirmed, such as a seal or a key check.
 var errCatalogBehind = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-	About: wire.About{Detail: wire.DetailStarting},
+	Detail: wire.DetailStarting,
 	Message: "this node takes no records yet, because it has not caught up with a leader of the catalog since its start: " +
 		"try again. If this lasts, start the nodes that are down"}
 
@@ -263,5 +263,5 @@ func (p *Producer) Duplicates(err error) (answer wire.Duplicates, are bool) {
 
 // CountUnstored counts publishes that the stream has not stored because of their message ids, their conditions or its rate limit.
 func (p *Producer) CountUnstored(kind string, count int) {
-	p.engine.Failures.Add(diagnose.Failure{Total: uint64(count), Cause: diagnose.Cause{Kind: kind, Stream: p.part.Stream().ID}})
+	p.engine.Failures.Add(diagnose.Failure{Total: uint64(count), Kind: kind, Stream: p.part.Stream().ID})
 }

@@ -49,7 +49,7 @@ func (p *Producer) throttle(st *cluster.Stream, limit uint64) error {
 	}
 	p.CountUnstored(diagnose.Throttled, 1)
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: delay,
-		About: wire.About{Stream: st.Name, Detail: wire.DetailRateLimit}, Message: fmt.Sprintf(
+		Stream: st.Name, Detail: wire.DetailRateLimit, Message: fmt.Sprintf(
 			"stream %q is at its rate limit of %s/s: retry later, or run `tidewire why` to see who set it",
 			st.Name, prose.Size(limit))}
 }

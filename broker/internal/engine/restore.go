@@ -30,7 +30,7 @@ func closedError(st *cluster.Stream) error {
 		return st.RefusesRecords()
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		About: wire.About{Stream: st.Name}, Message: fmt.Sprintf(
+		Stream: st.Name, Message: fmt.Sprintf(
 			"stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
 }
 

@@ -47,7 +47,7 @@ func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas ui
 	case mine.Full:
 		return en.disk.Space.Refusal(false)
 	}
-	return &wire.Error{Code: wire.CodeLimit, About: wire.About{Stream: stream}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeLimit, Stream: stream, Message: fmt.Sprintf(
 		"the disks have no room for %d more partitions of stream %q on each node: free space, or use fewer partitions", share, stream)}
 }
 
@@ -64,7 +64,7 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 		have += en.replicasOf(len(st.Partitions), st.Replicas)
 	}
 	if each := (have + more + nodes - 1) / nodes; each > limit {
-		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), About: wire.About{Stream: stream}, Message: fmt.Sprintf(
+		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Stream: stream, Message: fmt.Sprintf(
 			"with %d more for stream %q, a node would hold %d partitions, and it has memory for %d: raise memory.limit, or delete streams",
 			(more+nodes-1)/nodes, stream, each, limit)}
 	}

@@ -47,7 +47,7 @@ func (env *Env) WireError(err error) *wire.Error {
 
 // CountExhausted counts a refusal for lack of memory. A client that only waits for room has not failed.
 func (env *Env) CountExhausted(full *memory.FullError) {
-	env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Exhausted, Reason: full.Budget}, Words: full.Purpose})
+	env.Failures.Add(diagnose.Failure{Kind: diagnose.Exhausted, Reason: full.Budget, Words: full.Purpose})
 }
 
 // CodeOf is the code of an error, for metrics.
@@ -152,7 +152,7 @@ func ToWire(err error) *wire.Error {
 
 	case sys.OutOfFiles(err):
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(sys.OpenFileLimit()),
-			About: wire.About{Detail: wire.DetailOutOfFiles}, Message: "this node is out of file descriptors: raise its limit of open files"}
+			Detail: wire.DetailOutOfFiles, Message: "this node is out of file descriptors: raise its limit of open files"}
 
 	case errors.Is(err, cluster.ErrUnknownNode):
 		return make(wire.CodeDenied, true) // the node may have joined a moment ago

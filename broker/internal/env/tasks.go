@@ -111,7 +111,7 @@ func (env *Env) Pace(rate int64) func(bytes int64) error {
 
 // TaskFailed counts a failed attempt of a background task that the node will repeat. task is one of a few names.
 func (env *Env) TaskFailed(task string, st *cluster.Stream, err error) {
-	if env.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Background, Reason: task, Stream: st.ID},
+	if env.Failures.Add(diagnose.Failure{Kind: diagnose.Background, Reason: task, Stream: st.ID,
 		Words: fmt.Sprintf("stream %s: %v", st.Name, err)}) {
 		env.Log.Warn("a background task has failed; the node will try again", zap.String("task", task), zap.String("stream", st.Name), zap.Error(err))
 	}

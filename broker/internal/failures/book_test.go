@@ -20,7 +20,7 @@ func denied(user, client, words string) diagnose.Failure {
 }
 
 func dropped(consumer string, stored int64) diagnose.Failure {
-	return diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Dropped, Stream: 1, Consumer: consumer},
+	return diagnose.Failure{Kind: diagnose.Dropped, Stream: 1, Consumer: consumer,
 		Stored: stored, Words: "bad address", Filters: []string{">"}}
 }
 

@@ -27,7 +27,7 @@ const (
 )
 
 func ofHost(kind string, host netip.Addr, words string) diagnose.Failure {
-	return diagnose.Failure{Cause: diagnose.Cause{Kind: kind, Client: host.String()}, Host: host, Words: words}
+	return diagnose.Failure{Kind: kind, Client: host.String(), Host: host, Words: words}
 }
 
 // ConnectionEnded counts a client's connection if the kernel has ended it because the client's host does not answer.

@@ -36,7 +36,7 @@ func isCounted(c *diagnose.Cause) bool {
 // session does not, so each counts once. protocol is empty if the client has not said anything yet.
 func Refusal(protocol string, id *auth.Identity, client, reason, words string, about wire.About) diagnose.Failure {
 	return diagnose.Failure{Host: id.Remote.Addr(), Words: words,
-		Cause: diagnose.Cause{Kind: diagnose.Refused, Reason: reason, Protocol: protocol, User: id.Name, Client: client, About: about}}
+		Kind: diagnose.Refused, Reason: reason, Protocol: protocol, User: id.Name, Client: client, About: about}
 }
 
 // StreamsChanged forgets the requests for unknown streams, because many applications look for a stream before they create it.

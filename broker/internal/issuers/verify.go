@@ -33,11 +33,11 @@ var joseAlgorithms = func() (all []jose.SignatureAlgorithm) {
 }()
 
 func refusal(detail wire.Detail, format string, args ...any) error {
-	return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: detail}, Message: creds.HideTokens(fmt.Sprintf(format, args...))}
+	return &wire.Error{Code: wire.CodeAuth, Detail: detail, Message: creds.HideTokens(fmt.Sprintf(format, args...))}
 }
 
 // ErrIdentityChanged ends a connection or a call whose client has renewed its JWT with one for another name or other groups.
-var ErrIdentityChanged = &wire.Error{Code: wire.CodeAuth, Bits: wire.ErrorRetriable, About: wire.About{Detail: wire.DetailIdentityChanged},
+var ErrIdentityChanged = &wire.Error{Code: wire.CodeAuth, Bits: wire.ErrorRetriable, Detail: wire.DetailIdentityChanged,
 	Message: "the new token has another name or other groups: connect again with it"}
 
 // missingKey says that the token may be valid by a key that the node does not have yet.
@@ -49,7 +49,7 @@ type missingKey struct {
 func (m missingKey) Error() string { return m.Unwrap().Error() }
 
 func (m missingKey) Unwrap() error {
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: wire.About{Detail: wire.DetailIssuerDown},
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Detail: wire.DetailIssuerDown,
 		Message: "this node lacks the key that has signed the token, and cannot get it from the issuer " + m.Prefix + " now: try again, or use another node"}
 }
 

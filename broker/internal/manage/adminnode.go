@@ -31,7 +31,7 @@ func (mg *Manager) confirmCatalog(ctx context.Context) error {
 	defer cancel()
 	if err := mg.Catalog.Confirm(ctx); err != nil {
 		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-			About:   wire.About{Detail: wire.DetailNoLeader},
+			Detail:  wire.DetailNoLeader,
 			Message: "no leader confirms the list of streams: is a majority of the nodes running? `tidewire cluster status` tells"}
 	}
 	return nil

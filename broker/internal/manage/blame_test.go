@@ -27,7 +27,7 @@ func TestWhyBlamesOnlyWhatIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, ServeNATS, func(c *env.Config) { c.KafkaEnabled, c.Dev = true, false })
 	n := nodes[0]
-	for _, name := range strings.Fields("pay stream Publish subject key keyed") {
+	for name := range strings.FieldsSeq("pay stream Publish subject key keyed") {
 		CreateOn(t, n, cluster.StreamSpec{Name: name, KeepLatest: 1})
 	}
 	nats, rpc := ConnectNATS(t, n, "", nil), LogClient(t, n)

@@ -106,7 +106,7 @@ func TestQueueFailuresAreCounted(t *testing.T) {
 		c := ConnectNATS(t, n, "", nil)
 		c.Expect("PONG")
 		c.Ask("$JS.API.CONSUMER.CREATE.orders.js", `{"config":{"durable_name":"js","ack_policy":"explicit","max_deliver":3}}`, new(any))
-		for _, verb := range strings.Fields("-NAK -NAK -NAK  +TERM  -NAK +ACK  +ACK") {
+		for verb := range strings.FieldsSeq("-NAK -NAK -NAK  +TERM  -NAK +ACK  +ACK") {
 			c.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.js %s 0\r\n\r\n", c.Inbox))
 			reply, _ := c.Message()
 			c.Say(fmt.Sprintf("PUB %s %d\r\n%s\r\n", reply, len(verb), verb))

@@ -63,8 +63,8 @@ func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *cluster.
 	cfg := mg.Config()
 	o := &cluster.Observations{Time: began, Nodes: make(map[uint64]cluster.Observed), Stopped: make(map[uint64]bool),
 		Rates: make(map[uint64]float64), Throttled: make(map[uint64]time.Time),
-		Limits: cluster.Limits{DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, LiftAfter: cfg.AutopilotLiftAfter,
-			Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate, SegmentBytes: cfg.SegmentBytes}}
+		DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, LiftAfter: cfg.AutopilotLiftAfter,
+		Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate, SegmentBytes: cfg.SegmentBytes}
 	for _, n := range s.Nodes {
 		c := s.Condition(n)
 		one := cluster.Observed{Health: healthOf(c), Hangs: c.Hangs, Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: n.Stored}

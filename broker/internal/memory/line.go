@@ -25,7 +25,7 @@ type Reservation struct {
 
 // Half returns a new line with half the size of l. Its bytes count nowhere else.
 func (l *Line) Half() *Line {
-	return &Line{Budget: Budget{name: l.name, purpose: l.purpose, limit: l.limit / 2}}
+	return &Line{name: l.name, purpose: l.purpose, limit: l.limit / 2}
 }
 
 // Reserve calls granted when the bytes are the caller's, which may be before it returns. Any goroutine may make that

@@ -31,7 +31,7 @@ type part struct {
 func snapshot(passed time.Duration, parts ...part) *diagnose.Snapshot {
 	s := &diagnose.Snapshot{Now: now.Add(passed), Asked: 1, Named: make(map[string]*diagnose.Stream)}
 	for id := range uint64(3) {
-		s.Nodes = append(s.Nodes, &diagnose.Node{Member: &adminv1.Member{Id: id + 1}, NodeFacts: diagnose.NodeFacts{ForecastsLags: true}})
+		s.Nodes = append(s.Nodes, &diagnose.Node{Member: &adminv1.Member{Id: id + 1}, ForecastsLags: true})
 	}
 	c := &adminv1.Consumer{Name: "billing", Id: 1, Lag: &adminv1.Lag{Oldest: timestamppb.New(s.Now)}}
 	s.Consumers = append(s.Consumers, c)

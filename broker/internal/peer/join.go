@@ -159,7 +159,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		ps.guard.Audit.Refused(who, actionJoin, "", err)
 		for id, m := range ps.Catalog.State().Nodes {
 			if m.Address == request.Address {
-				ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.JoinsAsNew, Peer: id}})
+				ps.Failures.Add(diagnose.Failure{Kind: diagnose.JoinsAsNew, Peer: id})
 			}
 		}
 		ps.Log.Warn("a node that wants to join is refused", zap.Stringer("address", c.RemoteAddr()), zap.Error(err))

@@ -49,6 +49,6 @@ func (ps *Peers) TellFailure(err error) {
 }
 
 func (ps *Peers) hearLastWords(_ context.Context, said lastWords) (Nothing, error) {
-	ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.PeerFailed, Reason: said.ID, Peer: said.Node}, Words: said.Words})
+	ps.Failures.Add(diagnose.Failure{Kind: diagnose.PeerFailed, Reason: said.ID, Peer: said.Node, Words: said.Words})
 	return Nothing{}, nil
 }

@@ -199,7 +199,7 @@ func (ps *Peers) linked(l raft.Link) {
 	ps.gossip.linked(l)
 	broke := !l.Up && !l.Refused && !l.Heard.IsZero() // the other changes are failed attempts to connect
 	if broke && !ps.Monitor.stops(l.To) {
-		ps.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)}})
+		ps.Failures.Add(diagnose.Failure{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)})
 	}
 	ps.Monitor.forget(l.To)
 	if !l.Up {

@@ -198,7 +198,7 @@ func (p *Partition) repairRecords(ctx context.Context, c *storage.CorruptError, 
 	switch start := max(c.Start, p.Raft.LocalStart()); {
 	case err == nil:
 	case start < c.End && p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.readableFrom(start, c.End) == c.End:
-		return raft.Repaired{Repaired: storage.Repaired{Left: []*storage.CorruptError{c}}, Lost: true}, nil
+		return raft.Repaired{Left: []*storage.CorruptError{c}, Lost: true}, nil
 	case p.Latest() == nil:
 		err = fill()
 	case errors.Is(err, latest.ErrNoHints):

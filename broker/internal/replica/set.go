@@ -150,7 +150,7 @@ func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 		return nil, cluster.UnknownStream(fmt.Sprintf("#%d", stream), "does not exist: ask METADATA again")
 	case int(number) >= len(st.Partitions):
 		return nil, &wire.Error{Code: wire.CodeUnknownPart, Value: uint64(len(st.Partitions)),
-			About:   wire.About{Stream: st.Name, Partition: number, HasPartition: true},
+			Stream: st.Name, Partition: number, HasPartition: true,
 			Message: fmt.Sprintf("stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), number)}
 	}
 	at := &st.Partitions[number]

@@ -101,7 +101,7 @@ func (rs *Replicas) Confirm(ctx context.Context, parts []*Partition) error {
 	err := all.Wait()
 	if err != nil && ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) {
 		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-			About:   wire.About{Detail: wire.DetailNoLeader},
+			Detail:  wire.DetailNoLeader,
 			Message: "no leader confirms what is committed: is a majority of the replicas running? " + err.Error()}
 	}
 	return err

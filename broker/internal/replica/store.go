@@ -96,7 +96,7 @@ func (rs *Replicas) MayTier(stream string, t *cluster.Tiering) error {
 	if !t.Moves() || rs.Tiering.Store != nil {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeUnsupported, About: wire.About{Stream: stream},
+	return &wire.Error{Code: wire.CodeUnsupported, Stream: stream,
 		Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object storage in their setting tiering.store first", stream)}
 }
 

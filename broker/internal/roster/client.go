@@ -123,7 +123,7 @@ func (c *Client) Remove() bool {
 	r.mu.Unlock()
 	if host := c.identity.Remote.Addr(); there && time.Since(c.since) < diagnose.FailureStep && c.door != HTTP {
 		r.ShortLived.Add(diagnose.Failure{Words: c.name,
-			Cause: diagnose.Cause{Kind: diagnose.ShortLived, Protocol: c.door, User: c.identity.Name, Client: host.String()}})
+			Kind: diagnose.ShortLived, Protocol: c.door, User: c.identity.Name, Client: host.String()})
 	}
 	return there
 }

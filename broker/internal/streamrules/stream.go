@@ -85,7 +85,7 @@ func (r *removed) add(records offsets.Set) {
 func open(log Store, budget *memory.Budget, from uint64) *Stream {
 	st := log.Stream()
 	s := &Stream{log: log, term: log.Term(), compacted: st.KeepLatest > 0, budget: budget, Index: subjectindex.New(0, RulesOf(st).perSubject()),
-		scan: scan{memory: budget.Open(), removed: new(removed)}}
+		memory: budget.Open(), removed: new(removed)}
 	s.from.Store(from)
 	return s
 }

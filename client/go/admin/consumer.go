@@ -152,9 +152,9 @@ func (a *Admin) getConsumer(ctx context.Context, name string) (*adminv1.Consumer
 func infoOf(c *adminv1.Consumer) ConsumerInfo {
 	q := c.GetQueue()
 	info := ConsumerInfo{Members: c.Members, Lag: c.Lag.GetRecords(), Paused: c.PausedUntil != nil,
-		UnknownPartitions: int(c.UnknownPartitions), LagAtMost: c.Lag.GetAtMost(), Streams: c.Streams}
-	info.Consumer = Consumer{Name: c.Name, Filters: c.Filters, ExpireAfter: c.Expire.AsDuration(), Queue: q != nil,
-		AckWait: q.GetAckWait().AsDuration(), MaxDeliveries: int(q.GetMaxDeliveries()), DeadLetter: q.GetDeadLetter()}
+		UnknownPartitions: int(c.UnknownPartitions), LagAtMost: c.Lag.GetAtMost(), Streams: c.Streams,
+		Consumer: Consumer{Name: c.Name, Filters: c.Filters, ExpireAfter: c.Expire.AsDuration(), Queue: q != nil,
+			AckWait: q.GetAckWait().AsDuration(), MaxDeliveries: int(q.GetMaxDeliveries()), DeadLetter: q.GetDeadLetter()}}
 	for _, delay := range q.GetBackoff() {
 		info.Backoff = append(info.Backoff, delay.AsDuration())
 	}

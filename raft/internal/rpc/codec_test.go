@@ -128,7 +128,7 @@ func TestAnswersArriveAsTheyWere(t *testing.T) {
 var sampleSurvey = &SurveyResponse{
 	End: Position{1, 2}, After: Position{3, 4}, First: 5, Committed: 6, Applied: 7, Start: 8, Settled: 9, Leads: true, Torn: true,
 	Members: []Member{{Server: "1.1", Voter: true}, {Server: "12.3"}}, Snapshot: []byte("state"), Remains: []byte("frame"),
-	EntriesResponse: EntriesResponse{Next: 10, Entries: []byte("entries")},
+	Next: 10, Entries: []byte("entries"),
 }
 
 func TestErrorsKeepTheirIdentity(t *testing.T) {

@@ -63,7 +63,7 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 	}
 	out.Members = make(map[string]member)
 	for a := range d.consumers.Led {
-		r := report{Key: replica.Key{Stream: a.Replica().Stream().ID, Number: a.Replica().Number}}
+		r := report{Stream: a.Replica().Stream().ID, Number: a.Replica().Number}
 		if _, asked := slices.BinarySearch(q.Streams, r.Stream); asked && d.fill(ctx, a, &q, &r, out.Members) {
 			out.Partitions = append(out.Partitions, r)
 		}

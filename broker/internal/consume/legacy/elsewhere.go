@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
@@ -87,8 +86,8 @@ func (d *Definer) Settings(name string) (all []consume.State) {
 			index[st.ID] = len(all)
 			made := memoryOf(a).reachOf(name)
 			all = append(all, consume.State{StreamID: st.ID, Since: c.Since, MadeSince: made.since,
-				ConsumerState: api.ConsumerState{Name: name, Config: c.Config, PausedUntil: c.PausedUntil,
-					MadeFor: append([]uint64{st.ID}, made.streams...)}})
+				Name: name, Config: c.Config, PausedUntil: c.PausedUntil,
+				MadeFor: append([]uint64{st.ID}, made.streams...)})
 		}
 	}
 	return all

@@ -77,7 +77,7 @@ func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven
 	}
 	st := state.StreamOf(r.DeadLetter)
 	if st == nil {
-		return out, &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: r.DeadLetter},
+		return out, &wire.Error{Code: wire.CodeUnknownStream, Subject: r.DeadLetter,
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject of dead letters", r.DeadLetter)}
 	}
 	led := make(map[uint32]bool)

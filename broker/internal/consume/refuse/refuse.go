@@ -12,7 +12,7 @@ import (
 
 // Exists refuses a request that does not fit the consumer with this name.
 func Exists(name, format string, args ...any) error {
-	return &wire.Error{Code: wire.CodeConsumerExists, About: wire.About{Consumer: name}, Message: fmt.Sprintf(format, args...)}
+	return &wire.Error{Code: wire.CodeConsumerExists, Consumer: name, Message: fmt.Sprintf(format, args...)}
 }
 
 // Undecided asks the client to repeat a request shortly.

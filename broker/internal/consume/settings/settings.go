@@ -107,7 +107,7 @@ func CheckDeadLetters(catalog *cluster.State, q *wire.Consume, byRules bool, has
 			"give the settings of the queue, or choose another name", q.Consumer)
 	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
 	case dead != "" && q.Join == wire.JoinDeclare && catalog.StreamOf(dead) == nil:
-		return &wire.Error{Code: wire.CodeNoDeadLetters, About: wire.About{Subject: dead, Consumer: q.Consumer}, Message: fmt.Sprintf(
+		return &wire.Error{Code: wire.CodeNoDeadLetters, Subject: dead, Consumer: q.Consumer, Message: fmt.Sprintf(
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
 	}
 	return checkLetterLoop(next) // a new filter may match the subject that the queue keeps

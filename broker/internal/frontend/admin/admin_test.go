@@ -59,8 +59,7 @@ func (*broken) Authorize(*auth.Identity, auth.Action, string, ...string) error {
 func (b *broken) State() *cluster.State                                        { return &cluster.State{} }
 func (b *broken) Info() Info                                                   { return b.info() }
 func (b *broken) WireError(err error) *wire.Error {
-	var we *wire.Error
-	if errors.As(err, &we) {
+	if we, ok := errors.AsType[*wire.Error](err); ok {
 		return we
 	}
 	return &wire.Error{Code: wire.CodeInternal, Message: "internal"}

@@ -37,7 +37,7 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 	if r.Stream != "" {
 		st := state.Stream(r.Stream)
 		if st == nil {
-			return nil, &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Stream: r.Stream}, Message: fmt.Sprintf("there is no stream %.255q", r.Stream)}
+			return nil, &wire.Error{Code: wire.CodeUnknownStream, Stream: r.Stream, Message: fmt.Sprintf("there is no stream %.255q", r.Stream)}
 		}
 		q.Subjects = st.AllSubjects()
 	}

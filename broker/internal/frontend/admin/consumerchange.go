@@ -99,7 +99,7 @@ func (s *Server) choosePartition(ctx context.Context, n *named, r *adminv1.SeekC
 	case r.Partition == nil && len(n.states) > 1:
 		return badField("offset", "the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition", len(n.states))
 	case r.GetOffset() > n.states[0].High: // another node's refusal would come without its code
-		return &wire.Error{Code: wire.CodeOffsetRange, Value: n.states[0].High, About: wire.About{Detail: wire.DetailBeyondEnd},
+		return &wire.Error{Code: wire.CodeOffsetRange, Value: n.states[0].High, Detail: wire.DetailBeyondEnd,
 			Message: fmt.Sprintf("offset %d is above the high watermark %d", r.GetOffset(), n.states[0].High)}
 	}
 	return nil

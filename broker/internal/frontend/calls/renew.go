@@ -58,7 +58,7 @@ func (c *Call) Outlived() error {
 	if id == nil || issuers.Expired(id) == nil {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailTokenEnded},
+	return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailTokenEnded,
 		Message: "the token of " + id.Name + " has expired during the call: call again with a new one, from the last position"}
 }
 

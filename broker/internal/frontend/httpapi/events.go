@@ -13,7 +13,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/internal/errorinfo"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -134,7 +133,7 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 		var fields []byte
 		switch p := r.Problem; {
 		case p != nil:
-			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id, Fields: errorinfo.Fields{Stream: p.Stream}}
+			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id, Stream: p.Stream}
 			if p.Place != nil {
 				gap.Partition = new(p.GetPartition())
 			}

@@ -136,7 +136,7 @@ func (lb *Loopback) NewPool(name string) *Pool {
 }
 
 func (lb *Loopback) countDropped(stream uint64, records int, why string) {
-	if lb.Failures.Add(diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.PublishDropped, Stream: stream}, Total: uint64(records)}) {
+	if lb.Failures.Add(diagnose.Failure{Kind: diagnose.PublishDropped, Stream: stream, Total: uint64(records)}) {
 		lb.Log.Warn("the node drops unacknowledged records: " + why)
 	}
 }

@@ -62,7 +62,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return
 	}
-	f := &fetching{finder: finder{conn: c}, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
+	f := &fetching{conn: c, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
 		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, mostWait))}
 	if f.zone = c.door.zoneOf(req.Rack); f.zone != "" {
 		c.door.heardRack.Store(new(time.Now()))

@@ -57,7 +57,7 @@ type storing struct {
 }
 
 func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
-	p := &producing{finder: finder{conn: c}, frame: f, resp: kmsg.ProduceResponse{Version: version}}
+	p := &producing{conn: c, frame: f, resp: kmsg.ProduceResponse{Version: version}}
 	if version >= produceBatches {
 		if id, _ := f.text(); id != "" {
 			p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)

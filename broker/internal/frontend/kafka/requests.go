@@ -164,8 +164,8 @@ func (c *conn) decode(f *frame, req kmsg.Request) error {
 func listBytes(v reflect.Value) (n int) {
 	switch v.Kind() {
 	case reflect.Struct:
-		for i := range v.NumField() {
-			n += listBytes(v.Field(i))
+		for _, field := range v.Fields() {
+			n += listBytes(field)
 		}
 	case reflect.Slice:
 		item := v.Type().Elem()

@@ -12,7 +12,7 @@ import (
 )
 
 func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupResponse) {
-	r := coordinator.SyncRequest{Ref: coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation},
+	r := coordinator.SyncRequest{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation,
 		ProtocolType: req.ProtocolType, Protocol: req.Protocol, Assignments: make(map[string][]byte, len(req.GroupAssignment))}
 	for _, a := range req.GroupAssignment {
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)

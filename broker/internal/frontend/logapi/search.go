@@ -189,7 +189,7 @@ func (q *Search) stream(ctx context.Context, c *client.Client) (client.Stream, e
 			return st, nil
 		}
 	}
-	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: q.Filter},
+	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, Subject: q.Filter,
 		Message: fmt.Sprintf("no stream captures the subject %q", q.Filter)}
 }
 

@@ -191,7 +191,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 	if q.Start.From == wire.FromOffset && len(resume) > 1 && len(given) < len(resume) {
 		s.finish(corr)
 		return &wire.Error{Code: wire.CodeUnsupported,
-			About: wire.About{Subject: q.Filter}, Message: fmt.Sprintf(
+			Subject: q.Filter, Message: fmt.Sprintf(
 				"filter %q matches %d partitions, and an offset is valid in only one: give an offset for each", q.Filter, len(resume))}
 	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
@@ -239,7 +239,7 @@ func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*cluster.Stream
 
 // errIncomplete is the error for a client that can read only from this node, and would miss records of the stream.
 func errIncomplete(st *cluster.Stream) error {
-	return &wire.Error{Code: wire.CodeUnsupported, About: wire.About{Stream: st.Name}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeUnsupported, Stream: st.Name, Message: fmt.Sprintf(
 		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client", st.Name)}
 }
 
@@ -249,7 +249,7 @@ func (s *session) roomForCursors(filter string, more int) error {
 	if more <= limit && (s.cursors+more-1)/s.clients() < limit {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), About: wire.About{Subject: filter}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Subject: filter, Message: fmt.Sprintf(
 		"filter %q meets %d partitions, and this connection reads %d already, limit %d: use narrower filters, or more connections",
 		filter, more, s.cursors, limit)}
 }

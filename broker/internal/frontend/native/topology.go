@@ -53,7 +53,7 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		return nil
 	}
 	if st == nil && (!m.Create || !srv.Config().Dev) {
-		return &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Subject: m.Name},
+		return &wire.Error{Code: wire.CodeUnknownStream, Subject: m.Name,
 			Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name)}
 	}
 	return s.later(corr, func(ctx context.Context) (err error) {

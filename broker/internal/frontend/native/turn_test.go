@@ -402,7 +402,7 @@ func TestUnfinishedFramesEndNobodyElse(t *testing.T) {
 	p := Connect(t, n)
 	const count = 5_000
 	go func() { _, _ = p.Conn.Write(requests(count)) }()
-	for answers := 0; answers < count; answers++ {
+	for answers := range count {
 		f, err := p.Read()
 		if err != nil {
 			t.Fatalf("after %d answers: %v", answers, err)

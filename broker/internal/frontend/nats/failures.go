@@ -87,7 +87,7 @@ func (c *conn) readsSlowly(kind, words string) {
 func (k *consumer) failed(kind, words string, detail wire.Detail) {
 	st := k.stream.log.Stream()
 	k.stream.server.failures.Add(diagnose.Failure{Words: words,
-		Cause: diagnose.Cause{Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name), About: wire.About{Detail: detail}}})
+		Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name), About: wire.About{Detail: detail}})
 }
 
 // giveUp announces that a record gets no more deliveries, and calls then. An advisory that a stream stores is its dead letter.

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -97,7 +96,7 @@ func (c *conn) refusesUnread(o *protocol.Operation) bool {
 	err := t.config.CheckSize(o.Awaited)
 	if err != nil {
 		c.meter.Charge(quota.Store, 1, 0) // refuse refunds it
-		(&publication{Message: client.Message{Subject: string(o.Subject)}, conn: c, target: t, reply: string(o.Reply), passed: true}).refuse(err)
+		(&publication{Subject: string(o.Subject), conn: c, target: t, reply: string(o.Reply), passed: true}).refuse(err)
 	}
 	return err != nil
 }

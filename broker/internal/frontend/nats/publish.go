@@ -129,7 +129,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	if c.unheard { // the client gets its own message, and the leader may be another node
 		c.awaitRoutes()
 	}
-	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
+	p := &publication{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2",
 		conn: c, target: t, reply: string(o.Reply), head: o.Head, charged: chargedBytes(o), hold: c.upload.Hold()}
 	p.kept = p.hold != nil
 	e, err := p.read(o)

@@ -8,7 +8,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/quota"
-	client "github.com/tidewire/tidewire/client/go"
 )
 
 // mostTraced is how many subscribers a trace lists.
@@ -55,7 +54,7 @@ func (c *conn) stepsOf(o *protocol.Operation) []protocol.TraceEvent {
 	m := message{subject: o.Subject}
 	if t := c.target(o.Subject); t != nil {
 		step := protocol.TraceEvent{Type: "js", Stream: t.config.Name, Stored: subject}
-		if _, err := (&publication{Message: client.Message{Subject: subject}, conn: c, target: t}).read(o); err != nil {
+		if _, err := (&publication{Subject: subject, conn: c, target: t}).read(o); err != nil {
 			step.Error = err.Error()
 		}
 		steps = append(steps, step)

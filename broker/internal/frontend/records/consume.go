@@ -101,7 +101,7 @@ func fetch(ctx context.Context, c *client.Client, r *logv1.ConsumeRequest, optio
 		id = cmp.Or(now.ID, id)
 	}
 	if r.StreamId != 0 && id != r.StreamId {
-		return nil, &wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Stream: r.Stream}, Message: fmt.Sprintf(
+		return nil, &wire.Error{Code: wire.CodeUnknownStream, Stream: r.Stream, Message: fmt.Sprintf(
 			"the stream %s with the id %d was deleted, and another stream has its name: read that one from its beginning, without stream_id", r.Stream, r.StreamId)}
 	}
 	if err != nil {

@@ -108,7 +108,7 @@ func (f *feed) add(r *logv1.ConsumeStreamResponse) {
 
 // deleted adds the notice that a stream was deleted.
 func (f *feed) deleted(stream string) {
-	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream, About: wire.About{Stream: stream},
+	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream, Stream: stream,
 		Message: "stream " + stream + " was deleted: its records after the last position are missing, if it had any"})})
 }
 

@@ -128,7 +128,7 @@ func (s *Service) CheckSize(ctx context.Context, subject string, limit wire.Reco
 	if size <= limit.Bytes() { // a node in dev mode creates the stream
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(limit.Bytes()), About: wire.About{Subject: subject}, Message: fmt.Sprintf(
+	return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(limit.Bytes()), Subject: subject, Message: fmt.Sprintf(
 		"the record has %d bytes, and no stream captures subject %q: create one whose max_record_bytes is high enough", size, subject)}
 }
 

@@ -30,7 +30,7 @@ func TestDeletionAtTheEndOfAPause(t *testing.T) {
 	if err := p.Await(1); err != nil {
 		t.Fatal(err)
 	}
-	p.streams.told(&client.Error{Code: wire.CodeUnknownStream, About: wire.About{Stream: "a"}}) // an earlier one
+	p.streams.told(&client.Error{Code: wire.CodeUnknownStream, Stream: "a"}) // an earlier one
 	n.state = &cluster.State{NextStream: 2, Streams: map[uint64]*cluster.Stream{1: {ID: 1, Name: "a", Created: 1}}}
 	if err := p.Take(1); err != nil || len(f.out) != 1 || f.out[0].Problem.Reason != "UNKNOWN_STREAM" {
 		t.Errorf("got %v, %v; want a notice of the deletion", f.out, err)

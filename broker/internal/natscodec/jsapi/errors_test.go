@@ -22,8 +22,8 @@ func TestOnlyPublishesThatCanSucceedGet503(t *testing.T) {
 	_, neverDue := wire.CheckDelay([]wire.Header{{Name: []byte(wire.DelayHeader), Value: []byte("5000")}}, time.Second)
 	for err, want := range map[error]int{
 		client.ErrDenied: 400, client.ErrTooLarge: 400, neverDue: 400, client.ErrDataLoss: 500, client.ErrLimit: 503,
-		&client.Error{Code: wire.CodeLimit, About: wire.About{Detail: wire.DetailNeverDue}}: 400,
-		&client.Error{Code: wire.CodeDataLoss, Retriable: true}:                             503,
+		&client.Error{Code: wire.CodeLimit, Detail: wire.DetailNeverDue}: 400,
+		&client.Error{Code: wire.CodeDataLoss, Retriable: true}:          503,
 	} {
 		if got := ErrorOf(err, 10077, nil); got.Code != want || got.Number != 10077 {
 			t.Errorf("%v: got status %d and error %d, want %d and 10077", err, got.Code, got.Number, want)

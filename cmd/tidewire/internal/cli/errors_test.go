@@ -30,7 +30,7 @@ func TestUnknownErrors(t *testing.T) {
 }
 
 func TestAdviceBeforeTheUpgrade(t *testing.T) {
-	err := &client.Error{Code: wire.CodeAuth, About: wire.About{Detail: wire.DetailNeedsUpgrade}}
+	err := &client.Error{Code: wire.CodeAuth, Detail: wire.DetailNeedsUpgrade}
 	if got := Advice(err); !strings.Contains(got, "cluster upgrade") {
 		t.Error(got)
 	}

@@ -27,7 +27,7 @@ func TestReadersSayWhileALeaderIsUnreachable(t *testing.T) {
 func TestReadersSayWhileTheirTokenIsRefused(t *testing.T) {
 	said, answers := new(clitest.Buffer), make(chan error)
 	stop := (&Connection{App: &App{Err: said}}).WatchLeaders(func() error { return <-answers })
-	expired := fmt.Errorf("%w: %w", client.ErrUnreachable, &client.Error{Code: wire.CodeAuth, Message: "expired", About: wire.About{Detail: wire.DetailTokenExpired}})
+	expired := fmt.Errorf("%w: %w", client.ErrUnreachable, &client.Error{Code: wire.CodeAuth, Message: "expired", Detail: wire.DetailTokenExpired})
 	for _, err := range []error{expired, expired, expired, nil} {
 		answers <- err
 	}

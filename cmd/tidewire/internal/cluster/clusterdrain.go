@@ -69,8 +69,8 @@ of an address is enough.`,
 			}
 			undrain := "tidewire cluster undrain " + args[0]
 			return r.run(c, &reshape{
-				Change: moves.Change{Verb: "draining", Moves: &adminv1.ListMovesRequest{From: id}, Again: "tidewire cluster drain " + args[0], Stop: undrain,
-					Done: func(_ *adminv1.Cluster, left *moves.WorkJSON) bool { return left.Leaderships == 0 }},
+				Verb: "draining", Moves: &adminv1.ListMovesRequest{From: id}, Again: "tidewire cluster drain " + args[0], Stop: undrain,
+				Done:   func(_ *adminv1.Cluster, left *moves.WorkJSON) bool { return left.Leaderships == 0 },
 				failed: fmt.Sprintf("node %d was not drained", id),
 				ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
 					got, err := s.DrainNode(ctx, &adminv1.DrainNodeRequest{Node: id, ValidateOnly: check})

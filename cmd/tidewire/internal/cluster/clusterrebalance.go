@@ -29,8 +29,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			idle := false // there is nothing to cancel
 			change := &reshape{
-				Change: moves.Change{Verb: "moving", Moves: &adminv1.ListMovesRequest{}, Again: "tidewire cluster rebalance", Stop: "tidewire cluster rebalance --cancel",
-					Done: func(now *adminv1.Cluster, left *moves.WorkJSON) bool { return !now.Rebalancing && left.Partitions == 0 }},
+				Verb: "moving", Moves: &adminv1.ListMovesRequest{}, Again: "tidewire cluster rebalance", Stop: "tidewire cluster rebalance --cancel",
+				Done:   func(now *adminv1.Cluster, left *moves.WorkJSON) bool { return !now.Rebalancing && left.Partitions == 0 },
 				failed: "the cluster was not rebalanced",
 				ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
 					got, err := s.Rebalance(ctx, &adminv1.RebalanceRequest{Stop: cancel, ValidateOnly: check})

@@ -91,8 +91,8 @@ func leave(id, with uint64) *reshape {
 	again := fmt.Sprintf("tidewire cluster remove %d", id)
 	var answer *adminv1.RemoveNodeResponse
 	change := &reshape{
-		Change: moves.Change{Verb: "moving", Moves: &adminv1.ListMovesRequest{From: id}, Again: again, Stop: again + " --cancel",
-			Done: func(now *adminv1.Cluster, _ *moves.WorkJSON) bool { return member(now, id) == nil }},
+		Verb: "moving", Moves: &adminv1.ListMovesRequest{From: id}, Again: again, Stop: again + " --cancel",
+		Done:   func(now *adminv1.Cluster, _ *moves.WorkJSON) bool { return member(now, id) == nil },
 		failed: fmt.Sprintf("node %d was not removed", id), node: id,
 		ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
 			got, err := s.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: id, Successor: with, ValidateOnly: check})

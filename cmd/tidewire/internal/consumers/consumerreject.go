@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -51,7 +50,7 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 				if partition > math.MaxUint32 {
 					return cli.Usage(c, fmt.Errorf("there is no partition %d", partition))
 				}
-				ask.Partition = proto.Uint32(uint32(partition))
+				ask.Partition = new(uint32(partition))
 			}
 			var out rejectJSON
 			reject := func() error {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -69,7 +68,7 @@ WHERE is one of these, as in sub --from:
 				if partition > math.MaxUint32 {
 					return cli.Usage(c, fmt.Errorf("there is no partition %d", partition))
 				}
-				ask.Partition = proto.Uint32(uint32(partition))
+				ask.Partition = new(uint32(partition))
 			}
 			if err := seekTo(ask, args[1]); err != nil {
 				return cli.Usage(c, err)

@@ -214,7 +214,7 @@ func natsOptions(p *cli.Proof, timeout time.Duration) []nats.Option {
 	if p == nil {
 		return nil
 	}
-	dialer := &lastDialer{Dialer: net.Dialer{Timeout: timeout}}
+	dialer := &lastDialer{Timeout: timeout}
 	config := p.TLS("", "")
 	config.NextProtos = nil
 	config.VerifyConnection = func(s tls.ConnectionState) error { return p.TLS(*dialer.address.Load(), "").VerifyConnection(s) }

@@ -39,7 +39,7 @@ func TestPagesHaveEachItemOnce(t *testing.T) {
 	for i := range uint64(1000) {
 		all = append(all, stream{1<<63 + i, strings.Repeat("n", int(i)), make([]int, 100)})
 	}
-	a := &answer{result: valueOf(all), selection: selection{paged: "result", omit: []string{"result[].Partitions"}}}
+	a := &answer{result: valueOf(all), paged: "result", omit: []string{"result[].Partitions"}}
 	for more := true; more; more = a.skip > 0 {
 		got, _ := render[[]stream](t, a)
 		if !slices.Equal(got.LeftOut, []cut{{"result", "items", len(got.Data.Result), 1000}}) {

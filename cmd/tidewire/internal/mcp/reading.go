@@ -47,7 +47,7 @@ func readingTools() []*tool {
 				if in.has("kind") && !in.has("name") {
 					return query{}, badArguments("kind needs a name")
 				}
-				return query{line: line{command: "why", operands: slices.Concat(in["kind"], in["name"])}, paged: "result.findings"}, nil
+				return query{command: "why", operands: slices.Concat(in["kind"], in["name"]), paged: "result.findings"}, nil
 			}),
 		},
 		{
@@ -66,7 +66,7 @@ func readingTools() []*tool {
 			},
 			run: read(func(in arguments) (query, error) {
 				flags := append(in.flags("since", "until", "stream", "consumer", "node", "kind", "changes"), flag("limit", mostEvents))
-				return query{line: line{command: "events", flags: flags}, paged: "result.events", backwards: true}, nil
+				return query{command: "events", flags: flags, paged: "result.events", backwards: true}, nil
 			}),
 		},
 		{
@@ -79,7 +79,7 @@ func readingTools() []*tool {
 				skipParam("nodes"),
 			},
 			run: read(func(in arguments) (query, error) {
-				return query{line: line{command: "forecast", flags: in.flags("if")}, paged: "result",
+				return query{command: "forecast", flags: in.flags("if"), paged: "result",
 					omit: []string{"result[].stored.mean", "result[].stored.low", "result[].stored.high"}}, nil
 			}),
 		},
@@ -92,9 +92,9 @@ func readingTools() []*tool {
 			},
 			run: read(func(in arguments) (query, error) {
 				if in.has("autopilot") {
-					return query{line: line{command: "autopilot"}, paged: "result.actions"}, nil
+					return query{command: "autopilot", paged: "result.actions"}, nil
 				}
-				return query{line: line{command: "cluster status"}, paged: "result.nodes", omit: []string{"result.problems"}}, nil // findings repeats them
+				return query{command: "cluster status", paged: "result.nodes", omit: []string{"result.problems"}}, nil // findings repeats them
 			}),
 		},
 		{
@@ -108,11 +108,11 @@ func readingTools() []*tool {
 			run: read(func(in arguments) (query, error) {
 				switch {
 				case !in.has("name"):
-					return query{line: line{command: "stream ls", flags: in.flags("deleted")}, paged: "result", omit: []string{"result[].partitions"}}, nil
+					return query{command: "stream ls", flags: in.flags("deleted"), paged: "result", omit: []string{"result[].partitions"}}, nil
 				case in.has("deleted"):
 					return query{}, badArguments("name and deleted exclude each other")
 				}
-				return query{line: line{command: "stream show", operands: in["name"]}, paged: "result.partitions"}, nil
+				return query{command: "stream show", operands: in["name"], paged: "result.partitions"}, nil
 			}),
 		},
 		{
@@ -122,9 +122,9 @@ func readingTools() []*tool {
 			params: []param{{name: "name", doc: "Show this consumer."}, skipParam("consumers or partitions")},
 			run: read(func(in arguments) (query, error) {
 				if in.has("name") {
-					return query{line: line{command: "consumer show", operands: in["name"]}, paged: "result.partitions"}, nil
+					return query{command: "consumer show", operands: in["name"], paged: "result.partitions"}, nil
 				}
-				return query{line: line{command: "consumer ls"}, paged: "result"}, nil
+				return query{command: "consumer ls", paged: "result"}, nil
 			}),
 		},
 		{
@@ -154,11 +154,11 @@ func readingTools() []*tool {
 				flags := in.flags("stream", "user", "sort")
 				switch {
 				case !in.has("id"):
-					return query{line: line{command: "client ls", flags: flags}, paged: "result.clients"}, nil
+					return query{command: "client ls", flags: flags, paged: "result.clients"}, nil
 				case len(flags) > 0:
 					return query{}, badArguments("id excludes stream, user and sort")
 				}
-				return query{line: line{command: "client show", operands: in["id"]}}, nil
+				return query{command: "client show", operands: in["id"]}, nil
 			}),
 		},
 		{
@@ -166,7 +166,7 @@ func readingTools() []*tool {
 			doc:    "List the quotas, how much of each is in use, and which have throttled or refused a client in the last minute. Runs `tidewire quota ls`.",
 			params: []param{{name: "who", doc: "Only the quotas that apply to this client or role."}, skipParam("quotas")},
 			run: read(func(in arguments) (query, error) {
-				return query{line: line{command: "quota ls", operands: in["who"]}, paged: "result"}, nil
+				return query{command: "quota ls", operands: in["who"], paged: "result"}, nil
 			}),
 		},
 	}

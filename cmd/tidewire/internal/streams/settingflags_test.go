@@ -8,7 +8,7 @@ import (
 )
 
 func TestLimitAge(t *testing.T) {
-	a := settingFlag{Setting: streamsettings.Setting{Unit: streamsettings.Duration}}
+	a := settingFlag{Unit: streamsettings.Duration}
 	for s, want := range map[string]time.Duration{"none": 0, "0": 0, "7d": 7 * 24 * time.Hour} {
 		if err := a.Set(s); err != nil || time.Duration(a.value) != want {
 			t.Errorf("%q: %v, %v", s, a.value, err)

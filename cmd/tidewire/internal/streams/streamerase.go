@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -73,7 +72,7 @@ func (e *erasure) request(a *cli.App, c *cobra.Command, stream string) (r *admin
 		if e.partition > math.MaxUint32 {
 			return nil, "", fmt.Errorf("there is no partition %d", e.partition)
 		}
-		r.Partition = proto.Uint32(uint32(e.partition))
+		r.Partition = new(uint32(e.partition))
 		which = append(which, fmt.Sprintf("partition %d", e.partition))
 	}
 	if e.before != "" {

@@ -78,7 +78,7 @@ func (w *world) save() *Update {
 // restart forgets what is not saved.
 func (w *world) restart() {
 	c := w.state.Consumer("c")
-	k := &external.Kept{Stored: external.Stored{From: c.Floor, To: c.End()}, Note: c.Note, Mark: c.Mark, Failures: c.Failures()}
+	k := &external.Kept{From: c.Floor, To: c.End(), Note: c.Note, Mark: c.Mark, Failures: c.Failures()}
 	for _, r := range c.Left(c.Floor, k.To) {
 		for offset := r.Start; offset < r.End; offset++ {
 			k.Open = append(k.Open, offset)
