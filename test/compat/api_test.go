@@ -1,8 +1,9 @@
 package compat
 
 import (
-	"bufio"
+	"archive/zip"
 	"compress/gzip"
+	"errors"
 	"go/token"
 	"go/types"
 	"io"
@@ -37,13 +38,7 @@ func TestGoAPI(t *testing.T) {
 	current := publicOf(slices.Collect(maps.Values(loaded)))
 	var newest *apidiff.Module
 	for _, release := range releases {
-		api := bufio.NewReader(unzip(t, release+".api.gz"))
-		_, _ = api.ReadString('\n') // the path of the module; ReadBundle meets the same error
-		all, err := gcexportdata.ReadBundle(api, token.NewFileSet(), make(map[string]*types.Package))
-		if err != nil {
-			t.Fatal(err)
-		}
-		newest = publicOf(all)
+		newest = publicOf(loadRelease(t, release))
 		for _, why := range breaks(newest, current, loaded) {
 			t.Errorf("this breaks programs written against %s: %s", release, why)
 		}
@@ -74,6 +69,33 @@ func breaks(old, current *apidiff.Module, loaded packagesByPath) (all []string) 
 	}
 	_, errs := loaded.check("program", programFor(old.Packages))
 	return append(all, errs...)
+}
+
+// loadRelease returns the packages of a release. apidiff has written the export data of each into an archive.
+func loadRelease(t *testing.T, release string) (all []*types.Package) {
+	t.Helper()
+	archive, err := zip.OpenReader(filepath.Join("testdata", release+".api.zip"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer archive.Close()
+	positions, imports := token.NewFileSet(), make(map[string]*types.Package)
+	for _, entry := range archive.File {
+		path, isPackage := strings.CutSuffix(entry.Name, ".x")
+		if !isPackage {
+			continue
+		}
+		data, err := entry.Open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := gcexportdata.Read(data, positions, imports, path)
+		if err := errors.Join(err, data.Close()); err != nil {
+			t.Fatalf("%s of %s: %v", path, release, err)
+		}
+		all = append(all, p)
+	}
+	return all
 }
 
 // loadCurrent returns the importable packages of the module, and those that they import.
