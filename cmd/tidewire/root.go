@@ -146,7 +146,21 @@ func rootCommand(a *cli.App) *cobra.Command {
 	a.RefuseUnknown(root)
 	cli.RefuseRepeats(root)
 	typeFlags(root)
+	shortenUsage(root)
 	return root
+}
+
+// shortenUsage keeps pflag from printing [=true|false] after each flag that takes no value.
+func shortenUsage(root *cobra.Command) {
+	usage := root.UsageFunc()
+	root.SetUsageFunc(func(c *cobra.Command) error {
+		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if f.Value.Type() == "bool" {
+				f.Value = struct{ pflag.Value }{f.Value} // hides the method IsBoolFlag
+			}
+		})
+		return usage(c)
+	})
 }
 
 // typeFlags makes the flags of c and of its subcommands follow the same rules for values as settings.
