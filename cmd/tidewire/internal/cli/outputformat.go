@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -80,17 +81,22 @@ func writeYAML(w io.Writer, v any) error {
 		return err
 	}
 	var n yaml.Node
-	if err := yaml.Unmarshal(prose.PrintableLines(b), &n); err != nil { // JSON is YAML, in its flow style
+	flow := nonCharacters.Replace(string(prose.PrintableLines(b))) // JSON is YAML, in its flow style
+	if err := yaml.Unmarshal([]byte(flow), &n); err != nil {
 		return err
 	}
 	unflow(&n)
-	enc := yaml.NewEncoder(w)
-	enc.SetIndent(2)
-	if err := enc.Encode(&n); err != nil {
-		return err
+	if b, err = yaml.Dump(&n, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1)); err == nil {
+		_, err = w.Write(b)
 	}
-	return enc.Close()
+	return err
 }
+
+// nonCharacters escapes what JSON may contain as it is, but YAML may not.
+var nonCharacters = strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`)
+
+// oldTypes matches what is text in YAML 1.2, but has another type for readers of YAML 1.1, such as PyYAML.
+var oldTypes = regexp.MustCompile(`^((?i:y|n|yes|no|on|off)|=|<<|[-+]?\d[\d_]*(:[0-5]?\d)+(\.[\d_]*)?)$`)
 
 // unflow lets the encoder choose the style again. Empty lists and objects have none but the flow style.
 func unflow(n *yaml.Node) {
@@ -99,6 +105,9 @@ func unflow(n *yaml.Node) {
 	}
 	if value := []byte(n.Value); !bytes.Equal(prose.PrintableLines(value), value) {
 		n.Style = yaml.DoubleQuotedStyle // only in this style do the escapes of SafeOutput keep the value
+	}
+	if oldTypes.MatchString(n.Value) {
+		n.Style = yaml.DoubleQuotedStyle
 	}
 	for _, c := range n.Content {
 		unflow(c)

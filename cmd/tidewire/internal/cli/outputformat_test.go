@@ -1,0 +1,20 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+)
+
+// Text stays text, also for readers of YAML 1.1, and on one line.
+func TestYAMLKeepsText(t *testing.T) {
+	long := strings.Repeat("word ", 40) + "end"
+	for text, want := range map[string]string{
+		"yes": `"yes"`, "Off": `"Off"`, "1:30": `"1:30"`, "=": `"="`, "1e3": `"1e3"`, "a\uffffb": `"a\uFFFFb"`,
+		"note": "note", "127.0.0.1:4222": "127.0.0.1:4222", long: long,
+	} {
+		var got strings.Builder
+		if err := writeYAML(&got, map[string]string{"value": text}); err != nil || got.String() != "value: "+want+"\n" {
+			t.Errorf("%q gives %q, %v; want %s", text, got.String(), err, want)
+		}
+	}
+}
