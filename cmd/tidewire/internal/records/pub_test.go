@@ -3,6 +3,7 @@ package records
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,4 +41,15 @@ func TestLinesOutwaitRateLimit(t *testing.T) {
 			t.Errorf("%v after %s, want no ack after %s", err, took, want)
 		}
 	})
+}
+
+func TestProgressCountsAcks(t *testing.T) {
+	lines := newTracker()
+	lines.throttled = func() error { return client.ErrOverloaded }
+	first := lines.handOver(1, 9, 9, nil)
+	lines.handOver(2, 99, 99, nil)
+	first(client.Ack{}, nil)
+	if done, text := lines.progress(); done != 10 || !strings.HasSuffix(text, ", throttled") {
+		t.Errorf("%d bytes, %q; want the 10 bytes of the first line, and the reason for the wait", done, text)
+	}
 }

@@ -29,7 +29,7 @@ type tracker struct {
 	handed, acked  uint64 // records
 	duplicates     uint64 // of those acked: stored before
 	bytes          uint64 // of acknowledged values
-	read           int64  // bytes of lines handed over
+	read           int64  // bytes of acknowledged lines
 	quorum, voters int
 	err            error
 	last           time.Time
@@ -45,7 +45,8 @@ type tracker struct {
 type inFlight struct {
 	began time.Time
 	line  int // of the input, from 1
-	bytes int
+	bytes int // of the value
+	read  int // bytes of the line, with its end
 	done  func(client.Ack, error)
 }
 
@@ -59,7 +60,6 @@ func newTracker() *tracker {
 func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFunc) func(client.Ack, error) {
 	t.mu.Lock()
 	t.handed++
-	t.read += int64(length) + 1
 	if more := link.AllowRecord(value, t.timeout) - t.timeout; more > 0 && time.Until(t.patientUntil) < more {
 		t.patientUntil = time.Now().Add(more)
 	}
@@ -74,7 +74,7 @@ func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFu
 		f = new(inFlight)
 		f.done = func(ack client.Ack, err error) { t.done(f, ack, err, cancel) }
 	}
-	f.began, f.line, f.bytes = time.Now(), line, value
+	f.began, f.line, f.bytes, f.read = time.Now(), line, value, length+1
 	return f.done
 }
 
@@ -165,6 +165,7 @@ func (t *tracker) done(f *inFlight, ack client.Ack, err error, cancel context.Ca
 		t.duplicates++
 	}
 	t.bytes += uint64(f.bytes)
+	t.read += int64(f.read)
 	t.last = now
 	if t.voters == 0 || ack.Quorum < t.quorum {
 		t.quorum, t.voters = ack.Quorum, ack.Voters
@@ -181,7 +182,11 @@ func (t *tracker) failure() error {
 func (t *tracker) progress() (done int64, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.read, fmt.Sprintf("%s acknowledged, %s", prose.Plural(t.acked, "record"), prose.Rate(float64(t.acked)/time.Since(t.began).Seconds()))
+	text = fmt.Sprintf("%s acknowledged, %s", prose.Plural(t.acked, "record"), prose.Rate(float64(t.acked)/time.Since(t.began).Seconds()))
+	if t.throttled != nil && t.throttled() != nil {
+		text += ", throttled"
+	}
+	return t.read, text
 }
 
 // watch ends everything when something is in flight and no ack has come for so long. The function it
