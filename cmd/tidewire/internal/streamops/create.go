@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -33,9 +34,9 @@ type Settings struct {
 // error. what is "stream" or "KV bucket".
 func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
 	var made *adminv1.Stream
-	if len(more.Paths) > 0 {
+	if len(more.Paths) > 0 && cfg.Partitions <= wire.MaxPartitions { // create refuses more
 		if made, err = createWhole(ctx, cn, cl, cfg, more, what); err != nil {
-			return j, st, false, err
+			return j, st, false, adviseReplicas(err, cfg)
 		}
 	}
 	if made != nil {
@@ -69,7 +70,8 @@ func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg
 	want := proto.CloneOf(more.Values)
 	want.Name, want.Subjects, want.KeepLatest = cfg.Name, cfg.Subjects, uint32(cfg.KeepLatest)
 	want.Partitions, want.Replicas = uint32(cfg.Partitions), uint32(cfg.Replicas)
-	want.Retention = &adminv1.Retention{MaxAge: durationpb.New(cfg.MaxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
+	maxAge := (cfg.MaxAge + time.Millisecond - 1).Truncate(time.Millisecond) // as the native protocol rounds it
+	want.Retention = &adminv1.Retention{MaxAge: durationpb.New(maxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
 	err = cn.Admin(ctx, what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
 		if err == nil {
@@ -116,12 +118,19 @@ func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 		if _, refused := errors.AsType[*client.Error](err); errors.Is(err, client.ErrUnknownOutcome) || !refused && ctx.Err() != nil {
 			p.What = what + " " + cfg.Name + " may or may not have been created"
 		}
-		if errors.Is(err, client.ErrUnsupported) && cfg.Replicas > 1 {
-			p.Todo = "give fewer --replicas, or add nodes to the cluster; `tidewire cluster status` shows the nodes"
-		}
-		err = p
+		err = adviseReplicas(p, cfg)
 	}
 	return j, st, existed, err
+}
+
+// adviseReplicas adds what to do if a creation has failed because the cluster has too few nodes.
+func adviseReplicas(err error, cfg *client.StreamConfig) error {
+	p, ok := errors.AsType[*problem.Error](err)
+	unsupported := ok && (errors.Is(p, client.ErrUnsupported) || p.ID == explain.Wire(uint16(wire.CodeUnsupported)))
+	if unsupported && cfg.Replicas > 1 {
+		p.Todo = "give fewer --replicas, or add nodes to the cluster; `tidewire cluster status` shows the nodes"
+	}
+	return err
 }
 
 // differences lists how the existing stream st differs from cfg. latest is how many of the newest records of each key it keeps.
