@@ -154,7 +154,8 @@ func jsonError(err error) error {
 			hint := map[string]string{"array": "; `jq -c '.[]'` puts each element on a line"}[e.Value]
 			return fmt.Errorf("it is JSON of type %s, not an object%s", e.Value, hint)
 		}
-		return fmt.Errorf("its %s has type %s", e.Field, e.Value)
+		name := strings.TrimLeft(e.Field, "0123456789.") // without the index in a list
+		return fmt.Errorf("its %s has type %s", cmp.Or(name, "element"), e.Value)
 	}
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok { // package json has no type for this error
 		return fmt.Errorf("%w %.100s", errUnknownField, name)

@@ -49,6 +49,8 @@ func TestRefusals(t *testing.T) {
 		`{"value":1,"time":1767366245}`:            "is not like",
 		`{"value":1,"headers":[{"key":"a"}]}`:      `unknown field "key"`,
 		"{\"value\":1}\r{\"value\":2}":             "only LF ends a line",
+		`{"value":1,"headers":[{"name":1}]}`:       "its name has type number",
+		`{"value":1,"headers":[1]}`:                "its element has type number",
 		"{\x00":                                    "UTF-16",
 	} {
 		if _, err := parse(line); err == nil || !strings.Contains(err.Error(), want) {
