@@ -166,6 +166,26 @@ func TestConsumerCommits(t *testing.T) {
 	want(t, records, ErrSubscriptionClosed.Error())
 }
 
+// GOAWAY crosses the CONSUME of a member that joins again. The member waits for the refusal, and so keeps its place.
+func TestRejoinCrossesGoaway(t *testing.T) {
+	n, c, p, corr := consumer(t, ManualCommit())
+	p.send(recordsFrame(corr, 0, 0, 1, newBatch("a")))
+	records, goOn := follow(t, c)
+	want(t, records, "0/0=a")
+	goOn <- false
+	want(t, records, "")
+	p.fail(corr, wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, Leader: "a:1"})
+	corr = p.await(wire.OpConsume).Corr
+	p.send(append((&wire.Goaway{Code: wire.CodeShutdown, Drain: time.Minute}).AppendTo(nil, 0), wire.Ping{}.AppendTo(nil, wire.OpPing, 9)...))
+	p.await(wire.OpPong) // the connection is still open
+	p.fail(corr, wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, Leader: "a:1"})
+	<-p.gone
+	p = n.accept("a:1")
+	corr, _ = p.consume()
+	p.grant(corr, 0)
+	p.commits(corr, "0/0+1", func() error { return c.CommitAll(t.Context()) })
+}
+
 // A program that hangs leaves, without committing the record that it works on.
 func TestRecordTimeout(t *testing.T) {
 	_, c, p, corr := consumer(t, RecordTimeout(time.Millisecond))

@@ -68,6 +68,7 @@ func (p *memberPart) openOn(cn *conn) error {
 		}
 	} else if s.corr, err = cn.openLocked(s); err == nil {
 		cn.credit += own.granted
+		cn.calls++ // without the answer, the member would not know whether it still has its place
 		if cn.session == 0 || m.ask.Session < cn.session {
 			cn.session = m.ask.Session
 		}
@@ -82,6 +83,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	q := p.consumeLocked(cn.welcome.Features, uint64(own.granted))
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
+	defer s.owes(-1)
 	cn.out.writeNow()
 	select {
 	case err := <-s.result:
