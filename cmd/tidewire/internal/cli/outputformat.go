@@ -95,19 +95,21 @@ func writeYAML(w io.Writer, v any) error {
 // nonCharacters escapes what JSON may contain as it is, but YAML may not.
 var nonCharacters = strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`)
 
-// oldTypes matches what is text in YAML 1.2, but has another type for readers of YAML 1.1, such as PyYAML.
-var oldTypes = regexp.MustCompile(`^((?i:y|n|yes|no|on|off)|=|<<|[-+]?\d[\d_]*(:[0-5]?\d)+(\.[\d_]*)?)$`)
+// oldTypes matches what readers of YAML 1.1, such as PyYAML, take for another type than text.
+var oldTypes = regexp.MustCompile(`^(` + strings.Join([]string{
+	`(?i:y|n|yes|no|on|off)|=|<<`,
+	`[-+]?0(b[01_]+|x[[:xdigit:]_]+)`,
+	`[-+]?\.?\d[\d_]*(:[0-5]?\d)*(\.[\d_]*)?([eE][-+]?\d+)?`,
+	`\d{4}-\d\d?-\d\d?([Tt \t].*)?`,
+}, "|") + `)$`)
 
 // unflow lets the encoder choose the style again. Empty lists and objects have none but the flow style.
 func unflow(n *yaml.Node) {
-	if n.Kind == yaml.ScalarNode || len(n.Content) > 0 {
+	value := []byte(n.Value)
+	escaped := !bytes.Equal(prose.PrintableLines(value), value) // only in double quotes do the escapes of SafeOutput keep the value
+	mayNeedQuotes := escaped || oldTypes.Match(value)
+	if n.Kind == yaml.ScalarNode && !mayNeedQuotes || len(n.Content) > 0 {
 		n.Style = 0
-	}
-	if value := []byte(n.Value); !bytes.Equal(prose.PrintableLines(value), value) {
-		n.Style = yaml.DoubleQuotedStyle // only in this style do the escapes of SafeOutput keep the value
-	}
-	if oldTypes.MatchString(n.Value) {
-		n.Style = yaml.DoubleQuotedStyle
 	}
 	for _, c := range n.Content {
 		unflow(c)

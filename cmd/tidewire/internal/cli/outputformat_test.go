@@ -10,6 +10,7 @@ func TestYAMLKeepsText(t *testing.T) {
 	long := strings.Repeat("word ", 40) + "end"
 	for text, want := range map[string]string{
 		"yes": `"yes"`, "Off": `"Off"`, "1:30": `"1:30"`, "=": `"="`, "1e3": `"1e3"`, "a\uffffb": `"a\uFFFFb"`,
+		"2027-01-08T10:00:00": `"2027-01-08T10:00:00"`, "2027-13-45": `"2027-13-45"`, "0x_": `"0x_"`, "1.0e+999": `"1.0e+999"`,
 		"note": "note", "127.0.0.1:4222": "127.0.0.1:4222", long: long,
 	} {
 		var got strings.Builder
