@@ -152,7 +152,8 @@ func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, er
 		}
 	}
 	if cfg.Partitions < 0 || cfg.Partitions > 1<<31-1 || cfg.Replicas < 0 || cfg.Replicas > 255 || cfg.MaxAge < 0 {
-		return Stream{}, &Error{Code: wire.CodeLimit, Message: "partitions, replicas and max age must be 0 or more, and replicas at most 255"}
+		return Stream{}, &Error{Code: wire.CodeLimit, Message: fmt.Sprintf(
+			"partitions must be 0 to %d, replicas 0 to 255, and max age 0 or more", wire.MaxPartitions)}
 	}
 	if cfg.KeepLatest < 0 || cfg.KeepLatest > wire.MaxKeepLatest {
 		return Stream{}, &Error{Code: wire.CodeLimit, Message: fmt.Sprintf("KeepLatest is %d, not 0 to %d", cfg.KeepLatest, wire.MaxKeepLatest)}

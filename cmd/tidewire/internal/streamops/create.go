@@ -33,6 +33,9 @@ type Settings struct {
 // Create creates a stream, and gives it the further settings. If it existed and has the same configuration, that is no
 // error. what is "stream" or "KV bucket".
 func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
+	if whole := cfg.MaxAge.Truncate(time.Millisecond); whole != cfg.MaxAge { // nodes store whole milliseconds
+		cfg.MaxAge = max(whole, whole+time.Millisecond) // the sum may overflow
+	}
 	var made *adminv1.Stream
 	if len(more.Paths) > 0 && cfg.Partitions <= wire.MaxPartitions { // create refuses more
 		if made, err = createWhole(ctx, cn, cl, cfg, more, what); err != nil {
@@ -70,8 +73,7 @@ func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg
 	want := proto.CloneOf(more.Values)
 	want.Name, want.Subjects, want.KeepLatest = cfg.Name, cfg.Subjects, uint32(cfg.KeepLatest)
 	want.Partitions, want.Replicas = uint32(cfg.Partitions), uint32(cfg.Replicas)
-	maxAge := (cfg.MaxAge + time.Millisecond - 1).Truncate(time.Millisecond) // as the native protocol rounds it
-	want.Retention = &adminv1.Retention{MaxAge: durationpb.New(maxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
+	want.Retention = &adminv1.Retention{MaxAge: durationpb.New(cfg.MaxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
 	err = cn.Admin(ctx, what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
 		if err == nil {
