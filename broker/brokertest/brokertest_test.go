@@ -155,6 +155,7 @@ func TestKillSaysNothing(t *testing.T) {
 	lines := bufio.NewReader(nats)
 	for must(lines.ReadString('\n'))(t) != "PONG\r\n" {
 	}
+	must(lines.ReadString('\n'))(t) // the INFO after the first PONG
 
 	conn := must(grpc.NewClient(b.Address(), grpc.WithTransportCredentials(insecure.NewCredentials())))(t)
 	defer conn.Close()

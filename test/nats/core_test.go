@@ -194,6 +194,17 @@ func TestCoreDialogue(t *testing.T) {
 	quiet.expect("PONG") // and not its own message, as it asked for no echo
 }
 
+// With TLS, nats.go 1.56 waits for this INFO until its timeout for connecting ends.
+func TestCoreInfoFollowsFirstPong(t *testing.T) {
+	raw := talk(t)
+	raw.say("CONNECT {\"verbose\":false,\"protocol\":1}\r\nPING\r\nPING\r\n")
+	raw.expect("PONG")
+	if line, err := raw.in.ReadString('\n'); !strings.HasPrefix(line, "INFO {") {
+		t.Fatalf("got %q, %v; want INFO", line, err)
+	}
+	raw.expect("PONG")
+}
+
 // A connection that breaks is made again by the client, with its subscriptions.
 func TestCoreReconnect(t *testing.T) {
 	back, cable := make(chan bool, 1), new(plug)

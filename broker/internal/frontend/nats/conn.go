@@ -227,8 +227,7 @@ func (c *conn) do(o *protocol.Operation) error {
 		c.awaitRoutes()
 		c.awaitStored(c.server.node.Limits().Settle)
 		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
-			c.say("PONG\r\n")
-			c.news.wanted.Store(c.options.Protocol > 0)
+			c.pong()
 		}
 		return nil
 	case protocol.VerbPong:

@@ -112,6 +112,9 @@ func TestNATSNodesAreAnnounced(t *testing.T) {
 	first := StartNode(t, t.TempDir(), ServeNATS, InCluster(nil), func(c *env.Config) { c.NATSAdvertise = "one.test:4222" })
 	c := ConnectNATS(t, first, `,"protocol":1`, nil)
 	c.Expect("PONG")
+	if g := nextGreeting(c); !slices.Equal(g.Addresses, []string{"one.test:4222"}) {
+		t.Errorf("after the first PONG, the client is told %+v", g)
+	}
 	hidden := StartNode(t, t.TempDir(), ServeNATS, InCluster(first), func(c *env.Config) { c.NATSAdvertise = env.NotAdvertised })
 	third := StartNode(t, t.TempDir(), ServeNATS, InCluster(first))
 	if g := nextGreeting(c); g.Cluster == "" || g.Leaving || !slices.Equal(g.Addresses, []string{third.NATS.Addr().String(), "one.test:4222"}) {
