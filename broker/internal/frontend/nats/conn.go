@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/memory"
@@ -53,7 +54,7 @@ type conn struct {
 
 	publishing
 	metering
-	news news
+	news discovery.News
 
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/url"
 	"strconv"
-	"sync/atomic"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
@@ -14,25 +13,15 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
 )
 
-// news is what a client knows of the cluster.
-type news struct {
-	side    discovery.Side
-	ponged  bool        // only the reading goroutine uses it
-	wanted  atomic.Bool // the client has finished connecting, and understands a later INFO
-	told    []string    // the addresses of its last INFO; once wanted is set, only watch uses it
-	payload int         // the same for max_payload
-}
-
 // pong answers a PING. As from a NATS server, an INFO follows the first PONG. With TLS, nats.go 1.56 waits for it,
 // because it does not trust the INFO before the handshake.
 func (c *conn) pong() {
-	first := !c.news.ponged
-	if c.news.ponged = true; !first || c.options.Protocol == 0 {
+	if !c.news.FirstPong() || c.options.Protocol == 0 {
 		c.say("PONG\r\n")
 		return
 	}
-	c.say("PONG\r\n" + c.info(c.server.node.Secure(), c.news.told, false))
-	c.news.wanted.Store(true)
+	c.say("PONG\r\n" + c.info(c.server.node.Secure(), c.news.Addresses, false))
+	c.news.Wanted.Store(true)
 }
 
 // addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.

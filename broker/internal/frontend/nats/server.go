@@ -95,9 +95,9 @@ type Secured func() (net.Conn, auth.Identity, error)
 func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c := newConn(s, socket, id)
 	s.failures.WatchLink(socket, id)
-	c.news.side = s.self.SideOf(socket)
-	c.news.told, c.news.payload = s.addresses(false)[c.news.side], s.maxPayload()
-	info := c.info(secure != nil, c.news.told, false)
+	c.news.Side = s.self.SideOf(socket)
+	c.news.Addresses, c.news.Payload = s.addresses(false)[c.news.Side], s.maxPayload()
+	info := c.info(secure != nil, c.news.Addresses, false)
 	if secure != nil {
 		if _, err := io.WriteString(socket, info); err != nil {
 			_ = socket.Close()
@@ -271,9 +271,8 @@ func (s *Server) watch() {
 		case now := <-tick.C:
 			limits, lists, payload := s.node.Limits(), s.addresses(false), s.maxPayload()
 			for _, c := range s.all() {
-				if addresses := lists[c.news.side]; c.news.wanted.Load() && (!slices.Equal(c.news.told, addresses) || c.news.payload != payload) {
-					c.news.told, c.news.payload = addresses, payload
-					c.say(c.info(s.node.Secure(), addresses, false))
+				if c.news.Update(lists, payload) {
+					c.say(c.info(s.node.Secure(), c.news.Addresses, false))
 				}
 				c.batches.Forget(now.Add(-batches.Patience))
 				c.look(now, &limits)
@@ -298,8 +297,8 @@ func (s *Server) Close(ctx context.Context) {
 	s.mu.Unlock()
 	others := s.addresses(true)
 	for _, c := range s.all() {
-		if c.news.wanted.Swap(false) {
-			c.say(c.info(s.node.Secure(), others[c.news.side], true))
+		if c.news.Wanted.Swap(false) {
+			c.say(c.info(s.node.Secure(), others[c.news.Side], true))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}
