@@ -95,19 +95,22 @@ func writeYAML(w io.Writer, v any) error {
 // nonCharacters escapes what JSON may contain as it is, but YAML may not.
 var nonCharacters = strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`)
 
-// oldTypes matches what readers of YAML 1.1, such as PyYAML, take for another type than text.
-var oldTypes = regexp.MustCompile(`^(` + strings.Join([]string{
+// otherTypes matches what some readers take for another type than text, above all those of YAML 1.1, such as PyYAML.
+var otherTypes = regexp.MustCompile(`^(` + strings.Join([]string{
 	`(?i:y|n|yes|no|on|off)|=|<<`,
-	`[-+]?0(b[01_]+|x[[:xdigit:]_]+)`,
+	`[-+]?0(b[01_]+|o[0-7_]+|x[[:xdigit:]_]+)`,
 	`[-+]?\.?\d[\d_]*(:[0-5]?\d)*(\.[\d_]*)?([eE][-+]?\d+)?`,
 	`\d{4}-\d\d?-\d\d?([Tt \t].*)?`,
 }, "|") + `)$`)
+
+// oddLines matches lines on which readers disagree: the line breaks that only YAML 1.1 knows, and a line of blanks.
+var oddLines = regexp.MustCompile(`(?m)[\x{2028}\x{2029}]|^[ \t]+$`)
 
 // unflow lets the encoder choose the style again. Empty lists and objects have none but the flow style.
 func unflow(n *yaml.Node) {
 	value := []byte(n.Value)
 	escaped := !bytes.Equal(prose.PrintableLines(value), value) // only in double quotes do the escapes of SafeOutput keep the value
-	mayNeedQuotes := escaped || oldTypes.Match(value)
+	mayNeedQuotes := escaped || otherTypes.Match(value) || oddLines.Match(value)
 	if n.Kind == yaml.ScalarNode && !mayNeedQuotes || len(n.Content) > 0 {
 		n.Style = 0
 	}
