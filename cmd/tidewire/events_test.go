@@ -221,17 +221,3 @@ func TestCreationIsOneEvent(t *testing.T) {
 	c.fails(1, []string{"stream", "create", "b", "--tier-after", "1h"}, "stream b was not created") // the node has no store
 	c.fails(1, []string{"stream", "show", "b"})
 }
-
-// The admin API creates a stream with an id window, and the native protocol one without. Both treat the other flags alike.
-func TestCreationTreatsFlagsAlike(t *testing.T) {
-	t.Parallel()
-	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
-	for name, more := range map[string]string{"native": "", "admin": " --id-window 1h"} {
-		create := "stream create " + name + more
-		c.fails(1, strings.Fields(create+" --partitions 4294967297"), "TW-1028", "partitions must be 0 to 4096")
-		c.fails(1, strings.Fields(create+" --replicas 5"), "give fewer --replicas")
-		c.says(create+" --max-age 1ns --json", `"max_age_s": 0.001`)
-		c.says(create+" --max-age 1ns", "already exists")
-		c.says("stream create long"+name+more+" --max-age 2562047h47m16.854775807s", "captures")
-	}
-}

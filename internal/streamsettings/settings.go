@@ -9,12 +9,15 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -39,9 +42,9 @@ var All = []Setting{
 	{Key: "keep_latest", Most: wire.MaxKeepLatest, Native: true,
 		Help:     "compaction: keep only the newest `N` records of each key, at most 64 (default all)",
 		EditHelp: "compaction: keep only the newest `N` records of each key; it cannot be turned off"},
-	{Key: "id_window", Unit: Duration, Least: uint64(wire.MinIDWindow), Most: uint64(wire.MaxIDWindow),
+	{Key: "id_window", Unit: Duration, Least: uint64(wire.MinIDWindow), Most: uint64(wire.MaxIDWindow), Unset: uint64(wire.MinIDWindow), Fine: true,
 		Help: "how long each partition remembers the last 262,144 ids of records: 1h, 7d; none: 2m"},
-	{Key: "max_record_bytes", Unit: Bytes, Most: wire.MaxRecord,
+	{Key: "max_record_bytes", Unit: Bytes, Most: wire.MaxRecord, Unset: wire.MaxBatch,
 		Help:     "the largest record that clients may publish, at most 16MiB (default 1MiB)",
 		EditHelp: "the largest record that clients may publish, at most 16MiB; 0: 1MiB"},
 	{Key: "max_publish_rate", Unit: Bytes, Least: wire.LeastRateLimit,
@@ -61,6 +64,8 @@ type Setting struct {
 	Unit        Unit
 	Least, Most uint64 // 0: no limit. A Duration or Bytes may always be 0.
 	Default     uint64 // of the flag of stream create
+	Unset       uint64 // the value that holds while it is not set, if there is one
+	Fine        bool   // nodes take a Duration with a fraction of a millisecond
 	Help        string // of the flag; empty: stream create has none
 	EditHelp    string // of the flag of stream edit; default: Help
 	Native      bool   // client.StreamConfig has it. stream create needs the admin API for the others.
@@ -81,6 +86,24 @@ const (
 	Duration // nanoseconds
 	Switch   // 0 or 1
 )
+
+// Of returns the setting with a key of the table.
+func Of(key string) Setting {
+	return All[slices.IndexFunc(All, func(s Setting) bool { return s.Key == key })]
+}
+
+// Text writes a value of the setting for people.
+func (s Setting) Text(n uint64) string {
+	switch {
+	case n == 0:
+		return "none"
+	case s.Unit == Duration:
+		return units.DurationText(time.Duration(n))
+	case s.Unit == Bytes && n <= math.MaxInt64:
+		return units.BytesText(int64(n))
+	}
+	return strconv.FormatUint(n, 10)
+}
 
 // Flag returns the name of the setting's flag.
 func (s Setting) Flag() string { return cmp.Or(s.flag, strings.ReplaceAll(s.Key, "_", "-")) }

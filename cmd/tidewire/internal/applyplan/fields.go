@@ -46,7 +46,11 @@ func (s *Stream) field(setting streamsettings.Setting) (f field) {
 		f = single(setting.Key, &n, func(text string) (uint64, error) { return setting.CheckBytes(parseBytes(text)) }, bytesText)
 	case streamsettings.Duration:
 		f = single(setting.Key, &n, func(text string) (uint64, error) {
-			d, err := parseDuration(text, cmp.Or(time.Duration(setting.Most), math.MaxInt64))
+			parse := parseDuration
+			if setting.Fine {
+				parse = parseFineDuration
+			}
+			d, err := parse(text, cmp.Or(time.Duration(setting.Most), math.MaxInt64))
 			if least := time.Duration(setting.Least); err == nil && d > 0 && d < least {
 				err = fmt.Errorf("%q is shorter than %s", text, durationText(least))
 			}
@@ -189,15 +193,24 @@ func duration(key string, p *time.Duration, most time.Duration) field {
 	return single(key, p, func(s string) (time.Duration, error) { return parseDuration(s, most) }, durationText)
 }
 
+// parseDuration reads a duration that nodes store in whole milliseconds.
 func parseDuration(s string, most time.Duration) (time.Duration, error) {
+	d, err := parseFineDuration(s, most)
+	if err == nil && d%time.Millisecond != 0 {
+		err = fmt.Errorf("%q is not in whole milliseconds", s)
+	}
+	return d, err
+}
+
+func parseFineDuration(s string, most time.Duration) (time.Duration, error) {
 	if isNone(s) {
 		return 0, nil
 	}
 	d, err := config.ParseDuration(s)
 	switch {
 	case err != nil:
-	case d < 0 || d%time.Millisecond != 0:
-		err = fmt.Errorf("%q is below 0, or not in whole milliseconds", s)
+	case d < 0:
+		err = fmt.Errorf("%q is below 0", s)
 	case d > most:
 		err = fmt.Errorf("%q is longer than %s", s, config.DurationText(most.Truncate(24*time.Hour)))
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/tidewire/tidewire/internal/link"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/internal/streamsettings"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -121,8 +121,7 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 			}
 			var more streamops.Settings
 			if largest > 0 {
-				more = streamops.Settings{Values: &adminv1.Stream{MaxRecordBytes: uint32(largest)}, Paths: []string{"max_record_bytes"},
-					Flags: []string{"--max-record-bytes"}}
+				more = streamops.Settings{streamsettings.Of("max_record_bytes"): uint64(largest)}
 			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {

@@ -1,6 +1,7 @@
 package streamops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -23,45 +22,64 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Settings are those of a new stream that the native protocol cannot set. The zero value has none.
-type Settings struct {
-	Values *adminv1.Stream
-	Paths  []string // of the update mask
-	Flags  []string // with which the user has given them
-}
+// Settings are those of a new stream that the native protocol cannot set, as far as the user has given them.
+type Settings map[streamsettings.Setting]uint64
 
-// Create creates a stream, and gives it the further settings. If it existed and has the same configuration, that is no
-// error. what is "stream" or "KV bucket".
+// Create creates a stream with the further settings. It never changes an existing stream: if that has the same
+// configuration, it is no error. what is "stream" or "KV bucket".
 func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
 	if whole := cfg.MaxAge.Truncate(time.Millisecond); whole != cfg.MaxAge { // nodes store whole milliseconds
 		cfg.MaxAge = max(whole, whole+time.Millisecond) // the sum may overflow
 	}
-	var made *adminv1.Stream
-	if len(more.Paths) > 0 && cfg.Partitions <= wire.MaxPartitions { // create refuses more
-		if made, err = createWhole(ctx, cn, cl, cfg, more, what); err != nil {
-			return j, st, false, adviseReplicas(err, cfg)
-		}
+	if len(more) == 0 || cfg.Partitions > wire.MaxPartitions { // create refuses so many
+		return create(ctx, cn, cl, cfg, what)
 	}
-	if made != nil {
-		if st, err = cl.Stream(ctx, cfg.Name); err == nil { // else this node lags, and the steps below change nothing
+	has, err := createWhole(ctx, cn, cl, cfg, more, what)
+	if err != nil {
+		return j, st, false, adviseReplicas(err, cfg)
+	}
+	if has != nil {
+		if st, err = cl.Stream(ctx, cfg.Name); err == nil {
 			j = ToJSON(&st)
-			j.SetSettings(made)
-			j.SetTiering(made)
-			return j, st, false, nil
+		} else { // this node lags, and create changes nothing
+			j, st, _, err = create(ctx, cn, cl, cfg, what)
 		}
+	} else if j, st, existed, err = create(ctx, cn, cl, cfg, what); err == nil {
+		has, err = compareSettings(ctx, cn, cfg.Name, more, what)
 	}
-	if j, st, existed, err = create(ctx, cn, cl, cfg, what); err != nil || len(more.Paths) == 0 {
-		return j, st, existed, err
-	}
-	more.Values.Name = j.Name
-	failed := what + " " + j.Name + " exists, but does not have this " + strings.Join(more.Flags, " and ")
-	err = cn.Admin(ctx, failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: more.Values, UpdateMask: &fieldmaskpb.FieldMask{Paths: more.Paths}})
-		j.SetSettings(got.GetStream())
-		j.SetTiering(got.GetStream())
+	j.SetSettings(has)
+	j.SetTiering(has)
+	return j, st, existed, err
+}
+
+// compareSettings returns the existing stream, or an error if it lacks one of the settings.
+func compareSettings(ctx context.Context, cn *cli.Connection, name string, more Settings, what string) (has *adminv1.Stream, err error) {
+	err = cn.Admin(ctx, what+" "+name+" exists, but its settings were not compared", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: name})
+		has = got.GetStream()
 		return err
 	})
-	return j, st, existed, err
+	if err != nil {
+		return nil, err
+	}
+	var differs []string
+	for _, s := range streamsettings.All {
+		wanted, given := more[s]
+		if wanted, there := cmp.Or(wanted, s.Unset), cmp.Or(s.Get(has), s.Unset); given && wanted != there {
+			differs = append(differs, fmt.Sprintf("it has --%s %s, not %s", s.Flag(), s.Text(there), s.Text(wanted)))
+		}
+	}
+	if len(differs) > 0 {
+		return nil, conflict(name, what, differs)
+	}
+	return has, nil
+}
+
+// conflict is the error for an existing stream that differs from the wanted one.
+func conflict(name, what string, differs []string) error {
+	return &problem.Error{ID: explain.Wire(21), What: what + " " + name + " was not created",
+		Err:  cli.Concerning(fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")), wire.About{Stream: name}),
+		Todo: "choose another name, or see the existing stream with `tidewire stream show " + name + "`; `tidewire stream edit` changes it"}
 }
 
 // createWhole creates a stream and its further settings in one step, so that it never exists without them. It returns nil
@@ -70,7 +88,10 @@ func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg
 	if _, err := cl.Stream(ctx, cfg.Name); err == nil {
 		return nil, nil
 	}
-	want := proto.CloneOf(more.Values)
+	want := new(adminv1.Stream)
+	for setting, value := range more {
+		setting.Set(want, value)
+	}
 	want.Name, want.Subjects, want.KeepLatest = cfg.Name, cfg.Subjects, uint32(cfg.KeepLatest)
 	want.Partitions, want.Replicas = uint32(cfg.Partitions), uint32(cfg.Replicas)
 	want.Retention = &adminv1.Retention{MaxAge: durationpb.New(cfg.MaxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
@@ -78,7 +99,7 @@ func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg
 		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
 		if err == nil {
 			for _, setting := range streamsettings.All { // an older node ignores a field that it does not know
-				if setting.Get(more.Values) != 0 && setting.Get(got.Stream) == 0 {
+				if more[setting] != 0 && setting.Get(got.Stream) == 0 {
 					return status.Errorf(codes.FailedPrecondition, "the node is too old for --%s: upgrade the cluster, and run `tidewire cluster upgrade`", setting.Flag())
 				}
 			}
@@ -107,10 +128,7 @@ func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 			j, existed = ToJSON(&there), true
 			AddDetails(ctx, cn, &j)
 			if differs := differences(cfg, &there, j.KeepLatest); len(differs) > 0 {
-				return j, st, true, &problem.Error{ID: explain.Wire(21), What: what + " " + cfg.Name + " was not created",
-					Err: cli.Concerning(fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")),
-						wire.About{Stream: cfg.Name}),
-					Todo: "choose another name, or see the existing stream with `tidewire stream show " + cfg.Name + "`"}
+				return j, st, true, conflict(cfg.Name, what, differs)
 			}
 			return j, there, true, nil
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/prose"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -29,7 +27,8 @@ func streamCreateCommand(a *cli.App) *cobra.Command {
 		Use:   "create NAME",
 		Short: "Create a stream",
 		Long: `Create a stream that captures the subjects NAME and NAME.>, or those given with --subject.
-If the stream exists and has the same configuration, the command succeeds.
+If the stream exists and has the same configuration, the command succeeds. It never changes
+an existing stream: use tidewire stream edit for that.
 
 --replicas nodes store each partition. A majority of them (2 of 3, 1 of 1) must be up to
 publish, and must fsync a record before the node acknowledges it.
@@ -99,11 +98,11 @@ the node setting tiering.store names. Clients read them as before, and the limit
 
 // remaining returns the given settings that the native protocol cannot set.
 func (all settingFlags) remaining() streamops.Settings {
-	all = slices.DeleteFunc(slices.Clone(all), func(f *settingFlag) bool { return f.Native || !f.given })
-	more := streamops.Settings{Values: new(adminv1.Stream)}
-	more.Paths = all.applyTo(more.Values)
+	more := streamops.Settings{}
 	for _, f := range all {
-		more.Flags = append(more.Flags, "--"+f.Flag())
+		if f.given && !f.Native {
+			more[f.Setting] = f.value
+		}
 	}
 	return more
 }
