@@ -51,6 +51,17 @@ func TestFirstAddressIsSilent(t *testing.T) {
 	c.ok("backup", "restore", store, "--stream", "orders", "--as", "copy")
 }
 
+// With admin.listen, no given address serves the admin API. A frozen node must not keep a command from the address that another node names.
+func TestAdminElsewhereBesideSilentAddress(t *testing.T) {
+	t.Parallel()
+	node := spawn(t, "", "server", "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0").ready()
+	frozen := sure(net.Listen("tcp", "127.0.0.1:0"))
+	defer frozen.Close()
+	c := newCLI(t, nil)
+	c.ok("stream", "create", "orders", "--id-window", "1h", "--server", node+","+frozen.Addr().String())
+	c.says("stream show orders --server "+frozen.Addr().String()+","+node, "remembers ids for 1h")
+}
+
 // sentTo returns what all connections that wait at l have sent, once they have ended.
 func sentTo(t *testing.T, l net.Listener) string {
 	t.Helper()

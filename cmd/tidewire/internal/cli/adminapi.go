@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net"
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -77,12 +79,47 @@ func (cn *Connection) AskAdmin(ctx context.Context, f func(context.Context, *grp
 
 // AskAdminAt is AskAdmin for other addresses than those that the user gave.
 func (cn *Connection) AskAdminAt(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) error {
-	if len(addresses) > 1 {
-		if err := cn.askFirst(ctx, addresses, ifServing(f)); status.Code(err) != codes.Unavailable {
-			return err
+	if len(addresses) < 2 {
+		return cn.askFirst(ctx, slices.Values(addresses), f)
+	}
+	usable := cn.skippingSilent(ctx, addresses)
+	if err := cn.askFirst(ctx, usable, ifServing(f)); status.Code(err) != codes.Unavailable {
+		return err
+	}
+	return cn.askFirst(ctx, usable, f)
+}
+
+// skippingSilent yields the first address, and those of the others that are not silent. It probes only when the first is of no use.
+func (cn *Connection) skippingSilent(ctx context.Context, addresses []string) iter.Seq[string] {
+	silent := sync.OnceValue(func() []bool { return cn.probe(ctx, addresses) })
+	return func(yield func(string) bool) {
+		for i, address := range addresses {
+			if (i == 0 || !silent()[i]) && !yield(address) {
+				return
+			}
 		}
 	}
-	return cn.askFirst(ctx, addresses, f)
+}
+
+// probe reports for each address whether it still says nothing well after another has answered, like that of a frozen node.
+// A request there would use up the whole timeout.
+func (cn *Connection) probe(ctx context.Context, addresses []string) (silent []bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answered := sync.OnceFunc(func() { time.AfterFunc(silentAfter, cancel) })
+	silent = make([]bool, len(addresses))
+	var probes sync.WaitGroup
+	for i, address := range addresses {
+		probes.Go(func() {
+			if _, _, err := cn.Proof.Get(ctx, address, "/version"); err == nil {
+				answered()
+			} else {
+				silent[i] = ctx.Err() != nil
+			}
+		})
+	}
+	probes.Wait()
+	return silent
 }
 
 // Answering returns the addresses at which a node of this cluster answers soon. From here, an address that a node
@@ -116,9 +153,9 @@ func ifServing(f func(context.Context, *grpc.ClientConn) error) func(context.Con
 
 // askFirst makes a request at one address after the other, until a node is available. The error of a node without a leader comes before
 // that of an address at which no node answers.
-func (cn *Connection) askFirst(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) (err error) {
+func (cn *Connection) askFirst(ctx context.Context, addresses iter.Seq[string], f func(context.Context, *grpc.ClientConn) error) (err error) {
 	agent := grpc.WithUserAgent(cn.App.agent)
-	for _, address := range addresses {
+	for address := range addresses {
 		next := cn.Proof.Admin(ctx, address, f, agent)
 		if status.Code(next) != codes.Unavailable {
 			return next
@@ -127,7 +164,7 @@ func (cn *Connection) askFirst(ctx context.Context, addresses []string, f func(c
 			err = next
 		}
 	}
-	for _, address := range addresses {
+	for address := range addresses {
 		other := cn.Proof.AdminAddress(ctx, address)
 		if other == "" {
 			continue

@@ -329,7 +329,7 @@ func (cn *Connection) Candidates() []string {
 	return slices.Concat(addresses[i:], addresses[:i])
 }
 
-// silentAfter is how long a server says nothing before it is asked whether it is another kind of server.
+// silentAfter is how long a server says nothing before a command asks whether it is another kind of server, or skips its address.
 const silentAfter = time.Second
 
 // notConnected says why there is no connection. Of a peer that does not speak our protocol it finds out what it is.
