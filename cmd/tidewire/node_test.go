@@ -134,10 +134,12 @@ func TestAdminElsewhere(t *testing.T) {
 	// Behind a port mapping the address that the node names leads nowhere, or to another cluster.
 	other := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	other.ok("stream", "create", "orders")
+	c.ok("kv", "create", "users")
 	for named, why := range map[string]string{"127.0.0.1:00001": "connection refused", other.env["TIDEWIRE_SERVER"]: "a node of another cluster answers there"} {
 		mapped := newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, named).address
 		c.fails(problem.ExitError, []string{"node", "show", "--server", mapped}, "error TW-5012: the node cannot be shown", mapped+" serves only clients, and names "+named, why, "--server ADDRESS")
 		c.fails(problem.ExitError, []string{"stream", "rm", "orders", "--yes", "--server", mapped}, "error TW-5012: stream orders was not deleted")
+		c.fails(problem.ExitError, []string{"kv", "create", "users", "--server", mapped}, "error TW-5012: KV bucket users exists, but its settings were not compared")
 		c.ok("stream", "rm", "orders", "--yes", "--server", mapped+","+admin)
 		c.ok("stream", "undelete", "orders", "--server", admin+","+mapped)
 	}

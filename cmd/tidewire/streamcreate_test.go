@@ -24,13 +24,16 @@ func TestCreationTreatsFlagsAlike(t *testing.T) {
 func TestCreationChangesNoExistingStream(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
-	c.each("stream create set --id-window 1h --max-publish-rate 10MiB --max-record-bytes 2MiB", "stream create plain", "kv create bucket")
+	c.each("stream create set --id-window 1h --max-publish-rate 10MiB --max-record-bytes 2MiB", "stream create plain", "kv create bucket",
+		"kv create large --max-record-bytes 2MiB", "stream create limited --max-bytes 10GiB")
 	before := c.ok("export")
 	for command, says := range map[string]string{
 		"stream create set --id-window 5m":                      "it has --id-window 1h, not 5m",
 		"stream create set --id-window 1h --max-publish-rate 0": "it has --max-publish-rate 10MiB, not none",
 		"stream create plain --max-publish-rate 1KiB":           "it has --max-publish-rate none, not 1KiB",
 		"stream create plain --tier-after 7d --tier-bytes 1GiB": "it has --tier-after none, not 7d; it has --tier-bytes none, not 1GiB",
+		"kv create large --max-record-bytes 0":                  "it has --max-record-bytes 2MiB, not 1MiB",
+		"stream create limited --max-bytes 10740000000":         "it has --max-bytes 10GiB, not 10740000000",
 		"kv create bucket --max-record-bytes 64KiB":             "it has --max-record-bytes 1MiB, not 64KiB",
 	} {
 		c.fails(1, strings.Fields(command), "TW-1021", says)

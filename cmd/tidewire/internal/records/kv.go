@@ -120,7 +120,7 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 				return cli.Usage(c, fmt.Errorf("--max-record-bytes %d is above 16MiB", largest))
 			}
 			var more streamops.Settings
-			if largest > 0 {
+			if c.Flags().Changed("max-record-bytes") {
 				more = streamops.Settings{streamsettings.Of("max_record_bytes"): uint64(largest)}
 			}
 			cfg.Name = args[0]

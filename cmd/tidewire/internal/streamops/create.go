@@ -52,13 +52,19 @@ func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 	return j, st, existed, err
 }
 
-// compareSettings returns the existing stream, or an error if it lacks one of the settings.
-func compareSettings(ctx context.Context, cn *cli.Connection, name string, more Settings, what string) (has *adminv1.Stream, err error) {
+// existing asks the admin API for the stream that is in the way.
+func existing(ctx context.Context, cn *cli.Connection, name, what string) (has *adminv1.Stream, err error) {
 	err = cn.Admin(ctx, what+" "+name+" exists, but its settings were not compared", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: name})
 		has = got.GetStream()
 		return err
 	})
+	return has, err
+}
+
+// compareSettings returns the existing stream, or an error if it lacks one of the settings.
+func compareSettings(ctx context.Context, cn *cli.Connection, name string, more Settings, what string) (*adminv1.Stream, error) {
+	has, err := existing(ctx, cn, name, what)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +132,11 @@ func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 	if errors.Is(err, client.ErrStreamExists) {
 		if there, showErr := cl.Stream(ctx, cfg.Name); showErr == nil {
 			j, existed = ToJSON(&there), true
-			AddDetails(ctx, cn, &j)
+			if has, err := existing(ctx, cn, cfg.Name, what); err == nil {
+				setDetails(&j, has)
+			} else if cfg.KeepLatest > 0 { // only the admin API tells it
+				return j, st, true, err
+			}
 			if differs := differences(cfg, &there, j.KeepLatest); len(differs) > 0 {
 				return j, st, true, conflict(cfg.Name, what, differs)
 			}
@@ -171,6 +181,10 @@ func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []s
 		differ("has", prose.Plural(st.Replicas, "replica"), prose.Plural(cfg.Replicas, "replica"))
 	}
 	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
-	differ("keeps", KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false))
+	keeps, shouldKeep := KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false)
+	if differ("keeps", keeps, shouldKeep); keeps == shouldKeep { // these texts round the size
+		size := streamsettings.Of("max_bytes")
+		differ("has --max-bytes", size.Text(st.MaxBytes), size.Text(cfg.MaxBytes))
+	}
 	return out
 }

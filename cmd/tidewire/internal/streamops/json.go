@@ -178,10 +178,12 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 // AddDetails asks the node for what the native protocol does not tell, such as the replicas of each partition. It leaves st as it is if the
 // node does not answer.
 func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
-	got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
-	if got == nil {
-		return
+	if got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID}); got != nil {
+		setDetails(st, got)
 	}
+}
+
+func setDetails(st *StreamJSON, got *adminv1.Stream) {
 	st.Restoring = got.GetRestoring() && got.GetMirror() == nil
 	st.Sealed, st.Former, st.Finished = got.GetSealed(), got.GetFormerSubjects(), got.GetRemovesFinished()
 	st.SetRole(got)
