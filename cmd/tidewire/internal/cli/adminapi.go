@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -82,44 +81,12 @@ func (cn *Connection) AskAdminAt(ctx context.Context, addresses []string, f func
 	if len(addresses) < 2 {
 		return cn.askFirst(ctx, slices.Values(addresses), f)
 	}
-	usable := cn.skippingSilent(ctx, addresses)
+	usable, stop := cn.skippingSilent(ctx, addresses, silentAfter)
+	defer stop()
 	if err := cn.askFirst(ctx, usable, ifServing(f)); status.Code(err) != codes.Unavailable {
 		return err
 	}
 	return cn.askFirst(ctx, usable, f)
-}
-
-// skippingSilent yields the first address, and those of the others that are not silent. It probes only when the first is of no use.
-func (cn *Connection) skippingSilent(ctx context.Context, addresses []string) iter.Seq[string] {
-	silent := sync.OnceValue(func() []bool { return cn.probe(ctx, addresses) })
-	return func(yield func(string) bool) {
-		for i, address := range addresses {
-			if (i == 0 || !silent()[i]) && !yield(address) {
-				return
-			}
-		}
-	}
-}
-
-// probe reports for each address whether it still says nothing well after another has answered, like that of a frozen node.
-// A request there would use up the whole timeout.
-func (cn *Connection) probe(ctx context.Context, addresses []string) (silent []bool) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	answered := sync.OnceFunc(func() { time.AfterFunc(silentAfter, cancel) })
-	silent = make([]bool, len(addresses))
-	var probes sync.WaitGroup
-	for i, address := range addresses {
-		probes.Go(func() {
-			if _, _, err := cn.Proof.Get(ctx, address, "/version"); err == nil {
-				answered()
-			} else {
-				silent[i] = ctx.Err() != nil
-			}
-		})
-	}
-	probes.Wait()
-	return silent
 }
 
 // Answering returns the addresses at which a node of this cluster answers soon. From here, an address that a node

@@ -309,7 +309,11 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 		}),
 	}, append(cn.Proof.Options(), opts...)...)
 	cn.Remind()
-	c, err := client.Connect(ctx, cn.Address(), opts...)
+	addresses := cn.Address()
+	if cn.answered != "" { // a command that connects again does not wait again for a silent address
+		addresses = strings.Join(cn.Candidates(), ",")
+	}
+	c, err := client.Connect(ctx, addresses, opts...)
 	if cause := context.Cause(ctx); errors.Is(cause, errNotANode) {
 		err = cause
 	}
