@@ -33,6 +33,9 @@ type Stream struct {
 	// MaxRecordBytes is the largest size of a record's key, value and headers. 0 means the default, 1 MiB. Up to the
 	// default, a record must also fit into 1 MiB with its subject and about 50 more bytes. Package admin changes it.
 	MaxRecordBytes int
+
+	// Compacted is true if the stream keeps only the newest records of each key, as a KV bucket does. Old nodes do not tell it.
+	Compacted bool
 }
 
 // Partition is one log of a stream.

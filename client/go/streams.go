@@ -218,6 +218,7 @@ func (c *Client) stream(info *wire.StreamInfo) Stream {
 		Partitions: make([]Partition, len(info.Partitions)),
 
 		MaxRecordBytes: int(info.RecordLimit),
+		Compacted:      info.Bits&wire.StreamCompacted != 0,
 	}
 	for i, p := range info.Partitions {
 		out.Partitions[i] = Partition{

@@ -140,6 +140,8 @@ func TestAdminElsewhere(t *testing.T) {
 		c.fails(problem.ExitError, []string{"node", "show", "--server", mapped}, "error TW-5012: the node cannot be shown", mapped+" serves only clients, and names "+named, why, "--server ADDRESS")
 		c.fails(problem.ExitError, []string{"stream", "rm", "orders", "--yes", "--server", mapped}, "error TW-5012: stream orders was not deleted")
 		c.fails(problem.ExitError, []string{"kv", "create", "users", "--server", mapped}, "error TW-5012: KV bucket users exists, but its settings were not compared")
+		c.fails(problem.ExitError, []string{"stream", "create", "users", "--server", mapped}, "error TW-5012: stream users exists, but its settings were not compared")
+		c.says("stream create orders --server "+mapped, "already exists")
 		c.ok("stream", "rm", "orders", "--yes", "--server", mapped+","+admin)
 		c.ok("stream", "undelete", "orders", "--server", admin+","+mapped)
 	}

@@ -34,6 +34,7 @@ func TestCreationChangesNoExistingStream(t *testing.T) {
 		"stream create plain --tier-after 7d --tier-bytes 1GiB": "it has --tier-after none, not 7d; it has --tier-bytes none, not 1GiB",
 		"kv create large --max-record-bytes 0":                  "it has --max-record-bytes 2MiB, not 1MiB",
 		"stream create limited --max-bytes 10740000000":         "it has --max-bytes 10GiB, not 10740000000",
+		"stream create limited --max-bytes 10737418239":         "it has --max-bytes 10GiB, not 10737418239",
 		"kv create bucket --max-record-bytes 64KiB":             "it has --max-record-bytes 1MiB, not 64KiB",
 	} {
 		c.fails(1, strings.Fields(command), "TW-1021", says)

@@ -134,7 +134,7 @@ func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 			j, existed = ToJSON(&there), true
 			if has, err := existing(ctx, cn, cfg.Name, what); err == nil {
 				setDetails(&j, has)
-			} else if cfg.KeepLatest > 0 { // only the admin API tells it
+			} else if there.Compacted || cfg.KeepLatest > 0 { // only the admin API tells how many records of a key it keeps
 				return j, st, true, err
 			}
 			if differs := differences(cfg, &there, j.KeepLatest); len(differs) > 0 {
@@ -181,10 +181,10 @@ func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []s
 		differ("has", prose.Plural(st.Replicas, "replica"), prose.Plural(cfg.Replicas, "replica"))
 	}
 	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
-	keeps, shouldKeep := KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false)
-	if differ("keeps", keeps, shouldKeep); keeps == shouldKeep { // these texts round the size
-		size := streamsettings.Of("max_bytes")
+	if size := streamsettings.Of("max_bytes"); st.MaxBytes > 0 && cfg.MaxBytes > 0 { // KeepsOf rounds sizes
 		differ("has --max-bytes", size.Text(st.MaxBytes), size.Text(cfg.MaxBytes))
+		wanted.MaxBytes = st.MaxBytes
 	}
+	differ("keeps", KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false))
 	return out
 }

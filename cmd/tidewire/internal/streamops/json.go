@@ -99,7 +99,7 @@ func ToJSON(st *client.Stream) StreamJSON {
 func FromAdmin(s *adminv1.Stream) client.Stream {
 	st := client.Stream{Name: s.Name, ID: s.Id, Subjects: s.Subjects, Created: s.CreateTime.AsTime(), Replicas: int(s.Replicas),
 		MaxAge: s.Retention.GetMaxAge().AsDuration(), MaxBytes: s.Retention.GetMaxBytes(), MaxRecords: s.Retention.GetMaxRecords(), Deleted: s.DeleteTime != nil,
-		MaxRecordBytes: int(s.MaxRecordBytes)}
+		MaxRecordBytes: int(s.MaxRecordBytes), Compacted: s.KeepLatest > 0}
 	for _, p := range s.PartitionStates {
 		st.Partitions = append(st.Partitions, client.Partition{Number: p.Number, Leader: p.Leader, Epoch: p.Epoch,
 			LogStart: p.StartOffset, HighWatermark: p.HighWatermark, Bytes: p.Bytes, Skipped: p.SkippedOffsets})
