@@ -28,14 +28,16 @@ func TestCreationChangesNoExistingStream(t *testing.T) {
 		"kv create large --max-record-bytes 2MiB", "stream create limited --max-bytes 10GiB")
 	before := c.ok("export")
 	for command, says := range map[string]string{
-		"stream create set --id-window 5m":                      "it has --id-window 1h, not 5m",
-		"stream create set --id-window 1h --max-publish-rate 0": "it has --max-publish-rate 10MiB, not none",
-		"stream create plain --max-publish-rate 1KiB":           "it has --max-publish-rate none, not 1KiB",
-		"stream create plain --tier-after 7d --tier-bytes 1GiB": "it has --tier-after none, not 7d; it has --tier-bytes none, not 1GiB",
-		"kv create large --max-record-bytes 0":                  "it has --max-record-bytes 2MiB, not 1MiB",
-		"stream create limited --max-bytes 10740000000":         "it has --max-bytes 10GiB, not 10740000000",
-		"stream create limited --max-bytes 10737418239":         "it has --max-bytes 10GiB, not 10737418239",
-		"kv create bucket --max-record-bytes 64KiB":             "it has --max-record-bytes 1MiB, not 64KiB",
+		"stream create set --id-window 5m":                        "it has --id-window 1h, not 5m",
+		"stream create set --id-window 1h --max-publish-rate 0":   "it has --max-publish-rate 10MiB, not none",
+		"stream create plain --max-publish-rate 1KiB":             "it has --max-publish-rate none, not 1KiB",
+		"stream create plain --tier-after 7d --tier-bytes 1GiB":   "it has --tier-after none, not 7d; it has --tier-bytes none, not 1GiB",
+		"kv create large --max-record-bytes 0":                    "it has --max-record-bytes 2MiB, not 1MiB",
+		"stream create limited --max-bytes 10740000000":           "it has --max-bytes 10GiB, not 10740000000",
+		"stream create limited --max-bytes 10737418239":           "it has --max-bytes 10GiB, not 10737418239",
+		"stream create limited --max-bytes 5GiB --max-records 7":  "it has --max-bytes 10GiB, not 5GiB\n",
+		"stream create limited --max-bytes 10GiB --max-records 7": "or the newest 7 records",
+		"kv create bucket --max-record-bytes 64KiB":               "it has --max-record-bytes 1MiB, not 64KiB",
 	} {
 		c.fails(1, strings.Fields(command), "TW-1021", says)
 	}

@@ -181,10 +181,11 @@ func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []s
 		differ("has", prose.Plural(st.Replicas, "replica"), prose.Plural(cfg.Replicas, "replica"))
 	}
 	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
-	if size := streamsettings.Of("max_bytes"); st.MaxBytes > 0 && cfg.MaxBytes > 0 { // KeepsOf rounds sizes
+	if otherSize := st.MaxBytes > 0 && cfg.MaxBytes > 0 && st.MaxBytes != cfg.MaxBytes; otherSize { // KeepsOf rounds sizes
+		size := streamsettings.Of("max_bytes")
 		differ("has --max-bytes", size.Text(st.MaxBytes), size.Text(cfg.MaxBytes))
-		wanted.MaxBytes = st.MaxBytes
+	} else {
+		differ("keeps", KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false))
 	}
-	differ("keeps", KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false))
 	return out
 }
