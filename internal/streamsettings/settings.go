@@ -10,14 +10,12 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -90,19 +88,6 @@ const (
 // Of returns the setting with a key of the table.
 func Of(key string) Setting {
 	return All[slices.IndexFunc(All, func(s Setting) bool { return s.Key == key })]
-}
-
-// Text writes a value of the setting for people.
-func (s Setting) Text(n uint64) string {
-	switch {
-	case n == 0:
-		return "none"
-	case s.Unit == Duration:
-		return units.DurationText(time.Duration(n))
-	case s.Unit == Bytes && n <= math.MaxInt64:
-		return units.BytesText(int64(n))
-	}
-	return strconv.FormatUint(n, 10)
 }
 
 // Flag returns the name of the setting's flag.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -72,7 +75,7 @@ func compareSettings(ctx context.Context, cn *cli.Connection, name string, more 
 	for _, s := range streamsettings.All {
 		wanted, given := more[s]
 		if wanted, there := cmp.Or(wanted, s.Unset), cmp.Or(s.Get(has), s.Unset); given && wanted != there {
-			differs = append(differs, fmt.Sprintf("it has --%s %s, not %s", s.Flag(), s.Text(there), s.Text(wanted)))
+			differs = append(differs, fmt.Sprintf("it has --%s %s, not %s", s.Flag(), valueText(s, there), valueText(s, wanted)))
 		}
 	}
 	if len(differs) > 0 {
@@ -81,11 +84,24 @@ func compareSettings(ctx context.Context, cn *cli.Connection, name string, more 
 	return has, nil
 }
 
+// valueText writes the exact value of a setting.
+func valueText(s streamsettings.Setting, n uint64) string {
+	switch {
+	case n == 0:
+		return "none"
+	case s.Unit == streamsettings.Duration:
+		return units.DurationText(time.Duration(n))
+	case s.Unit == streamsettings.Bytes && n <= math.MaxInt64:
+		return units.BytesText(int64(n))
+	}
+	return strconv.FormatUint(n, 10)
+}
+
 // conflict is the error for an existing stream that differs from the wanted one.
 func conflict(name, what string, differs []string) error {
 	return &problem.Error{ID: explain.Wire(21), What: what + " " + name + " was not created",
 		Err:  cli.Concerning(fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")), wire.About{Stream: name}),
-		Todo: "choose another name, or see the existing stream with `tidewire stream show " + name + "`; `tidewire stream edit` changes it"}
+		Todo: "choose another name, or see the existing stream with `tidewire stream show " + name + "`"}
 }
 
 // createWhole creates a stream and its further settings in one step, so that it never exists without them. It returns nil
@@ -183,7 +199,7 @@ func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []s
 	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
 	if otherSize := st.MaxBytes > 0 && cfg.MaxBytes > 0 && st.MaxBytes != cfg.MaxBytes; otherSize { // KeepsOf rounds sizes
 		size := streamsettings.Of("max_bytes")
-		differ("has --max-bytes", size.Text(st.MaxBytes), size.Text(cfg.MaxBytes))
+		differ("has --max-bytes", valueText(size, st.MaxBytes), valueText(size, cfg.MaxBytes))
 	} else {
 		differ("keeps", KeepsOf(st, latest, false), KeepsOf(&wanted, uint32(cfg.KeepLatest), false))
 	}
