@@ -10,10 +10,12 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 	"github.com/spf13/cobra"
@@ -303,6 +305,8 @@ func liveHeapBytes() int {
 // The test measures the heap while `sub --last` holds its records, so it is not parallel.
 func TestMCPKeepsOnlyTheStartOfLargeRecords(t *testing.T) {
 	const count, size = 16, 3 << 19
+	// If the call hangs, its error does not say where.
+	defer time.AfterFunc(30*time.Second, func() { _ = pprof.Lookup("goroutine").WriteTo(t.Output(), 1) }).Stop()
 	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.each("stream create s --max-record-bytes 2MiB")
 	for i := range count {
