@@ -4,9 +4,12 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"reflect"
+	"runtime"
 	"strings"
 	"testing"
+	"weak"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -192,6 +195,28 @@ func TestVersionAndCompletion(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
 		if out := c.ok("completion", shell); len(out) < 500 || !strings.Contains(out, "tidewire") {
 			t.Errorf("completion for %s: %q", shell, out)
+		}
+	}
+}
+
+// `tidewire mcp` and these tests run many commands in one process. Cobra never frees a function that completes a flag, nor its commands.
+func TestFinishedCommandIsFreed(t *testing.T) {
+	a := &cli.App{Out: io.Discard, Err: io.Discard, Getenv: func(string) string { return "" }}
+	if code := run(a, []string{"version"}); code != 0 {
+		t.Fatalf("exit code %d", code)
+	}
+	finished := weak.Make(a)
+	runtime.GC()
+	if finished.Value() != nil {
+		t.Error("something keeps the command in memory; flags must be completed with App.CompleteFlag")
+	}
+}
+
+func TestFlagValuesAreCompleted(t *testing.T) {
+	c := newCLI(t, nil)
+	for _, request := range []string{"__complete", "__completeNoDesc", "--color=never __complete"} {
+		if out := c.ok(append(strings.Fields(request), "client", "ls", "--protocol", "")...); !strings.Contains(out, "kafka\n") {
+			t.Errorf("%s says %q", request, out)
 		}
 	}
 }

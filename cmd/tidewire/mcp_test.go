@@ -10,16 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/brokertest"
@@ -305,8 +302,6 @@ func liveHeapBytes() int {
 // The test measures the heap while `sub --last` holds its records, so it is not parallel.
 func TestMCPKeepsOnlyTheStartOfLargeRecords(t *testing.T) {
 	const count, size = 16, 3 << 19
-	// If the call hangs, its error does not say where.
-	defer time.AfterFunc(30*time.Second, func() { _ = pprof.Lookup("goroutine").WriteTo(t.Output(), 1) }).Stop()
 	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	c.each("stream create s --max-record-bytes 2MiB")
 	for i := range count {
@@ -552,23 +547,6 @@ func TestMCPWithoutNode(t *testing.T) {
 	hasty.fails("streams", `{}`, "TW-5003")
 	silent.Close()
 	patient.fails("findings", `{}`, "TW-5001")
-}
-
-// Cobra never frees a function that completes a flag, so each call of a tool would leak all commands.
-func TestNestedCommandsCompleteNothing(t *testing.T) {
-	outer := (&cli.App{Getenv: func(string) string { return "" }}).Connection(new(cobra.Command))
-	var walk func(*cobra.Command)
-	walk = func(c *cobra.Command) {
-		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			if _, kept := c.GetFlagCompletionFunc(f.Name); kept {
-				t.Errorf("%s --%s: use App.CompleteFlag", c.CommandPath(), f.Name)
-			}
-		})
-		for _, sub := range c.Commands() {
-			walk(sub)
-		}
-	}
-	walk(rootCommand(outer.Nested("test", io.Discard, io.Discard)))
 }
 
 // docs/reference/mcp.md has the tools as a client gets them.

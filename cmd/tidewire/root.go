@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -32,8 +33,10 @@ func run(a *cli.App, args []string) int {
 	built := currentVersion()
 	a.Version, a.Commit = built.Version, built.Commit
 	outputErr := a.EscapeOutput()
+	// A shell's alias may put flags before the request.
+	a.Completing = slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd)
 	root := rootCommand(a)
-	if len(args) > 0 && strings.HasPrefix(args[0], "__complete") {
+	if a.Completing {
 		plainUsage(root)
 	}
 	root.SetArgs(append([]string{}, args...)) // not nil: cobra would take the process's own

@@ -26,6 +26,8 @@ type App struct {
 	OutColor bool            // use colour in Out
 	Width    int             // of the terminal at Out, in cells; 0 if Out is not a terminal
 
+	Completing bool // a shell asks for completions; set it before the commands are made
+
 	Colors string                   // --color
 	Format string                   // --output
 	bars   barFlags                 // --progress, --no-progress

@@ -100,9 +100,9 @@ func (cn *Connection) CompleteWith(c *cobra.Command, words func(ctx context.Cont
 }
 
 // CompleteFlag lets f complete the values of a flag of c. Cobra keeps f, and with it all commands, until the process
-// ends. So a nested App, of which a process makes any number, completes nothing.
+// ends. A process may run any number of commands, so cobra gets f only if a shell asks for completions.
 func (a *App) CompleteFlag(c *cobra.Command, flag string, f cobra.CompletionFunc) {
-	if a.outer == nil {
+	if a.Completing {
 		_ = c.RegisterFlagCompletionFunc(flag, f) // fails only for unknown flags
 	}
 }
