@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -121,20 +120,13 @@ func TestDevNodes(t *testing.T) {
 	}
 	c.fails(problem.ExitError, []string{"consumer", "ls"}, "the list may lack consumers", "no leader answers for single/", "TW-6041")
 	c.typing("consumers: {audit: {filter: orders, from: next}}").ok(applying()...) // it does not read the stream that is down
-	revived := exec.Command("sh", "-c", "exec env "+strings.TrimSpace(again))
-	revived.Env = append(os.Environ(), asBinary+"=1")
-	if err := revived.Start(); err != nil {
-		t.Fatal(err)
-	}
+	revived := spawn(t, "exec env "+strings.TrimSpace(again))
+	revived.ready()
 	if got := c.ok("cluster", "status", "--wait", "1m"); !strings.Contains(got, "3 of 3 nodes up, no problems") {
 		t.Errorf("with the node back:\n%s", got)
 	}
-	if err := revived.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	if err := revived.Wait(); err != nil {
-		t.Errorf("the node that was started again: %v", err)
-	}
+	revived.signal(syscall.SIGTERM)
+	revived.ends(0)
 	p.signal(os.Interrupt)
 	await("stopped; data kept in")
 	p.ends(0)

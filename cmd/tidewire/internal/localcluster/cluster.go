@@ -9,6 +9,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"net"
 	"os"
@@ -64,7 +65,7 @@ func New(self, dir, listen string, nodes int, ask Asker) (*Cluster, error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
-	addresses, err := addressesFrom(listen, nodes)
+	addresses, err := addressesFrom(listen, dir, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -86,8 +87,8 @@ func (l *Cluster) secretFile() string { return filepath.Join(l.Dir, "secret") }
 // addressesFrom returns addresses with consecutive ports, beginning with listen. For port 0 it returns addresses whose ports are free.
 //
 // It looks for free ports below the range that the system uses for outgoing connections, so that no connection takes the port of a
-// node that is down.
-func addressesFrom(listen string, nodes int) (all []string, err error) {
+// node that is down. The search begins at a port that depends on dir, so that another cluster is unlikely to take it either.
+func addressesFrom(listen, dir string, nodes int) (all []string, err error) {
 	host, text, err := net.SplitHostPort(listen)
 	if err != nil {
 		return nil, err
@@ -105,7 +106,11 @@ func addressesFrom(listen string, nodes int) (all []string, err error) {
 		}
 		return all, nil
 	}
-	for port = 7500; len(all) < nodes && port < 32768; port++ {
+	if dir, err = filepath.Abs(dir); err != nil {
+		return nil, err
+	}
+	const lowest, beginnings, outgoing = 7500, 1500, 32768 // it begins below the port of Kafka, which a node may listen on too
+	for port = lowest + int(crc32.ChecksumIEEE([]byte(dir))%beginnings); len(all) < nodes && port < outgoing; port++ {
 		address := net.JoinHostPort(host, strconv.Itoa(port))
 		if free, err := net.Listen("tcp", address); err == nil {
 			_ = free.Close()
