@@ -37,17 +37,18 @@ func TestCreationChangesNoExistingStream(t *testing.T) {
 		"stream create limited --max-bytes 10737418239":           "it has --max-bytes 10GiB, not 10737418239",
 		"stream create limited --max-bytes 5GiB --max-records 7":  "it has --max-bytes 10GiB, not 5GiB; it has --max-records none, not 7\n",
 		"stream create limited --max-bytes 10GiB --max-records 7": "configuration: it has --max-records none, not 7\n",
-		"stream create limited --max-bytes 5GiB --keep-latest 1":  "not 5GiB; it has --keep-latest none, not 1\n",
+		"stream create limited --max-bytes 5GiB --keep-latest 1":  "not 5GiB; it keeps all records of each key, not the newest record of each key\n",
 		"stream create set --id-window 2h --partitions 2":         "it has --partitions 1, not 2; it has --id-window 1h, not 2h\n",
 		"stream create plain --subject plain":                     "it captures plain and plain.>, not plain\n",
-		"stream create bucket":                                    "it has --keep-latest 1, not none\n",
-		"kv create bucket --history 3":                            "it has --history 1, not 3\n",
+		"stream create bucket":                                    "it keeps the newest record of each key, not all records of each key\n",
+		"kv create bucket --history 3":                            "it keeps the newest record of each key, not the newest 3 records of each key\n",
 		"kv create bucket --max-record-bytes 64KiB":               "it has --max-record-bytes 1MiB, not 64KiB",
 	} {
 		c.fails(1, strings.Fields(command), "TW-1021", says)
 	}
 	c.says("stream create set --id-window 60m", "already exists", "10.0 MiB a second")
 	c.says("stream create plain --id-window 2m --max-record-bytes 1MiB --max-publish-rate 0", "already exists")
+	c.says("stream create set", "already exists")
 	c.says("stream create plain --subject plain.> --subject plain", "already exists")
 	if after := c.ok("export"); after != before {
 		t.Errorf("the streams were\n%s\nand are\n%s", before, after)

@@ -125,7 +125,7 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, more, streamops.Bucket)
+				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, more, "KV bucket")
 				if err != nil {
 					return err
 				}

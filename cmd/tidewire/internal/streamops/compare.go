@@ -13,6 +13,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/streamsettings"
 	"github.com/tidewire/tidewire/internal/units"
@@ -38,7 +39,7 @@ func compare(ctx context.Context, cn *cli.Connection, st *client.Stream, cfg *cl
 		has = toAdmin(&client.StreamConfig{Subjects: st.Subjects, Partitions: len(st.Partitions), Replicas: st.Replicas,
 			MaxAge: st.MaxAge, MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords}, nil)
 	}
-	differs := differences(has, toAdmin(cfg, more), more, what)
+	differs := differences(has, toAdmin(cfg, more), more)
 	if len(differs) == 0 {
 		return j, nil
 	}
@@ -48,7 +49,7 @@ func compare(ctx context.Context, cn *cli.Connection, st *client.Stream, cfg *cl
 }
 
 // differences lists how has differs from want. Of the replicas and the further settings, it compares only those that the user has given.
-func differences(has, want *adminv1.Stream, more Settings, what string) (out []string) {
+func differences(has, want *adminv1.Stream, more Settings) (out []string) {
 	subjects := want.Subjects
 	if len(subjects) == 0 {
 		subjects = []string{want.Name, want.Name + ".>"}
@@ -60,16 +61,22 @@ func differences(has, want *adminv1.Stream, more Settings, what string) (out []s
 		_, given := more[s]
 		omitted, anyReplicas := !s.Native && !given, s.Key == "replicas" && want.Replicas == 0
 		there, wanted := cmp.Or(s.Get(has), s.Unset), cmp.Or(s.Get(want), s.Unset)
-		if omitted || anyReplicas || there == wanted {
-			continue
+		switch {
+		case omitted || anyReplicas || there == wanted:
+		case s.Key == "keep_latest": // `kv create` has another flag for it
+			out = append(out, fmt.Sprintf("it keeps %s, not %s", latestText(has), latestText(want)))
+		default:
+			out = append(out, fmt.Sprintf("it has --%s %s, not %s", s.Flag(), valueText(s, there), valueText(s, wanted)))
 		}
-		flag := s.Flag()
-		if s.Key == "keep_latest" && what == Bucket {
-			flag = "history"
-		}
-		out = append(out, fmt.Sprintf("it has --%s %s, not %s", flag, valueText(s, there), valueText(s, wanted)))
 	}
 	return out
+}
+
+func latestText(s *adminv1.Stream) string {
+	if s.KeepLatest == 0 {
+		return "all records of each key"
+	}
+	return impact.NewestOfKey(s.KeepLatest)
 }
 
 // valueText writes the exact value of a setting.

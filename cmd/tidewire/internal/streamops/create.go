@@ -21,11 +21,8 @@ import (
 // Settings are those of a new stream that the native protocol cannot set, as far as the user has given them.
 type Settings map[streamsettings.Setting]uint64
 
-// Bucket is what messages call a stream that `kv create` asks for.
-const Bucket = "KV bucket"
-
 // Create creates a stream with the further settings. It never changes an existing stream: if that has the same
-// configuration, it is no error. what is "stream" or Bucket.
+// configuration, it is no error. what is "stream" or "KV bucket".
 func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
 	if whole := cfg.MaxAge.Truncate(time.Millisecond); whole != cfg.MaxAge { // nodes store whole milliseconds
 		cfg.MaxAge = max(whole, whole+time.Millisecond) // the sum may overflow

@@ -28,7 +28,8 @@ func streamCreateCommand(a *cli.App) *cobra.Command {
 		Short: "Create a stream",
 		Long: `Create a stream that captures the subjects NAME and NAME.>, or those given with --subject.
 If the stream exists and has the same configuration, the command succeeds. It never changes
-an existing stream: use tidewire stream edit for that.
+an existing stream: use tidewire stream edit for that. It always compares the subjects, the
+partitions, retention and compaction, and other settings only if you give their flags.
 
 --replicas nodes store each partition. A majority of them (2 of 3, 1 of 1) must be up to
 publish, and must fsync a record before the node acknowledges it.
