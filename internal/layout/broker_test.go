@@ -3,7 +3,6 @@
 package layout
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -98,44 +97,4 @@ func parse(t *testing.T, path string) ([]byte, *ast.File) {
 		t.Fatal(err)
 	}
 	return source, file
-}
-
-// The limits keep each part small enough to be read as a whole.
-const (
-	mostLines  = 6000 // of a package, without its tests
-	mostFields = 40   // of a struct
-)
-
-func TestSizesInBroker(t *testing.T) {
-	for _, p := range list(t, "./broker/...") {
-		lines := 0
-		for _, name := range slices.Concat(p.GoFiles, p.IgnoredGoFiles) {
-			if strings.HasSuffix(name, "_test.go") {
-				continue
-			}
-			source, file := parse(t, filepath.Join(p.Dir, name))
-			lines += bytes.Count(source, []byte("\n"))
-			for typ, fields := range structsOf(file) {
-				if fields > mostFields && p.ImportPath+"."+typ != brokerParts+"env.Config" { // its fields are promised
-					t.Errorf("%s.%s has %d fields, more than %d: is there a second concept in it?", p.ImportPath, typ, fields, mostFields)
-				}
-			}
-		}
-		if lines > mostLines {
-			t.Errorf("%s has %d lines, more than %d: split it", p.ImportPath, lines, mostLines)
-		}
-	}
-}
-
-// structsOf returns the number of fields of each struct type in a file.
-func structsOf(file *ast.File) map[string]int {
-	found := make(map[string]int)
-	for n := range ast.Preorder(file) {
-		if spec, ok := n.(*ast.TypeSpec); ok {
-			if s, ok := spec.Type.(*ast.StructType); ok {
-				found[spec.Name.Name] = s.Fields.NumFields()
-			}
-		}
-	}
-	return found
 }

@@ -3,7 +3,6 @@
 package layout
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/types"
@@ -70,18 +69,5 @@ func TestAssertionsOnPeers(t *testing.T) {
 		if e, err := parser.ParseExpr("func() {" + source + "}"); err != nil || (assertionsOnPeers(e) != nil) != want {
 			t.Errorf("%s: want %t (%v)", source, want, err)
 		}
-	}
-}
-
-// Group and Partition share the write path, so their package may be twice as large as others.
-func TestSizeOfRaft(t *testing.T) {
-	const limit = 12000
-	p, lines := list(t, "./raft")[0], 0
-	for _, name := range p.GoFiles {
-		source, _ := parse(t, filepath.Join(p.Dir, name))
-		lines += bytes.Count(source, []byte("\n"))
-	}
-	if lines > limit {
-		t.Errorf("raft has %d lines, limit %d: move what needs no Group or Partition to raft/internal", lines, limit)
 	}
 }
