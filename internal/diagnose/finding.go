@@ -73,7 +73,7 @@ func (f *Finding) do(text string, args ...any) *Finding {
 	if len(args) > 0 {
 		r.Command = "tidewire"
 		for _, arg := range args {
-			r.Command += " " + prose.QuoteArg(prose.Printable(fmt.Sprint(arg)))
+			r.Command += " " + prose.QuoteArg(fmt.Sprint(arg))
 		}
 	}
 	f.Do = append(f.Do, r)

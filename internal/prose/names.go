@@ -33,11 +33,3 @@ func OrDash(s string) string {
 	}
 	return s
 }
-
-// QuoteArg is s as a shell takes it.
-func QuoteArg(s string) string {
-	if strings.ContainsAny(s, "*> '\"$`\\&;|<()") {
-		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-	}
-	return s
-}

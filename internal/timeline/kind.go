@@ -229,7 +229,7 @@ func (e *Event) UndoCommand() string {
 	}
 	line := "tidewire"
 	for _, arg := range e.Undo {
-		line += " " + prose.QuoteArg(prose.Printable(arg))
+		line += " " + prose.QuoteArg(arg)
 	}
 	return line
 }
