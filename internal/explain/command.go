@@ -246,7 +246,7 @@ var commandEntries = []Entry{
 		"The target has a stream of that name that is not a mirror, or has been promoted. `tidewire mirror` never writes into such a stream.",
 		"Check --to. The stream may have the only copy of some records: save them with `tidewire sub --json` before you delete it."},
 	{MirrorUnsaved, "records are only at the old primary",
-		"The old primary has acknowledged records that the standby never got. A failback replaces their streams only after it has saved them.",
+		"The old primary has acknowledged records that the standby never got, or that its limits drop. A failback changes their streams only after it has saved them.",
 		"Run the failback again with --save DIR. `tidewire pub --from-json` publishes the saved files."},
 	{QuotaRate, "slowed down by a quota",
 		"The node did not answer within --timeout. This client or others of its role have reached a rate of their quota, or the stream is at its rate limit.",

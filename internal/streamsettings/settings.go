@@ -10,12 +10,14 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -144,6 +146,21 @@ func (s Setting) Set(st *adminv1.Stream, n uint64) {
 	default:
 		m.Set(field, protoreflect.ValueOfUint64(n))
 	}
+}
+
+// Text returns the exact form of a value of the setting.
+func (s Setting) Text(n uint64) string {
+	switch {
+	case n == 0:
+		return "none"
+	case s.Unit == Switch:
+		return "yes"
+	case s.Unit == Duration:
+		return units.DurationText(time.Duration(n))
+	case s.Unit == Bytes && n <= math.MaxInt64:
+		return units.BytesText(int64(n))
+	}
+	return strconv.FormatUint(n, 10)
 }
 
 // CheckBytes checks the result of parsing a value in Bytes.

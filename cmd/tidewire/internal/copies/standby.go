@@ -164,13 +164,16 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	for _, t := range plan {
 		only += t.Records
 		fmt.Fprintf(a.Err, "%s: %s\n", t.Name, describeTakeover(t))
+		if len(t.Settings) > 0 {
+			fmt.Fprintf(a.Err, "%s: it gets the settings of the source: %s; to keep a value, set it at the source first\n", t.Name, strings.Join(t.Settings, ", "))
+		}
 	}
 	for _, l := range left {
 		fmt.Fprintf(a.Err, "%s: the source has no successor of this stream, so it stays as it is, with up to %s\n", l.Name, prose.Plural(l.Records, "record"))
 	}
 	unsaved := &problem.Error{ID: explain.MirrorUnsaved, What: "nothing was changed", Code: problem.ExitUsage,
-		Err:  fmt.Errorf("only %s has %s", standby.TargetAddress, prose.Plural(only, "acknowledged record")),
-		Todo: "add --save DIR, and the command saves them there before it replaces their streams"}
+		Err:  fmt.Errorf("only %s keeps %s", standby.TargetAddress, prose.Plural(only, "acknowledged record")),
+		Todo: "add --save DIR, and the command saves them there before it changes their streams"}
 	var store objects.Store
 	if v.save != "" {
 		if store, err = openStore(c, v.save); err != nil {
@@ -191,6 +194,9 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 			file := strings.TrimSuffix(store.String(), "/") + "/" + t.File
 			fmt.Fprintf(a.Err, "%s: saved %s in %s; `tidewire pub --from-json` publishes them\n", t.Name, prose.Plural(t.Records, "record"), file)
 		}
+		if t.Doubtful {
+			fmt.Fprintf(a.Err, "%s: the source has also erased or purged records, and does not know which: check the file for them\n", t.Name)
+		}
 	})
 	switch {
 	case errors.Is(err, mirror.ErrUnsaved):
@@ -204,15 +210,28 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 }
 
 func describeTakeover(t mirror.Takeover) string {
+	const adopted = "it is a mirror, and continues as a standby; the consumers of the source replace its own"
+	next := "the stream is deleted and copied again"
 	switch {
+	case t.Relation == mirror.Adoptable && t.Records == 0:
+		return adopted
 	case t.Relation == mirror.Adoptable:
-		return "it is a mirror, and continues as a standby; the consumers of the source replace its own"
-	case t.Replaced == "":
+		next = "the mirror continues as a standby, and the consumers of the source replace its own"
+	case t.Replaced == "" && t.Records == 0:
 		return "no record is only at the target; it continues without a full copy"
+	case t.Replaced == "":
+		next = "the stream continues without a full copy"
 	case t.Records == 0:
 		return "no record is only at the target; it is deleted and copied again, because " + t.Replaced
 	}
-	return fmt.Sprintf("only the target has %s; after saving them, the stream is deleted and copied again", prose.Plural(t.Records, "record"))
+	var only []string
+	if own := t.Records - min(t.Shared, t.Records); own > 0 {
+		only = append(only, "only the target has "+prose.Plural(own, "record"))
+	}
+	if t.Shared > 0 {
+		only = append(only, "the source has dropped or is about to drop "+prose.Plural(t.Shared, "record")+" that the target keeps")
+	}
+	return fmt.Sprintf("%s; after saving them, %s", strings.Join(only, ", and "), next)
 }
 
 // takenProblem explains why a mirror of one stream does not write into an ordinary stream. That may have the only copy

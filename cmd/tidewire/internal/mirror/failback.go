@@ -14,7 +14,7 @@ import (
 // A failback makes a stream that takes writes the standby of the one that has taken over from it:
 //
 //  1. The stream becomes read-only, and settles.
-//  2. The records that only it has are saved, and read back.
+//  2. The records that only it has are saved, and read back: all above the fork, and those below it that belowFork finds.
 //  3. It becomes a standby. If it cannot continue with the records of the source, its origin marks it as Discarded.
 //  4. The next round deletes a Discarded stream, and creates a new standby.
 //
@@ -24,7 +24,10 @@ import (
 type Takeover struct {
 	Name     string
 	Relation Relation // Superseded, Adoptable or Unrelated
-	Records  uint64   // that only the target has
+	Records  uint64   // that only the target has, or soon will
+	Shared   uint64   // see Divergence
+	Doubtful bool     // see Divergence
+	Settings []string // that change at the target, each with both values
 	Replaced string   // why it needs a full copy; empty if it continues
 	File     string   // with those records, after Failback
 }
@@ -105,8 +108,11 @@ func (s *Standby) leftovers(ctx context.Context, pairs []*Pair) (left []Leftover
 
 // planTakeover returns nil for an Unrelated stream, unless that has never had a record.
 func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Divergence, error) {
-	if p.Relation == Adoptable {
-		return &Takeover{Name: p.Name, Relation: Adoptable}, nil, nil
+	t := &Takeover{Name: p.Name, Relation: p.Relation, Settings: differences(p.Source, p.Target)}
+	if p.Relation == Adoptable { // it keeps its records, unless it gets lower limits
+		if lower, err := lowerAt(p.Source, p.Target); err != nil || !lower.any() {
+			return t, nil, err
+		}
 	}
 	if p.Relation == Unrelated {
 		ranges, _, err := s.Target.ranges(ctx, p.Target)
@@ -116,12 +122,16 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 		}
 	}
 	d, err := diverge(ctx, s.Source, s.Target, p.Source, p.Target, s.note)
+	if err == nil && p.Relation != Unrelated {
+		err = d.compareBelow(ctx, s.holding(p))
+	}
 	if err != nil {
 		return nil, nil, err
 	}
-	t := &Takeover{Name: p.Name, Relation: p.Relation, Records: d.Records}
+	t.Records, t.Shared, t.Doubtful = d.Records, d.Shared, d.Doubtful
 	from, to := p.Source, p.Target
 	switch otherKeys := to.KeepLatest > 0 && (from.KeepLatest == 0 || from.Partitions != to.Partitions); {
+	case p.Relation == Adoptable:
 	case d.parted():
 		t.Replaced = "the histories differ"
 	case to.Partitions > from.Partitions, otherKeys, to.Sealed && !from.Sealed, to.Tiering != nil && from.KeepLatest > 0:

@@ -37,9 +37,13 @@ func (h history) reader(ctx context.Context, partition int, side func(error) err
 
 // Divergence says how a stream at the target differs from one at the source that may have been promoted from it.
 type Divergence struct {
-	Records uint64 // that only the target has
-	old     history
-	common  []uint64 // for each partition of the target, the offset at which the histories part
+	Records  uint64 // that only the target has, or soon will
+	Shared   uint64 // those of them below the fork, after compareBelow
+	Doubtful bool   // an erasure or a purge at the source may have removed some of those
+
+	old, theirs history
+	common      []uint64      // for each partition of the target, the offset at which the histories part
+	below       []offsets.Set // for each, the Shared records
 }
 
 // parted reports whether the target has used offsets that have other records at the source, or may get them.
@@ -54,14 +58,38 @@ func (d *Divergence) parted() bool {
 
 // eachOwn calls f for the records of a partition that only the target has.
 func (d *Divergence) eachOwn(ctx context.Context, partition int, f func(offset uint64, r *wire.Record) error) error {
-	r := d.old.Ranges[partition]
+	own, r := d.below[partition], d.old.Ranges[partition]
 	if start := max(d.common[partition], r.Start); start < r.End {
-		return eachRecord(offsets.Set{{Start: start, End: r.End}}, d.old.reader(ctx, partition, atTarget), f)
+		own = offsets.Union(own, offsets.Set{{Start: start, End: r.End}})
 	}
-	return nil
+	return eachRecord(own, d.old.reader(ctx, partition, atTarget), f)
 }
 
-// diverge compares two streams.
+// compareBelow adds the records below the fork that a failback must save.
+func (d *Divergence) compareBelow(ctx context.Context, h *holding) error {
+	b, err := newBelowFork(ctx, h, d.old, d.theirs)
+	if err != nil {
+		return err
+	}
+	doubtful := make([]bool, len(d.common))
+	comparing, ctx := errgroup.WithContext(ctx)
+	comparing.SetLimit(partitionsAtOnce)
+	for i, fork := range d.common {
+		comparing.Go(func() (err error) {
+			d.below[i], doubtful[i], err = b.toSave(ctx, i, fork)
+			return err
+		})
+	}
+	err = comparing.Wait()
+	for _, records := range d.below {
+		d.Shared += records.Count()
+	}
+	d.Records += d.Shared
+	d.Doubtful = slices.Contains(doubtful, true)
+	return err
+}
+
+// diverge finds the fork of two streams, and counts the records of the target above it.
 func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stream, note func(key, format string, args ...any)) (*Divergence, error) {
 	theirs, err := from.history(ctx, source, note)
 	if err != nil {
@@ -71,10 +99,15 @@ func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stre
 	if err != nil {
 		return nil, atTarget(err)
 	}
-	d := &Divergence{old: old, common: make([]uint64, len(old.Ranges))}
+	d := &Divergence{old: old, theirs: theirs, common: make([]uint64, len(old.Ranges)), below: make([]offsets.Set, len(old.Ranges))}
 	forked, counts := make([]uint64, len(old.Ranges)), make([]uint64, len(old.Ranges))
 	if source.Fork.GetOrigin() == old.Origin {
 		copy(forked, source.Fork.EndOffsets)
+	}
+	if target.Mirror.GetOrigin() == theirs.Origin { // it has no records of its own
+		for i, r := range old.Ranges {
+			forked[i] = r.End
+		}
 	}
 	comparing, ctx := errgroup.WithContext(ctx)
 	comparing.SetLimit(partitionsAtOnce)
@@ -203,8 +236,12 @@ func (m *Mirror) OnlyAtTarget(ctx context.Context) (records uint64, superseded, 
 		return 0, false, false
 	}
 	d, err := diverge(ctx, from.Cluster, m.Target, source, target, m.note)
+	superseded = relate(from.clusterOrigin(), m.Target.clusterOrigin(), source, target) == Superseded
+	if err == nil && superseded {
+		err = d.compareBelow(ctx, &holding{from.Cluster, m.Target, source, target, m.note})
+	}
 	if err != nil {
 		return 0, false, false
 	}
-	return d.Records, relate(from.clusterOrigin(), m.Target.clusterOrigin(), source, target) == Superseded, true
+	return d.Records, superseded, true
 }

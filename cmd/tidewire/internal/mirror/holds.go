@@ -274,26 +274,44 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 		kept = p.end - min(p.end, most)
 	}
 	if age := limits.GetMaxAge().AsDuration(); age > 0 {
-		got, err := p.from.Client.Fetch(ctx, p.source.Name, uint32(p.number), client.FromTime(time.Now().Add(expirySlack-age)), client.MaxBytes(1))
+		young, err := p.firstSince(ctx, time.Now().Add(expirySlack-age))
 		if err != nil {
-			return 0, atSource(err)
+			return 0, err
 		}
-		if young := got.Records; len(young) > 0 {
-			kept = max(kept, young[0].Offset)
-		} else {
-			kept = max(kept, got.Next)
-		}
+		kept = max(kept, young)
 	}
 	if most := limits.GetMaxBytes(); most > 0 && bySegments && len(p.has) > 0 {
-		now, err := (&tidewireSource{Cluster: p.to, name: p.target.Name}).get(ctx)
-		if err != nil || len(now.PartitionStates) <= p.number {
-			return 0, atTarget(err)
+		bytes, err := p.storedBytes(ctx)
+		if err != nil {
+			return 0, err
 		}
-		if state := now.PartitionStates[p.number]; state.Bytes+state.ArchivedBytes >= most {
+		if bytes >= most {
 			kept = max(kept, p.has[0].Start)
 		}
 	}
 	return kept, nil
+}
+
+// firstSince returns the offset below which the source has stored all records before a time.
+func (p *heldPartition) firstSince(ctx context.Context, t time.Time) (uint64, error) {
+	got, err := p.from.Client.Fetch(ctx, p.source.Name, uint32(p.number), client.FromTime(t), client.MaxBytes(1))
+	switch {
+	case err != nil:
+		return 0, atSource(err)
+	case len(got.Records) > 0:
+		return got.Records[0].Offset, nil
+	}
+	return got.Next, nil
+}
+
+// storedBytes returns the size of the partition at the target, as retention counts it.
+func (p *heldPartition) storedBytes(ctx context.Context) (uint64, error) {
+	now, err := (&tidewireSource{Cluster: p.to, name: p.target.Name}).get(ctx)
+	if err != nil || len(now.PartitionStates) <= p.number {
+		return 0, atTarget(err)
+	}
+	state := now.PartitionStates[p.number]
+	return state.Bytes + state.ArchivedBytes, nil
 }
 
 // checkHolds is holding.check for a running standby. Between two checks it returns the last result.

@@ -54,20 +54,14 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 	}
 	c, err := causesOf(p.source)
 	if err == nil && (hasGaps || countsMessages(p.source)) {
-		err = p.scanCauses(ctx, c, readNew)
+		err = p.scanCauses(ctx, readNew, c.add)
 	}
 	if err != nil {
 		return err
 	}
-	var consumed offsets.Set
-	if p.source.RemovesFinished != "" { // after the scan, during which clients ack
-		removed, err := p.to.removals(ctx, p.target)
-		if err == nil {
-			err = consumed.UnmarshalText(removed[p.number].consumed)
-		}
-		if err != nil {
-			return atSource(err)
-		}
+	consumed, err := p.consumed(ctx)
+	if err != nil {
+		return err
 	}
 	gaps := offsets.Set{offsets.Range(ours)}.Without(p.has).Without(consumed).Without(offsets.Set{{End: kept}})
 	type survivor struct{ offset, size uint64 }
@@ -94,14 +88,27 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 	return nil
 }
 
+// consumed returns what acks and limits have removed from a work queue or an interest stream at the new primary. Call it
+// after the scan, during which clients ack.
+func (p *heldPartition) consumed(ctx context.Context) (consumed offsets.Set, err error) {
+	if p.source.RemovesFinished == "" {
+		return nil, nil
+	}
+	removed, err := p.to.removals(ctx, p.target)
+	if err == nil {
+		err = consumed.UnmarshalText(removed[p.number].consumed)
+	}
+	return consumed, atSource(err)
+}
+
 // scanCauses reads the new primary, and then what its clients have published meanwhile: that may have dropped records.
-func (p *heldPartition) scanCauses(ctx context.Context, c *causes, read reader) error {
+func (p *heldPartition) scanCauses(ctx context.Context, read reader, add func(uint64, *wire.Record, fate)) error {
 	next := p.has[0]
 	p.has = nil
 	for pass := 0; pass < keysPasses && next.Start < next.End; pass++ {
 		if err := eachFate(offsets.Set{next}, read, func(offset uint64, r *wire.Record, f fate) error {
 			p.has.Append(offsets.Range{Start: offset, End: offset + 1})
-			c.add(offset, r, f)
+			add(offset, r, f)
 			return nil
 		}); err != nil {
 			return err
@@ -120,6 +127,7 @@ type causes struct {
 	perKey              uint32 // how many records of a key it keeps; 0: all
 	rollups, compacted  bool
 	maxRecords, maxSize uint64
+	thins               bool // a limit by size or number drops older values of keys
 
 	newest        newest
 	keyEnds       map[[sha256.Size]byte]uint64 // the offset of the last tombstone or rollup of a key
@@ -127,20 +135,28 @@ type causes struct {
 	records, size uint64
 }
 
+// causesOf is rulesOf for a standby of the stream.
 func causesOf(st *adminv1.Stream) (*causes, error) {
+	c, err := rulesOf(st)
+	if err == nil && countsMessages(st) && st.RemovesFinished != "" { // it has no limits
+		c.perKey, c.maxRecords, c.maxSize = 0, 0, 0
+	}
+	return c, atSource(err)
+}
+
+// rulesOf returns causes with the rules of a stream, and no records.
+func rulesOf(st *adminv1.Stream) (*causes, error) {
 	c := &causes{perKey: st.KeepLatest, compacted: st.KeepLatest > 0, newest: make(newest), keyEnds: make(map[[sha256.Size]byte]uint64)}
 	if !countsMessages(st) {
 		return c, nil
 	}
 	var limits natsLimits
 	if err := json.Unmarshal([]byte(st.NatsSettings), &limits); err != nil {
-		return nil, atSource(err)
+		return nil, err
 	}
 	c.rollups = limits.Rollups
-	if st.RemovesFinished != "" { // its standby has no limits
-		c.perKey = 0
-		return c, nil
-	}
+	limited := st.Retention.GetMaxRecords() > 0 || st.Retention.GetMaxBytes() > 0
+	c.thins = limited && st.KeepLatest > 1 && limits.Discard != "new" && !st.Sealed
 	c.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
 	if !st.KeepsWhenFull && !st.Sealed {
 		c.maxRecords, c.maxSize = st.Retention.GetMaxRecords(), st.Retention.GetMaxBytes()
@@ -175,10 +191,13 @@ func (c *causes) rollupOf(r *wire.Record) string {
 
 // displace reports whether they drop a record by its key.
 func (c *causes) displace(offset uint64, r *wire.Record) bool {
-	key := keyOf(r)
-	newer := c.newest[key]
-	replaced := c.perKey > 0 && len(newer) == int(c.perKey) && offset < newer[0]
-	return replaced || offset < max(c.keyEnds[key], c.allEnd)
+	return c.replaced(offset, r) || offset < max(c.keyEnds[keyOf(r)], c.allEnd)
+}
+
+// replaced reports whether they leave no room for a record among those of its key.
+func (c *causes) replaced(offset uint64, r *wire.Record) bool {
+	newer := c.newest[keyOf(r)]
+	return c.perKey > 0 && len(newer) == int(c.perKey) && offset < newer[0]
 }
 
 // leaveNoRoom reports whether the limits of the stream drop a message of that size before them.

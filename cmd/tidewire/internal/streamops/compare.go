@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -16,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/streamsettings"
-	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -66,7 +62,7 @@ func differences(has, want *adminv1.Stream, more Settings) (out []string) {
 		case s.Key == "keep_latest": // `kv create` has another flag for it
 			out = append(out, fmt.Sprintf("it keeps %s, not %s", latestText(has), latestText(want)))
 		default:
-			out = append(out, fmt.Sprintf("it has --%s %s, not %s", s.Flag(), valueText(s, there), valueText(s, wanted)))
+			out = append(out, fmt.Sprintf("it has --%s %s, not %s", s.Flag(), s.Text(there), s.Text(wanted)))
 		}
 	}
 	return out
@@ -77,17 +73,4 @@ func latestText(s *adminv1.Stream) string {
 		return "all records of each key"
 	}
 	return impact.NewestOfKey(s.KeepLatest)
-}
-
-// valueText writes the exact value of a setting.
-func valueText(s streamsettings.Setting, n uint64) string {
-	switch {
-	case n == 0:
-		return "none"
-	case s.Unit == streamsettings.Duration:
-		return units.DurationText(time.Duration(n))
-	case s.Unit == streamsettings.Bytes && n <= math.MaxInt64:
-		return units.BytesText(int64(n))
-	}
-	return strconv.FormatUint(n, 10)
 }
