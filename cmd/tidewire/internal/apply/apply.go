@@ -47,6 +47,8 @@ name, without hidden files and subfolders. It must have at least one.
 
 The command checks the whole file before it changes anything, and asks before any loss. It
 removes what the file lacks only with --prune, and only for the sections that the file has.
+Without --prune, it fails if an allow that the file lacks covers a narrower one that the file
+has for the same client or role, because the wider one would stay in force.
 It never removes an ACL that shuts out the user or group of an issuer: tidewire acl rm does.
 If it fails or is interrupted, run it again: it makes the changes that are left.`
 

@@ -196,3 +196,40 @@ func TestQueueAndItsStreams(t *testing.T) {
 		t.Errorf("a queue with other settings in one partition: %q", got)
 	}
 }
+
+// Without prune, a stored allow must not cancel the narrowing of a rule.
+func TestNarrowedRule(t *testing.T) {
+	for _, x := range []struct {
+		has, wants string
+		refused    bool
+	}{
+		{"allow eve read pay.>", "allow eve read pay.public.>", true},
+		{"allow eve read pay.**", "allow eve read pay.>", true},
+		{"allow eve read >", "allow eve read pay.**", true},
+		{"allow * read pay.*", "allow * read pay.a", true},
+		{"allow eve publish,read pay", "allow eve read pay", true},
+		{"allow eve admin pay.>", "allow eve read pay.>", true},
+		{"allow eve read pay.>", "allow eve publish,read pay.a", true},
+		{"allow eve read pay.>\n- allow eve read pay.a", "allow eve read pay.a", true}, // an earlier run has added it
+
+		{"allow eve read pay.>", "allow eve read pay.>\n- allow eve read pay.a", false},
+		{"allow eve read pay.a", "allow eve read pay.>", false},
+		{"allow eve read pay", "allow eve publish,read pay", false},
+		{"allow eve publish,read pay", "allow eve read pay\n- allow eve publish pay", false},
+		{"allow eve read pay.>", "allow eve read pay.a\n- member eve hr\n- allow hr read >", false},
+		{"allow eve read pay.>", "allow bob read pay.a", false},
+		{"allow eve read pay.>", "allow eve publish pay.a", false},
+		{"allow eve read pay.>", "allow eve read orders", false},
+		{"allow eve read pay.>", "deny eve read pay.a", false},
+		{"deny eve read pay.>", "allow eve read pay.a", false},
+	} {
+		want, now := parsed(t, "rules:\n- allow admin admin >\n- "+x.wants), stateOf(t, "rules:\n- "+x.has)
+		_, err := Make(want, now, false)
+		if (err != nil) != x.refused || err != nil && !strings.Contains(err.Error(), "--prune or `tidewire acl rm") {
+			t.Errorf("from %q to %q: %v", x.has, x.wants, err)
+		}
+		if _, err := Make(want, now, true); err != nil {
+			t.Errorf("from %q to %q with prune: %v", x.has, x.wants, err)
+		}
+	}
+}

@@ -34,6 +34,7 @@ func (p *planner) rules() (steps []Step) {
 			steps = append(steps, Step{Action: Remove, Thing: t, Rule: r})
 		default:
 			next = append(next, r)
+			p.refuseWider(r)
 		}
 	}
 	for _, r := range p.want.Rules {
