@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -215,6 +216,8 @@ func TestMCPReads(t *testing.T) {
 	before := c.ok("export")
 	for arguments, want := range map[string]string{
 		`{"filter":"orders","count":2}`:                                "bc",
+		`{"filter":"orders","count":2.0}`:                              "bc",
+		`{"filter":"orders","count":0.2e1}`:                            "bc",
 		`{"filter":"orders","count":2,"from":"first"}`:                 "ab",
 		`{"filter":"orders","from":"1"}`:                               "bc",
 		`{"filter":">","from":"1","until":"1","partition":"orders/0"}`: "b",
@@ -242,6 +245,10 @@ func TestMCPReads(t *testing.T) {
 		{"records", `{"filter":"orders","as":"billing"}`, `no argument \"as\"`},
 		{"records", `{"filter":"orders","from":"first --queue=q"}`, "is not a starting point"},
 		{"records", `{"filter":"orders","count":26}`, "from 1 to 25"},
+		{"records", `{"filter":"orders","count":2.5}`, "not a whole number"},
+		{"records", `{"filter":"orders","count":"2"}`, "not a whole number"},
+		{"streams", `{"skip":-1.0}`, "not a whole number"},
+		{"timeline", `{"node":9007199254740992}`, "not a whole number"},
 		{"records", `{"filter":"orders","until":"1"}`, "until needs from"},
 		{"records", `{}`, "filter is missing"},
 		{"streams", `{"name":" "}`, "name is empty"},
@@ -274,7 +281,7 @@ func TestMCPBoundsAndMarksRecords(t *testing.T) {
 	for _, value := range []string{forged, "my " + token + " and " + key, strings.Repeat("\xff", 1500_000), strings.Repeat("\x01é", 100_000)} {
 		c.typing(value).ok("pub", "s", "-", "--whole")
 	}
-	a := c.assistant()
+	a := c.assistant("--allow-binary")
 	got := a.ok("records", `{"filter":"s"}`, `\u202e\udb40\udc41`, `"my (a token) and (a private key)`)
 	var records []struct{ Value, Encoding string }
 	if err := json.Unmarshal(got.Data.Result, &records); err != nil || len(records) != 4 || records[0].Value != forged || records[2].Encoding != "base64" {
@@ -289,6 +296,27 @@ func TestMCPBoundsAndMarksRecords(t *testing.T) {
 	if got := a.call("findings", fmt.Sprintf(`{"name":%q}`, token)); got.Data.Error == nil || strings.Contains(got.text, token[12:30]) {
 		t.Errorf("a token as a name: %s", got.text)
 	}
+}
+
+func TestMCPWithholdsWhatItCannotSearch(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	const token = "tw_ABCDEFGH_SECRETSECRETSECRETSECRET22"
+	framed, utf16 := "\x00\x90"+token, strings.Join(strings.Split(token, ""), "\x00")
+	encoded := base64.StdEncoding.EncodeToString([]byte(framed))
+	c.each("stream create s")
+	for _, value := range []string{framed, framed + strings.Repeat("x", 50_000), utf16, "\x00\x10" + token} {
+		c.typing(value).ok("pub", "s", "-", "--whole")
+	}
+	c.typing(fmt.Sprintf(`{"subject":"s","key_base64":%q,"headers":[{"name":"h","value_base64":%[1]q}],"value":"text"}`, encoded)).ok("pub", "--from-json")
+
+	got := c.assistant().ok("records", `{"filter":"s"}`, `"\u0000\u0010(a token)"`, `"value":"text"`, "--allow-binary")
+	want := "[{result[0].value bytes 0 56} {result[1].value bytes 0 66720} {result[2].value bytes 0 75} " +
+		"{result[4].key_base64 bytes 0 56} {result[4].headers[0].value_base64 bytes 0 56}]"
+	if fmt.Sprint(got.LeftOut) != want || strings.Contains(got.text, encoded[:20]) {
+		t.Errorf("the answer is %.3000s", got.text)
+	}
+	c.assistant("--allow-binary").ok("records", `{"filter":"s"}`, `"value":"`+encoded, `"key_base64":"`+encoded, `"value_base64":"`+encoded)
 }
 
 func liveHeapBytes() int {

@@ -23,6 +23,9 @@ a stream, pause and resume a consumer, drain and undrain a node, and set the mod
 autopilot. Each change needs a preview and then a confirmation, and is in the audit log. No tool
 deletes or skips records, or changes ACLs, tokens or certificates.
 
+Answers have placeholders for Tidewire tokens, JWTs and private keys. A key, header or value
+that is not UTF-8 cannot be searched for them, so it is left out unless you give --allow-binary.
+
 An answer has at most 32 KiB. A call ends after four times --timeout. The command starts even if
 no node answers, and ends when its input ends.`
 
@@ -56,11 +59,13 @@ type server struct {
 	root     func(*cli.App) *cobra.Command
 	running  chan struct{} // has an element for each call that runs
 	previews previews
+
+	allowBinary bool // answers have the parts of records that cannot be searched for secrets
 }
 
 // Command returns `tidewire mcp`. root returns all commands.
 func Command(a *cli.App, root func(*cli.App) *cobra.Command) *cobra.Command {
-	var allowChanges bool
+	var allowChanges, allowBinary bool
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use: "mcp", Short: "Let an assistant examine the cluster, through the Model Context Protocol", Long: long,
@@ -75,12 +80,13 @@ func Command(a *cli.App, root func(*cli.App) *cobra.Command) *cobra.Command {
 			}
 			ctx, stop := cli.Interruptible(c.Context())
 			defer stop()
-			s := &server{cn: cn, root: root, running: make(chan struct{}, mostCalls)}
+			s := &server{cn: cn, root: root, running: make(chan struct{}, mostCalls), allowBinary: allowBinary}
 			return s.serve(ctx, allowChanges)
 		},
 	}
 	cn = a.Connection(c)
 	c.Flags().BoolVar(&allowChanges, "allow-changes", false, "also offer the tools that change the cluster")
+	c.Flags().BoolVar(&allowBinary, "allow-binary", false, "also return binary keys, headers and values, which cannot be searched for secrets")
 	return c
 }
 

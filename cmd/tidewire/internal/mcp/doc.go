@@ -6,6 +6,7 @@
 //	command.go   the server
 //	tool.go      the arguments of a tool: their schema, their check, and the command line that they become
 //	reading.go   the tools that read
+//	binary.go    leaves out the parts of records that cannot be searched for secrets
 //	previews.go  the changes that are allowed, each with its preview
 //	confirm.go   makes a change that has a preview
 //	run.go       runs a command, and collects its output

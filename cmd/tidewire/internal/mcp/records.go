@@ -31,13 +31,20 @@ func readRecords(ctx context.Context, s *server, in arguments) *answer {
 	flags := append(in.flags("from", "until", "partition"), "--no-follow", flag(limit, cmp.Or(in.text("count"), usualRecords)))
 	cut := shortRecords{}
 	a := s.run(ctx, line{"sub", flags, in["filter"]}, options{lines: true, shorten: cut.shorten})
+	a.more = "To see more of a record, ask for it alone, with partition, from and count 1. The command line prints all of it."
+	withheld := false
 	for _, record := range a.result.(list) {
+		if !s.allowBinary && withholdBinary(record.(object)) {
+			withheld = true
+		}
 		cut.restoreSizes(record.(object))
 	}
 	if p, ok := errors.AsType[*problem.Error](a.err); ok && p.ID == explain.TooFew {
 		a.err = nil
 	}
-	a.more = "To see more of a record, ask for it alone, with partition, from and count 1. The command line prints all of it."
+	if withheld {
+		a.more += " " + moreOfBinary
+	}
 	return a
 }
 

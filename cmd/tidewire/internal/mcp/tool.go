@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,7 +34,7 @@ type param struct {
 	kind        kind
 	required    bool
 	oneOf       []string // of a text; nil: any
-	least, most uint64   // of a number
+	least, most uint64   // of a number; at most mostNumber
 }
 
 // kind is the type of an argument.
@@ -114,11 +115,12 @@ func (t *tool) parse(raw []byte) (arguments, error) {
 func (p *param) parse(value []byte) (texts []string, _ error) {
 	switch p.kind {
 	case aNumber:
-		var n uint64
-		if json.Unmarshal(value, &n) != nil || n < p.least || n > p.most {
+		var n float64 // in JSON Schema, 2.0 and 2e0 are integers too
+		err := json.Unmarshal(value, &n)
+		if err != nil || n != math.Trunc(n) || n < float64(p.least) || n > float64(p.most) {
 			return nil, fmt.Errorf("is not a whole number from %d to %d", p.least, p.most)
 		}
-		return []string{strconv.FormatUint(n, 10)}, nil
+		return []string{strconv.FormatUint(uint64(n), 10)}, nil
 	case aSwitch:
 		var on bool
 		if json.Unmarshal(value, &on) != nil {
