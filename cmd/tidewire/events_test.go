@@ -52,7 +52,7 @@ func TestEventsAndTheirUndo(t *testing.T) {
 		{"quota rm shop", "publish_bytes from 10MiB to none, streams from 5 to none", true},
 		{"quota set bank --streams 1", "streams from none to 1", true},
 		{"stream edit orders --max-age 90m --max-bytes 1GB --yes", "changed stream orders: max_age from 7d to 90m, max_bytes from none to 1000000000", true},
-		{"stream edit orders --id-window 1h --max-record-bytes 2MiB", "id_window from none to 1h, max_record_bytes from none to 2MiB", true},
+		{"stream edit orders --id-window 1h --max-record-bytes 2MiB", "id_window from 2m to 1h, max_record_bytes from 1MiB to 2MiB", true},
 		{"stream edit orders --remove-subject returns --add-subject refunds --yes", "subjects from orders returns to orders refunds", true},
 		{"stream rm orders --yes", "deleted stream orders", true},
 		{"consumer pause billing", "paused consumer billing", true},
@@ -220,4 +220,28 @@ func TestCreationIsOneEvent(t *testing.T) {
 	}
 	c.fails(1, []string{"stream", "create", "b", "--tier-after", "1h"}, "stream b was not created") // the node has no store
 	c.fails(1, []string{"stream", "show", "b"})
+}
+
+func TestSettingsReturnToTheirDefaults(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
+	c.each("stream create a --max-record-bytes 16MiB --id-window 1h --max-publish-rate 1MiB")
+	for _, x := range []struct{ flag, prints, event string }{
+		{"--max-record-bytes 0", "records of up to 1.00 MiB", "max_record_bytes from 16MiB to 1MiB"},
+		{"--id-window none", "remembers ids for 2m", "id_window from 1h to 2m"},
+		{"--max-publish-rate 0", "no rate limit of its own", "max_publish_rate from 1MiB to none"},
+	} {
+		c.prints("stream edit a "+x.flag, x.prints)
+		if e := c.lastChange(); !strings.HasSuffix(e.Text, x.event) || e.Undo == "" {
+			t.Errorf("%s gives %+v", x.flag, e)
+		}
+	}
+
+	c.typing("consumers: {q: {kind: queue, filter: a, ack_wait: 5s, backoff: [3s]}}").ok(applying()...)
+	if out := c.typing("consumers: {q: {kind: queue, filter: a}}").ok(applying()...); !containsAll(out, []string{"5s → 30s", "3s → 1s"}) {
+		t.Errorf("apply says %s", out)
+	}
+	if e := c.lastChange(); !strings.HasSuffix(e.Text, "ack_wait from 5s to 30s, backoff from 3s to 1s") {
+		t.Errorf("the event is %+v", e)
+	}
 }

@@ -46,7 +46,8 @@ type Stream struct {
 	Name string `json:"name"`
 }
 
-// Change is a setting with its values, as the command line accepts them. An empty value is not set.
+// Change is a setting with its values, as the command line accepts them. A setting that is not set has its
+// default, and is empty if it has none.
 type Change struct {
 	Field  string `json:"field"`
 	Before string `json:"before,omitempty"`

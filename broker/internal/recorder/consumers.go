@@ -47,7 +47,7 @@ func changesOfConsumer(state *cluster.State, was, is *definitions.Consumer) (all
 		all = append(all, consumerEvent(kind, was, is))
 		return &all[len(all)-1]
 	}
-	if changes := timeline.Differences(valuesOfConsumer(was), valuesOfConsumer(is)); len(changes) > 0 {
+	if changes := timeline.Differences(heldByConsumer(was), heldByConsumer(is)); len(changes) > 0 {
 		add(timeline.ConsumerChanged).Changes = changes
 	}
 	switch until := is.PausedUntil; {

@@ -41,7 +41,7 @@ func streamEvents(before, after *cluster.State) (all []timeline.Event) {
 		case was.Deleted != 0 && is.Deleted == 0:
 			add(is, timeline.Event{Kind: timeline.StreamUndeleted})
 		default:
-			if changes := timeline.Differences(valuesOfStream(was), valuesOfStream(is)); len(changes) > 0 {
+			if changes := changesOfStream(was, is); len(changes) > 0 {
 				add(is, timeline.Event{Kind: timeline.StreamChanged, Changes: changes, Undo: undoOfStream(was, is)})
 			}
 			for i := range min(len(was.Partitions), len(is.Partitions)) {

@@ -53,7 +53,7 @@ func inForce(state *cluster.State, e *timeline.Event) bool {
 	access := state.CurrentAccess()
 	switch e.Kind {
 	case timeline.StreamChanged:
-		return st != nil && st.Deleted == 0 && !st.Sealed && has(valuesOfStream(st))
+		return st != nil && st.Deleted == 0 && !st.Sealed && (has(heldByStream(st)) || has(valuesOfStream(st))) // 0.3.0 records no defaults
 	case timeline.StreamDeleted:
 		return st != nil && st.Deleted != 0 && state.Stream(st.Name) == nil
 	case timeline.ConsumerPaused:

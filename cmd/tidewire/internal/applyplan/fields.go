@@ -29,6 +29,16 @@ type field struct {
 	path  string                  // in the update mask of the admin API
 }
 
+// held returns the value that holds: the default, unless the field is set. It is empty if there is neither.
+func (f field) held() []string {
+	if texts := f.texts(); len(texts) > 0 || f.unset == "" {
+		return texts
+	}
+	return []string{f.unset}
+}
+
+func (f field) text() string { return cmp.Or(strings.Join(f.held(), ", "), none) }
+
 func (s *Stream) fields() []field {
 	all := []field{{key: "subjects", path: "subjects", list: true, free: true, set: s.addSubject, texts: s.Filters}}
 	for _, setting := range streamsettings.All {
@@ -37,15 +47,30 @@ func (s *Stream) fields() []field {
 	return all
 }
 
-func (s *Stream) field(setting streamsettings.Setting) (f field) {
+func (s *Stream) field(setting streamsettings.Setting) field {
 	n := setting.Get(s.Stream)
+	f := settingField(setting, &n)
+	if setting.Unset != 0 {
+		f.unset = settingField(setting, &setting.Unset).text()
+	}
+	parse := f.set
+	f.path, f.set = setting.Mask(), func(text string) error {
+		err := parse(text)
+		setting.Set(s.Stream, n)
+		return err
+	}
+	return f
+}
+
+// settingField returns a field for a value in the unit of a setting.
+func settingField(setting streamsettings.Setting, n *uint64) (f field) {
 	switch setting.Unit {
 	case streamsettings.Count:
-		f = count(setting.Key, &n, setting.Least, cmp.Or(setting.Most, math.MaxUint64))
+		f = count(setting.Key, n, setting.Least, cmp.Or(setting.Most, math.MaxUint64))
 	case streamsettings.Bytes:
-		f = single(setting.Key, &n, func(text string) (uint64, error) { return setting.CheckBytes(parseBytes(text)) }, bytesText)
+		f = single(setting.Key, n, func(text string) (uint64, error) { return setting.CheckBytes(parseBytes(text)) }, bytesText)
 	case streamsettings.Duration:
-		f = single(setting.Key, &n, func(text string) (uint64, error) {
+		f = single(setting.Key, n, func(text string) (uint64, error) {
 			parse := parseDuration
 			if setting.Fine {
 				parse = parseFineDuration
@@ -57,13 +82,7 @@ func (s *Stream) field(setting streamsettings.Setting) (f field) {
 			return uint64(d), err
 		}, func(n uint64) string { return durationText(time.Duration(n)) })
 	case streamsettings.Switch:
-		f = either(setting.Key, &n, 1, "false", "true")
-	}
-	parse := f.set
-	f.path, f.set = setting.Mask(), func(text string) error {
-		err := parse(text)
-		setting.Set(s.Stream, n)
-		return err
+		f = either(setting.Key, n, 1, "false", "true")
 	}
 	return f
 }
@@ -73,9 +92,9 @@ func SetSetting(st *adminv1.Stream, setting streamsettings.Setting, text string)
 	return (&Stream{Stream: st}).field(setting).set(text)
 }
 
-// SettingText returns the value of a setting as `export` writes it, or "none".
+// SettingText returns the value of a setting as `export` writes it. Without one, it returns the default or "none".
 func SettingText(st *adminv1.Stream, setting streamsettings.Setting) string {
-	return cmp.Or(strings.Join((&Stream{Stream: st}).field(setting).texts(), ""), none)
+	return (&Stream{Stream: st}).field(setting).text()
 }
 
 func (s *Stream) addSubject(filter string) error {
@@ -106,7 +125,7 @@ const longestWait = math.MaxUint32 * time.Millisecond
 func (c *Consumer) fields() []field {
 	ackWait := duration("ack_wait", &c.AckWait, longestWait)
 	ackWait.unset = config.DurationText(consumers.DefaultAckWait)
-	backoff := field{key: "backoff", list: true, set: c.addBackoff, unset: "the default", texts: func() (all []string) {
+	backoff := field{key: "backoff", list: true, set: c.addBackoff, unset: durationText(consumers.DefaultBackoff), texts: func() (all []string) {
 		for _, d := range c.Backoff {
 			all = append(all, durationText(d))
 		}

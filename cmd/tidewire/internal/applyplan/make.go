@@ -107,13 +107,12 @@ func (p *planner) removes(t Thing) bool {
 
 // compare returns the fields that differ, and their paths. old is nil for a new thing.
 func compare(old, next []field) (all []Difference, paths []string) {
-	text := func(f field) string { return cmp.Or(strings.Join(f.texts(), ", "), f.unset, none) }
 	for i, f := range next {
 		switch {
 		case old == nil && len(f.texts()) > 0:
-			all = append(all, Difference{Key: f.key, To: text(f)})
-		case old != nil && !slices.Equal(old[i].texts(), f.texts()):
-			all = append(all, Difference{f.key, text(old[i]), text(f)})
+			all = append(all, Difference{Key: f.key, To: f.text()})
+		case old != nil && !slices.Equal(old[i].held(), f.held()):
+			all = append(all, Difference{f.key, old[i].text(), f.text()})
 			if !slices.Contains(paths, f.path) {
 				paths = append(paths, f.path)
 			}

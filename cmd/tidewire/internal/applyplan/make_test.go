@@ -233,3 +233,24 @@ func TestNarrowedRule(t *testing.T) {
 		}
 	}
 }
+
+func TestDifferencesShowDefaults(t *testing.T) {
+	for has, want := range map[string]string{
+		"max_record_bytes: 16MiB":               "[{max_record_bytes 16MiB 1MiB}]",
+		"id_window: 1h":                         "[{id_window 1h 2m}]",
+		"max_age: 1h":                           "[{max_age 1h none}]",
+		"max_record_bytes: 1MiB, id_window: 2m": "[]",
+	} {
+		p, err := Make(parsed(t, "streams: {a: }"), stateOf(t, "streams: {a: {"+has+"}}"), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []Difference
+		for _, s := range p.Steps {
+			got = append(got, s.Differences...)
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("without %s: %v, want %s", has, got, want)
+		}
+	}
+}

@@ -54,8 +54,8 @@ type eventJSON struct {
 
 type changeJSON struct {
 	Field  string `json:"field" doc:"name of the setting"`
-	Before string `json:"before" doc:"its value before; empty: not set"`
-	After  string `json:"after" doc:"its value after; empty: not set"`
+	Before string `json:"before" doc:"its value before, or its default; empty: it had neither"`
+	After  string `json:"after" doc:"its value after, or its default; empty: it has neither"`
 }
 
 // EventsCommand returns `tidewire events`.

@@ -30,8 +30,9 @@ func streamEditCommand(a *cli.App) *cobra.Command {
 		Use:   "edit NAME",
 		Short: "Change a stream: limits, subjects, replicas, partitions",
 		Long: `Change the limits, subjects, replicas and partitions of a stream. Only the given flags change
-anything; a limit of 0 or none means no limit. If someone else changes the stream at the same
-time, the command fails and changes nothing.
+anything. 0 or none restores the default: 1MiB for --max-record-bytes, 2m for --id-window, and
+otherwise no limit. If someone else changes the stream at the same time, the command fails and
+changes nothing.
 
 A lower limit permanently deletes the records beyond it. Before that, the command
 estimates how many records would be deleted, and asks.
@@ -145,7 +146,7 @@ for both turns that off.`,
 					in = " in " + spreadOver(&st)
 				}
 				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull)+streamops.UntilFinished(now.RemovesFinished)+streamops.OfEachSubject(streamops.PerSubject(now)),
-					settingsText(&j))
+					settingsText(&j)+defaultsText(settings))
 				if now.Sealed {
 					fmt.Fprintln(a.Out, "it is sealed, and takes no more records")
 				}
@@ -163,6 +164,22 @@ for both turns that off.`,
 	cn.CompleteStreams(c)
 	v = a.View(c, streamops.StreamJSON{})
 	return c
+}
+
+// defaultsText says what holds for the settings that the user has reset, because settingsText has only those that are set.
+func defaultsText(settings settingFlags) string {
+	reset := func(key string) bool { return settings.of(key).given && settings.of(key).value == 0 }
+	held := new(adminv1.Stream)
+	for _, f := range settings {
+		if reset(f.Key) {
+			f.Setting.Set(held, f.Unset)
+		}
+	}
+	text := settingsText(new(streamops.AdminJSON(held)))
+	if reset("max_publish_rate") {
+		text += "; it has no rate limit of its own"
+	}
+	return text
 }
 
 // nothingToChange returns the error that lists the flags of stream edit, the limits first.
