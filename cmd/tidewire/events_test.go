@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -87,6 +89,21 @@ func TestEventsAndTheirUndo(t *testing.T) {
 				t.Errorf("after its undo, %s still has it: %s", x.args, all)
 			}
 		}
+	}
+}
+
+// The shell expands nothing in a pasted undo, although a file matches the subject as a pattern.
+func TestUndoSurvivesAShell(t *testing.T) {
+	t.Parallel()
+	c, dir := newCLI(t, clitest.StartNode(t, t.TempDir(), false)), t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "pay.e"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.each("acl deny #eve~ read pay.[eu]", "acl rm 2")
+	pasted := exec.Command("sh", "-c", `tidewire() { echo "$@"; }; `+c.lastChange().Undo)
+	pasted.Dir = dir
+	if got := string(sure(pasted.Output())); got != "acl deny #eve~ read pay.[eu]\n" {
+		t.Errorf("the command gets %q", got)
 	}
 }
 

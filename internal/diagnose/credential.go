@@ -93,7 +93,7 @@ func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 		}
 		f.because("A client at %s last used it %s ago.", c.Host, prose.Roughly(c.Ago))
 		if c.Token == "" {
-			f.do("Renew it with `tidewire cert renew " + c.User + "` where ca.key is, or with its issuer. Then give the client the new file, and reconnect it.")
+			f.do("Renew it with `tidewire cert renew " + prose.QuoteArg(c.User) + "` where ca.key is, or with its issuer. Then give the client the new file, and reconnect it.")
 			continue
 		}
 		if f.do("Create a new token, and give it to the client:", "token", "create", c.User); left > 0 {

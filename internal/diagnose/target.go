@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/spelling"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -84,7 +85,7 @@ func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 	case len(found) > 1:
 		var kinds, commands []string
 		for _, t := range found {
-			kinds, commands = append(kinds, "a "+t.Kind), append(commands, "tidewire why "+t.String())
+			kinds, commands = append(kinds, "a "+t.Kind), append(commands, "tidewire why "+t.Kind+" "+prose.QuoteArg(t.Name))
 		}
 		return Target{}, &problem.Error{ID: explain.AmbiguousName, What: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")), Code: problem.ExitUsage,
 			Todo: "say which: " + strings.Join(commands, ", or ")}
@@ -103,7 +104,7 @@ func (s *Snapshot) unknown(kind, name string, names []string) error {
 		p.What = fmt.Sprintf("there is no stream, consumer or node %q", name)
 	}
 	if near := spelling.Nearest(name, names); near != "" {
-		p.Todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+near) + "?"
+		p.Todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+prose.QuoteArg(near)) + "?"
 	}
 	if s.Unanswered && (kind == "" || kind == KindConsumer) {
 		p.What = fmt.Sprintf("%q was not found", name)

@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -295,7 +296,7 @@ func (c *conn) leftOver(st *cluster.Stream) func(wire.Header) bool {
 // explain returns what a client learns if the engine has refused its batch.
 func (p *producing) explain(err error, producer *engine.Producer, st *cluster.Stream) error {
 	if uncaptured, is := errors.AsType[*engine.SubjectError](err); is {
-		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, uncaptured.Subject)
+		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, prose.QuoteArg(uncaptured.Subject))
 	}
 	if codes[p.door.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
 		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the earlier batches.

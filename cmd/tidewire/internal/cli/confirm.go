@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // Answer is --yes: nothing, yes, or the name of the stream, as a protected context wants it.
@@ -54,7 +55,7 @@ func (cn *Connection) ConfirmChange(c *cobra.Command, kind, thing, question stri
 	switch {
 	case name == "" && yes != "" && yes != anyStream && string(yes) != thing:
 		return &problem.Error{ID: explain.NotConfirmed, What: kind + " " + thing + " was not touched", Err: fmt.Errorf("--yes names %s", yes), Code: problem.ExitUsage,
-			Todo: "give --yes=" + thing + ", if that is the one"}
+			Todo: "give --yes=" + prose.QuoteArg(thing) + ", if that is the one"}
 	case name == "" && yes != "" || string(yes) == thing:
 		return nil
 	case name == "" && a.Typed:
@@ -68,7 +69,7 @@ func (cn *Connection) ConfirmChange(c *cobra.Command, kind, thing, question stri
 		return nil
 	}
 	return &problem.Error{ID: explain.Protected, What: kind + " " + thing + " was not touched", Err: fmt.Errorf("%s is a node of the protected context %s", cn.Address(), name),
-		Todo: "type the " + kind + "'s name when asked, or give --yes=" + thing, Code: problem.ExitUsage}
+		Todo: "type the " + kind + "'s name when asked, or give --yes=" + prose.QuoteArg(thing), Code: problem.ExitUsage}
 }
 
 // ConfirmUnprotected asks for the name of a protected context before the command removes the context.
@@ -78,7 +79,7 @@ func (a *App) ConfirmUnprotected(e *ContextEntry, yes Answer) error {
 		return nil
 	}
 	return &problem.Error{ID: explain.Protected, What: "context " + e.Name + " was not removed", Err: errors.New("the context protects its nodes"),
-		Todo: "type its name when asked, or give --yes=" + e.Name, Code: problem.ExitUsage}
+		Todo: "type its name when asked, or give --yes=" + prose.QuoteArg(e.Name), Code: problem.ExitUsage}
 }
 
 // Ask puts a question on the terminal and gives the answer.

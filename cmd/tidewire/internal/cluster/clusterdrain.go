@@ -67,9 +67,9 @@ of an address is enough.`,
 			if err != nil {
 				return err
 			}
-			undrain := "tidewire cluster undrain " + args[0]
+			undrain := "tidewire cluster undrain " + prose.QuoteArg(args[0])
 			return r.run(c, &reshape{
-				Verb: "draining", Moves: &adminv1.ListMovesRequest{From: id}, Again: "tidewire cluster drain " + args[0], Stop: undrain,
+				Verb: "draining", Moves: &adminv1.ListMovesRequest{From: id}, Again: "tidewire cluster drain " + prose.QuoteArg(args[0]), Stop: undrain,
 				Done:   func(_ *adminv1.Cluster, left *moves.WorkJSON) bool { return left.Leaderships == 0 },
 				failed: fmt.Sprintf("node %d was not drained", id),
 				ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {

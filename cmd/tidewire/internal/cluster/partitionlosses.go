@@ -74,7 +74,7 @@ offsets that a recovery has skipped without an error. Corrupt records stay unrea
 			}
 			for _, number := range numbers {
 				if !slices.ContainsFunc(losses, func(l *adminv1.Loss) bool { return l.Partition == number }) {
-					return &problem.Error{ID: explain.BadRequest, What: failed, Todo: "see `tidewire partition losses " + args[0] + "`",
+					return &problem.Error{ID: explain.BadRequest, What: failed, Todo: "see `tidewire partition losses " + prose.QuoteArg(args[0]) + "`",
 						Err: fmt.Errorf("stream %s has no known loss in partition %d", args[0], number)}
 				}
 			}

@@ -82,7 +82,7 @@ WHERE is one of these, as in sub --from:
 					return err
 				})
 				if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest && stream != "" {
-					p.Todo = "see what it reads with `tidewire consumer show " + args[0] + "`"
+					p.Todo = "see what it reads with `tidewire consumer show " + prose.QuoteArg(args[0]) + "`"
 				}
 				return err
 			}

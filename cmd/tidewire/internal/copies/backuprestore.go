@@ -434,9 +434,9 @@ func (t *restoreTarget) incomplete(name string, err error, several bool) error {
 	if !ok {
 		return err
 	}
-	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " + name + " --purge`"
+	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) + " --purge`"
 	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrOtherRecords) {
-		again = "remove the incomplete stream with `tidewire stream rm " + name + " --purge`, and restore another backup"
+		again = "remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) + " --purge`, and restore another backup"
 	}
 	if several {
 		again += ". To complete one of the other streams alone, add --stream NAME"

@@ -143,7 +143,7 @@ func (l *Cluster) others(than *Node) (all []string) {
 
 // Command returns the shell command that starts n again.
 func (l *Cluster) Command(name string, n *Node) string {
-	words := []string{"TIDEWIRE_CLUSTER_SECRET=$(cat " + prose.QuoteArg(l.secretFile()) + ")", name}
+	words := []string{"TIDEWIRE_CLUSTER_SECRET=$(cat " + prose.QuoteArg(l.secretFile()) + ")", prose.QuoteArg(name)}
 	for _, arg := range l.arguments(n, true) {
 		words = append(words, prose.QuoteArg(arg))
 	}

@@ -82,11 +82,11 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	store, p := args[0], &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
 	switch {
 	case errors.Is(err, client.ErrUnknownKey):
-		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
+		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+prose.QuoteArg(store)+"` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
 		p.ID, p.Err = explain.KeyChanged, errors.New(errortext.Unprefixed(err, client.ErrKeyChanged.Error()))
 	case errors.Is(err, client.ErrUnknownStream):
-		p.Todo = "create the KV bucket with `tidewire kv create " + store + "`"
+		p.Todo = "create the KV bucket with `tidewire kv create " + prose.QuoteArg(store) + "`"
 	case errors.Is(err, client.ErrUnsupported):
 		p.Todo = "create another KV bucket with `tidewire kv create NAME`"
 	}

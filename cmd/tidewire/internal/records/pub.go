@@ -243,7 +243,7 @@ func (v *pub) mayNote(name string) bool {
 func (v *pub) noteFile(data string) {
 	name := strings.TrimPrefix(data, "@")
 	if v.mayNote(name) {
-		fmt.Fprintf(v.App.Err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, v.subject, prose.QuoteArg(name))
+		fmt.Fprintf(v.App.Err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, prose.QuoteArg(v.subject), prose.QuoteArg(name))
 	}
 }
 

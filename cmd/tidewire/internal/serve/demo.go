@@ -149,7 +149,7 @@ func (d *demo) start(ctx context.Context) error {
 
 func (d *demo) launch(ctx context.Context, listen string) error {
 	data := filepath.Join(d.dir, "data")
-	d.say("   $ tidewire server --dev --data %s --listen %s\n", data, listen)
+	d.say("   $ tidewire server --dev --data %s --listen %s\n", prose.QuoteArg(data), prose.QuoteArg(listen))
 	began := time.Now()
 	var err error
 	d.node, err = localcluster.StartChild(ctx, localcluster.ChildConfig{Self: d.self, Args: []string{"server", "--dev", "--data", data, "--listen", listen},
@@ -283,7 +283,7 @@ The node is still running at %[1]s, process %[2]d. Try:
 
 Stop it with:            kill %[2]d
 Then its data can go:    rm -r %[3]s
-`, d.node.Address, d.node.PID(), d.dir, d.app.Self)
+`, prose.QuoteArg(d.node.Address), d.node.PID(), prose.QuoteArg(d.dir), prose.QuoteArg(d.app.Self))
 	d.kept = d.unheard == nil // else nobody knows how to stop it
 }
 

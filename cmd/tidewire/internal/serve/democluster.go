@@ -200,6 +200,6 @@ The nodes are still running. Try:
 
 Stop them with:          kill %[2]s
 Then their data can go:  rm -r %[3]s
-`, d.nodes.Addresses(), strings.Join(pids, " "), d.dir, d.app.Self)
+`, prose.QuoteArg(d.nodes.Addresses()), strings.Join(pids, " "), prose.QuoteArg(d.dir), prose.QuoteArg(d.app.Self))
 	d.kept = d.unheard == nil // else nobody knows how to stop them
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const devLong = `Run a node for experiments. It listens on a loopback address, keeps its data in
@@ -122,9 +123,9 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	if a := n.KafkaAddr(); a != nil {
 		doors += fmt.Sprintf("  kafka    %s, for Kafka clients\n", a)
 	}
-	at := v.app.Self
+	at := prose.QuoteArg(v.app.Self)
 	if addr := n.Addr().String(); addr != cli.DefaultServer {
-		at += " --server " + addr
+		at += " --server " + prose.QuoteArg(addr)
 	}
 	fmt.Fprintf(v.app.Out, `Tidewire is ready.
 

@@ -150,9 +150,9 @@ func (v *server) welcomeNodes(l *localcluster.Cluster, temp bool) {
 	if v.kafka {
 		fmt.Fprintf(&nodes, "  kafka    the same addresses, for Kafka clients\n")
 	}
-	at := v.app.Self
+	at := prose.QuoteArg(v.app.Self)
 	if l.Nodes[0].Address != cli.DefaultServer {
-		at += " --server " + l.Addresses()
+		at += " --server " + prose.QuoteArg(l.Addresses())
 	}
 	last := l.Nodes[len(l.Nodes)-1]
 	replicas := min(len(l.Nodes), 3)

@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -299,12 +300,12 @@ func (v *server) notStarted(err error) error {
 func (v *server) refusedAdvice(err error) string {
 	const replace = "In a cluster whose other nodes are intact, start the node with an empty directory and --replace with its number. " +
 		"Do not put back older files there: that can lose acknowledged records. "
-	verify := "`tidewire log verify " + v.data + "` lists the corruption; copy the directory before you change anything. "
+	verify := "`tidewire log verify " + prose.QuoteArg(v.data) + "` lists the corruption; copy the directory before you change anything. "
 	switch {
 	case errors.Is(err, broker.ErrDataDir) && broker.ErrorID(err) == explain.DataDirDamaged:
 		return "follow that advice, if there is any. Otherwise " + verify + replace + "On a standalone node, put it back from a copy"
 	case errors.Is(err, broker.ErrDataDir):
-		return "follow that advice, or name another directory; `tidewire log verify " + v.data + "` checks the directory of a stopped node"
+		return "follow that advice, or name another directory; `tidewire log verify " + prose.QuoteArg(v.data) + "` checks the directory of a stopped node"
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
 		return "name a directory: " + v.data + " is a file, or is below a file"
 	case errors.Is(err, syscall.EROFS):

@@ -129,7 +129,7 @@ func forgetCopy(ctx context.Context, cn *cli.Connection, stream, place string) e
 	}
 	if !got.Found {
 		return &problem.Error{ID: explain.StreamRequest, What: failed, Err: fmt.Errorf("stream %s has no backup, mirror or restored stream at %q", stream, place),
-			Todo: "give the place as `tidewire stream copies " + stream + "` shows it"}
+			Todo: "give the place as `tidewire stream copies " + prose.QuoteArg(stream) + "` shows it"}
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -138,9 +139,9 @@ func (b *byNameOrID) find(ctx context.Context, s adminv1.StreamServiceClient, c 
 // notDeleted returns the error of undelete and purge for a stream that is not deleted.
 func notDeleted(c *cobra.Command, failed, name string) error {
 	p := &problem.Error{ID: explain.NotDeleted, What: failed, Err: fmt.Errorf("stream %s is not deleted", name),
-		Todo: "nothing: the stream exists, and `tidewire stream show " + name + "` shows it"}
+		Todo: "nothing: the stream exists, and `tidewire stream show " + prose.QuoteArg(name) + "` shows it"}
 	if c.Name() == "purge" {
-		p.Todo = "to delete the stream and remove its data now, use `tidewire stream rm " + name + " --purge`"
+		p.Todo = "to delete the stream and remove its data now, use `tidewire stream rm " + prose.QuoteArg(name) + " --purge`"
 	}
 	return p
 }
