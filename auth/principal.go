@@ -32,21 +32,27 @@ func NameIn(principal string) string {
 	return name
 }
 
-// Relevant returns a principal without the groups that none of the rules and quotas names.
+// Relevant returns a principal without the groups that none of the rules and quotas names, in any spelling.
 func Relevant(principal string, rules []Rule, quotas []Quota) string {
-	named := map[string]bool{NameIn(principal): true}
+	named := map[string]bool{fold(NameIn(principal)): true}
 	for i := range rules {
-		named[rules[i].Who] = true
+		named[fold(rules[i].Who)] = true
 	}
 	for i := range quotas {
-		named[quotas[i].Who] = true
+		named[fold(quotas[i].Who)] = true
 	}
-	return strings.Join(slices.DeleteFunc(strings.Split(principal, betweenNames), func(name string) bool { return !named[name] }), betweenNames)
+	return strings.Join(slices.DeleteFunc(strings.Split(principal, betweenNames), func(name string) bool { return !named[fold(name)] }), betweenNames)
 }
 
-// Holds reports whether one of the names in a principal is among holders.
+// Holds reports whether one of the names in a principal is among holders. It ignores the case of an issuer's names, so
+// it is for quotas and denies.
 func Holds(holders []string, principal string) bool {
+	if len(holders) == 0 {
+		return false
+	}
+	principal = fold(principal)
 	return slices.ContainsFunc(holders, func(name string) bool {
+		name = fold(name)
 		return NameIn(principal) == name || strings.HasSuffix(principal, betweenNames+name) || strings.Contains(principal, betweenNames+name+betweenNames)
 	})
 }

@@ -88,7 +88,8 @@ func (q *Quota) Check() error {
 	return nil
 }
 
-// Holders returns the names that a quota of who holds for: who, and its members at any depth.
+// Holders returns the names that a quota of who holds for: who, its members at any depth, and the other spellings that
+// these have in the rules.
 func Holders(rules []Rule, who string) []string {
 	members := roles{}
 	for i := range rules {
@@ -96,5 +97,6 @@ func Holders(rules []Rule, who string) []string {
 			members[r.Role] = append(members[r.Role], r.Who)
 		}
 	}
-	return slices.DeleteFunc(members.of(who), func(name string) bool { return name == Everyone })
+	names := slices.DeleteFunc(members.of(who), func(name string) bool { return name == Everyone })
+	return append(names, otherSpellings(rules, names)...)
 }

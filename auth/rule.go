@@ -216,10 +216,18 @@ func (all roles) of(who string) []string {
 }
 
 // Concerning returns the rules that concern a principal or role, in their order: its own, those of its roles, and those for Everyone.
+// Denies also count if they concern another spelling of an issuer's name.
 func Concerning(rules []Rule, who string) (found []Rule) {
-	names := rolesIn(rules).of(who)
-	slices.Sort(names)
+	all := rolesIn(rules)
+	exact := all.of(who)
+	anySpelling := all.of(WithSpellings(rules, who))
+	slices.Sort(exact)
+	slices.Sort(anySpelling)
 	for _, r := range rules {
+		names := exact
+		if r.Effect == Deny {
+			names = anySpelling
+		}
 		if _, concerns := slices.BinarySearch(names, r.Who); concerns {
 			found = append(found, r)
 		}

@@ -279,6 +279,9 @@ func TestApplyThroughGroup(t *testing.T) {
 	}
 	const apply, local, ops = "apply -f - --prune --yes", "allow admin admin >", "allow corp:group:ops admin >"
 	file(local).fails(problem.ExitError, strings.Fields(apply), "you, corp:ann, could not")
+	file(local, ops, "deny corp:ANN admin x").fails(problem.ExitError, strings.Fields(apply), "you, corp:ann, could not")
+	ann.fails(problem.ExitError, strings.Fields("acl deny corp:ANN admin >"), "you, corp:ann, could not")
+	c.admin.prints("acl explain corp:Eve read x", "denied by", "ignores the letter case")
 	file(ops).fails(problem.ExitError, strings.Fields(apply), "only the users of issuers")
 	file(local, ops, "allow shop read x").prints(apply, "stays, because it shuts out")
 	if got := c.admin.ok("acl", "ls"); strings.Contains(got, "old") || !strings.Contains(got, "shop") {

@@ -66,6 +66,9 @@ func (gd *Guard) shutOut(a *cluster.Access, id *auth.Identity) error {
 		}
 		gd.shut.Store(shut)
 	}
+	if !auth.Holds(shut.names, id.Principal()) { // the usual case, in one pass over the groups
+		return nil
+	}
 	for i := range shut.names {
 		if auth.Holds(shut.names[i:i+1], id.Principal()) {
 			return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailShutOut, Message: fmt.Sprintf(

@@ -265,6 +265,23 @@ func TestShutOutByRole(t *testing.T) {
 	Eventually(t, "the user is back", func() bool { _, code := f.greet(f.nodes[2], token); return code == 0 })
 }
 
+func TestShutOutInOtherCase(t *testing.T) {
+	f := federate(t, 3)
+	for denied, token := range map[string]string{
+		"corp:ann@example.org": f.Token("Ann@Example.org", time.Hour, "web"),
+		"corp:group:LEAVERS":   f.Token("bob", time.Hour, "web", "Leavers"),
+	} {
+		p, _ := f.greet(f.nodes[2], token)
+		AddRules(t, f.nodes[0], auth.Rule{Effect: auth.Deny, Who: denied, Rights: []auth.Right{auth.RightAdmin}, Subject: ">"})
+		if e := p.RecvError(wire.CodeAuth); e.Detail != wire.DetailShutOut {
+			t.Errorf("%s: the connection ends with %+v", denied, e)
+		}
+		if _, code := f.greet(f.nodes[2], token); code != wire.CodeAuth {
+			t.Errorf("%s: a new connection gets %v", denied, code)
+		}
+	}
+}
+
 func TestIssuerNamesNobodyLocal(t *testing.T) {
 	f := federate(t, 1)
 	n := f.nodes[0]

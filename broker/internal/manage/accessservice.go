@@ -86,7 +86,7 @@ func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) 
 	for _, right := range in.GetRights() {
 		rule.Rights = append(rule.Rights, auth.Right(right))
 	}
-	added, err := a.manager.Catalog.AddRules(ctx, []auth.Rule{rule}, a.by(ctx)...)
+	added, err := a.manager.Catalog.AddRules(ctx, []auth.Rule{rule}, a.by(ctx, rule)...)
 	if err != nil {
 		return nil, err
 	}
@@ -130,15 +130,20 @@ func (a *accessService) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleReq
 	return out, err
 }
 
-// by names the caller to the catalog, if the rules are what lets the caller change them.
-func (a *accessService) by(ctx context.Context) []cluster.Option {
+// by names the caller to the catalog, if the rules are what lets the caller change them. added are the new rules.
+func (a *accessService) by(ctx context.Context, added ...auth.Rule) []cluster.Option {
 	if !a.manager.guard.ByRules() {
 		return nil
 	}
-	if id := calls.Caller(ctx); id.Method == auth.MethodOIDC {
-		return []cluster.Option{cluster.ByIssuer(id.Principal())}
+	id := calls.Caller(ctx)
+	if id.Method != auth.MethodOIDC {
+		return []cluster.Option{cluster.By(id.Name)}
 	}
-	return []cluster.Option{cluster.By(calls.Caller(ctx).Name)}
+	principal := id.Principal()
+	if len(added) > 0 { // the catalog compares names exactly, and must see a deny that would lock the caller out
+		principal = auth.WithSpellings(slices.Concat(a.manager.Catalog.State().CurrentAccess().Rules, added), principal)
+	}
+	return []cluster.Option{cluster.ByIssuer(principal)}
 }
 
 // Explain implements adminv1.AccessServiceServer.
@@ -152,7 +157,7 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 		return nil, err
 	}
 	now := a.manager.Catalog.State().CurrentAccess()
-	policy, err := auth.NewPolicy(now.Version, auth.Concerning(now.Rules, who))
+	policy, err := auth.NewPolicy(now.Version, now.Rules)
 	if err != nil {
 		return nil, err
 	}

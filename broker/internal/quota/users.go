@@ -64,7 +64,7 @@ func (b *Book) noteLocked(m *Meter) {
 
 // holdsLocked reports whether the name in a principal is that of a holder.
 func (b *Book) holdsLocked(principal string) bool {
-	return slices.ContainsFunc(b.Tabs(), func(t *Tab) bool { return slices.Contains(t.Terms().Holders, auth.NameIn(principal)) })
+	return slices.ContainsFunc(b.Tabs(), func(t *Tab) bool { return auth.Holds(t.Terms().Holders, auth.NameIn(principal)) })
 }
 
 func (b *Book) seeLocked(principal string, at int64) {
@@ -92,7 +92,7 @@ func (b *Book) renewTermsLocked() {
 func (b *Book) termsLocked(limits auth.Amounts, holders []string) *Terms {
 	principals := slices.Clone(holders)
 	for principal := range b.seen {
-		if slices.Contains(holders, auth.NameIn(principal)) {
+		if auth.Holds(holders, auth.NameIn(principal)) {
 			principals = append(principals, principal)
 		}
 	}

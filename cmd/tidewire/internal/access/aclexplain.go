@@ -130,7 +130,11 @@ func (d *decisionJSON) why(who, right, subject string) string {
 			who, right, all, prose.QuoteArg(who), right, prose.QuoteArg(subject))
 	}
 	role := ""
-	if d.Rule.Who != who && d.Rule.Who != auth.Everyone {
+	switch {
+	case d.Rule.Who == who, d.Rule.Who == auth.Everyone:
+	case auth.Holds([]string{d.Rule.Who}, who):
+		role = "a deny ignores the letter case of an issuer's names\n"
+	default:
 		role = fmt.Sprintf("%s has the role %s\n", who, d.Rule.Who)
 	}
 	return fmt.Sprintf("%s by %s\n%s", allowedOrDenied(d.Allowed), d.Rule, role)

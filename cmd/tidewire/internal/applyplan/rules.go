@@ -50,7 +50,7 @@ func (p *planner) rules() (steps []Step) {
 		mistake = fmt.Sprintf("there would be %d rules, and the limit is %d: give a permission to a role instead of to each client", len(next), auth.MaxRules)
 	case !auth.Administered(next):
 		mistake = "with these rules nobody could change the rules any more: allow somebody admin on >, and do not deny it"
-	case p.now.User != "" && !auth.Administers(next, p.now.User):
+	case p.now.User != "" && !p.now.administers(next):
 		mistake = fmt.Sprintf("with these rules you, %s, could not change the rules any more: keep your admin permission on >, or let another administrator apply the file", auth.NameIn(p.now.User))
 	case p.now.OfIssuer && !auth.AdministeredLocally(next):
 		mistake = "with these rules only the users of issuers could change the rules: keep an administrator for whom `tidewire cert client` can make a certificate"
@@ -66,8 +66,13 @@ func (p *planner) rules() (steps []Step) {
 
 // mayLeave reports whether the catalog lets the user make a change that leaves these rules.
 func (s *State) mayLeave(rules []auth.Rule) bool {
-	keepsUser := s.User == "" || auth.Administers(rules, s.User)
+	keepsUser := s.User == "" || s.administers(rules)
 	return keepsUser && auth.Administered(rules) && (!s.OfIssuer || auth.AdministeredLocally(rules))
+}
+
+// administers reports whether these rules let the user change them. A deny may have another spelling of the user's names.
+func (s *State) administers(rules []auth.Rule) bool {
+	return auth.Administers(rules, s.User) && auth.Administers(rules, auth.WithSpellings(rules, s.User))
 }
 
 // bannedNames returns the clients and roles that a rule denies everything, directly or through a role.
