@@ -41,6 +41,8 @@ var issuerKeys = []issuerKey{
 		doc: "URL of the issuer, exactly as in the claim iss of its tokens."},
 	{name: "audience", field: func(i *broker.Issuer) any { return &i.Audiences },
 		doc: "One value or a list. The claim aud of a token must have one of them."},
+	{name: "audience-claim", byDefault: "none", field: func(i *broker.Issuer) any { return &i.AudienceClaim },
+		doc: "Claim that takes the place of aud in a token without aud, such as client_id for the access tokens of Amazon Cognito."},
 	{name: "keys", byDefault: "found by discovery at url", path: true, field: func(i *broker.Issuer) any { return &i.Keys },
 		doc: "URL or file of the issuer's public keys, as a JWKS."},
 	{name: "ca", byDefault: "the CAs of the system", path: true, field: func(i *broker.Issuer) any { return &i.CA },

@@ -24,6 +24,7 @@ auth:
       scopes: openid, email groups
       resource: https://tidewire.example.org/?a&b
       name-claim: email
+      audience-claim: client_id
     - prefix: k8s
       url:
       audience: tidewire.shop.svc
@@ -35,7 +36,8 @@ auth:
 
 var wantIssuers = []broker.Issuer{
 	{Prefix: "corp", URL: "https://login.example.org:8443/realms/a", Audiences: []string{"tidewire", "290837410293847102938"},
-		ClientID: "007", Scopes: []string{"openid", "email", "groups"}, Resource: "https://tidewire.example.org/?a&b", NameClaim: "email"},
+		ClientID: "007", Scopes: []string{"openid", "email", "groups"}, Resource: "https://tidewire.example.org/?a&b", NameClaim: "email",
+		AudienceClaim: "client_id"},
 	{Prefix: "k8s", Audiences: []string{"tidewire.shop.svc"}, Keys: "https://api.example.org/openid/v1/jwks", CA: "/etc/ca.crt",
 		TokenFile: "/etc/token", GroupsClaim: "/kubernetes.io/namespace"},
 }

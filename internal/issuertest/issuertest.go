@@ -66,7 +66,8 @@ func (is *Issuer) Settings() (url, keys, audience string) { return is.URL, is.Ke
 
 // ServeHTTP serves the discovery document and the keys.
 func (is *Issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == "/keys" {
+	forKeys := r.URL.Path == "/keys" || r.URL.Path == "/openid/v1/jwks" // the second is the path of Kubernetes
+	if forKeys {
 		is.Requests.Add(1)
 	}
 	switch {
@@ -74,7 +75,7 @@ func (is *Issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 	case is.Down.Load():
 		http.Error(w, "down", http.StatusServiceUnavailable)
-	case r.URL.Path == "/keys":
+	case forKeys:
 		is.mu.Lock()
 		defer is.mu.Unlock()
 		_, _ = w.Write(is.publicLocked())

@@ -2,7 +2,7 @@ package creds
 
 import (
 	"encoding/base64"
-	"encoding/json"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"strings"
@@ -26,9 +26,10 @@ func IsJWT(text string) bool {
 	return opensObject && strings.Contains(text, ".")
 }
 
-var errJWT = errors.New("the token is not a signed JWT, which has three parts with dots between them: it may be cut off or encrypted, or have a malformed claim")
+var errJWT = errors.New("the token is not a signed JWT, which has three parts with dots between them: it may be cut off or encrypted, or have a malformed or repeated claim")
 
-// ParseJWT reads the claims of a JWT, without verifying it. Its errors do not repeat the text.
+// ParseJWT reads the claims of a JWT, without verifying it. Their names are case-sensitive and must be unique (RFC 7519,
+// sections 4 and 7.3). Its errors do not repeat the text.
 func ParseJWT(text string) (JWT, error) {
 	if len(text) > MaxJWT {
 		return JWT{}, fmt.Errorf("the token has %d bytes, and the limit is %d: let the issuer put fewer groups or claims into it", len(text), MaxJWT)
@@ -38,8 +39,10 @@ func ParseJWT(text string) (JWT, error) {
 		return JWT{}, errJWT
 	}
 	var claims struct {
-		Iss           string
-		Iat, Nbf, Exp float64
+		Iss string  `json:"iss"`
+		Iat float64 `json:"iat"`
+		Nbf float64 `json:"nbf"`
+		Exp float64 `json:"exp"`
 	}
 	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
 	if err != nil || json.Unmarshal(payload, &claims) != nil {

@@ -15,10 +15,13 @@ import (
 type Config struct {
 	// Prefix begins the names of the issuer's users and groups, with a colon after it. Required.
 	Prefix string
-	// URL is the claim iss of the issuer's tokens. Default: that of the token in TokenFile.
+	// URL is the claim iss of the issuer's tokens. Default: that of the token in TokenFile, also after it changes.
 	URL string
 	// Audiences name this cluster. The claim aud of a token must have one of them. Required.
 	Audiences []string
+	// AudienceClaim takes the place of aud in a token without that claim, as client_id does in the access tokens of
+	// Amazon Cognito. Default: none; then such a token is refused.
+	AudienceClaim string
 	// Keys is the URL or the file of a JSON Web Key Set. Default: the one that the issuer's discovery document names.
 	Keys string
 	// CA is a PEM file with the CAs of the issuer's TLS certificate. Default: those of the system.

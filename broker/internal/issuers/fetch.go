@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -25,7 +24,6 @@ const (
 	// FetchTime bounds a request to an issuer.
 	FetchTime   = 10 * time.Second
 	maxDocument = 512 << 10 // bytes of a discovery document, a key set or a file
-	maxKeys     = 100
 )
 
 // Known is what a node has learned from an issuer. It never changes.
@@ -35,6 +33,8 @@ type Known struct {
 	Since     time.Time         `json:"since"` // when a node first read these keys
 	Endpoints Endpoints         `json:"endpoints"`
 	CA        string            `json:"ca"` // the certificates in Config.CA
+	// URLs are the values of iss that count if the settings have no url, the newest first. Older builds ignore them.
+	URLs []FollowedURL `json:"urls,omitempty"`
 }
 
 // Endpoints are the URLs in a discovery document at which people sign in.
@@ -50,14 +50,27 @@ type fetcher struct {
 	transport *http.Transport
 	ca        string
 	skew      time.Duration // how far this node's clock is ahead of the issuer's; 0 if that is not known
+
+	noteSkipped func([]skippedKey) // gets the unusable keys of each key set
 }
 
-func newFetcher(c Config, dial DialFunc) (*fetcher, error) {
-	f := &fetcher{Config: c, transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dial, DisableKeepAlives: true}}
-	if c.CA == "" {
+// newFetcher reads the files in the settings. The URL of the result is never empty.
+func (is *issuer) newFetcher(dial DialFunc) (_ *fetcher, err error) {
+	f := &fetcher{
+		Config:      is.Config,
+		transport:   &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dial, DisableKeepAlives: true},
+		noteSkipped: is.noteSkipped,
+	}
+	if is.follows() {
+		f.URL, err = issuerIn(f.TokenFile)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if f.CA == "" {
 		return f, nil
 	}
-	text, err := readText(c.CA)
+	text, err := readText(f.CA)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +81,7 @@ func newFetcher(c Config, dial DialFunc) (*fetcher, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(f.ca)) {
-		return nil, fmt.Errorf("%s has no certificate in PEM format", c.CA)
+		return nil, fmt.Errorf("%s has no certificate in PEM format", f.CA)
 	}
 	f.transport.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	return f, nil
@@ -127,6 +140,9 @@ func (f *fetcher) fetch(ctx context.Context, last Known) (Known, error) {
 	return now, undiscovered
 }
 
+// source returns the Source of what f reads.
+func (f *fetcher) source() string { return f.URL + " " + f.Keys }
+
 func (f *fetcher) client() *http.Client { return &http.Client{Transport: f, Timeout: FetchTime} }
 
 // discover reads the discovery document, and returns the URL of the keys.
@@ -168,7 +184,8 @@ func (f *fetcher) keys(ctx context.Context, source string) ([]jose.JSONWebKey, e
 	if err != nil {
 		return nil, err
 	}
-	keys, err := parseKeys(text)
+	keys, skipped, err := parseKeys(text)
+	f.noteSkipped(skipped)
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", source, err)
 	}
@@ -190,27 +207,6 @@ func (f *fetcher) get(ctx context.Context, address string) ([]byte, error) {
 		return nil, &url.Error{Op: "Get", URL: address, Err: err}
 	}
 	return text, nil
-}
-
-// parseKeys returns the public keys for signatures in a key set. It skips keys of other kinds, as RFC 7517 asks.
-func parseKeys(text []byte) (keys []jose.JSONWebKey, err error) {
-	var set struct{ Keys []json.RawMessage }
-	if json.Unmarshal(text, &set) != nil {
-		return nil, errors.New(`is not a JSON Web Key Set, which has the form {"keys": [...]}`)
-	}
-	for _, one := range set.Keys {
-		var key jose.JSONWebKey
-		if key.UnmarshalJSON(one) != nil || key.Use == "enc" {
-			continue
-		}
-		if key = key.Public(); key.Valid() {
-			keys = append(keys, jose.JSONWebKey{Key: key.Key, KeyID: key.KeyID, Algorithm: key.Algorithm})
-		}
-	}
-	if len(keys) == 0 || len(keys) > maxKeys {
-		return nil, fmt.Errorf("has %d public keys for signatures, and must have 1 to %d", len(keys), maxKeys)
-	}
-	return keys, nil
 }
 
 // readText reads a file that a person may have saved.

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,7 +43,8 @@ type issuer struct {
 	problem string     // of the last refresh
 	failed  time.Time  // when refreshes began to fail
 	skew    time.Duration
-	lacking map[string]time.Time // when the issuer last had no key with this id
+	lacking map[string]time.Time // when the issuer last had no key with this id, or had not this URL
+	skipped []skippedKey         // of the last key set
 }
 
 // round is one refresh.
@@ -52,31 +53,36 @@ type round struct {
 	err  error // set before done is closed
 }
 
+// await reports whether the round succeeds before ctx ends.
+func (r *round) await(ctx context.Context) bool {
+	select {
+	case <-r.done:
+		return r.err == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // newIssuer checks the files in the settings, and loads the last good keys.
 func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
-	if c = c.withDefaults(); c.URL == "" {
-		text, err := readText(c.TokenFile)
-		if err != nil {
-			return nil, err
-		}
-		own, err := creds.ParseJWT(creds.Trim(string(text)))
-		if c.URL = own.Issuer; err != nil || c.URL == "" {
-			return nil, fmt.Errorf("%s has no JWT that names its issuer: set url", c.TokenFile)
-		}
-	}
-	f, err := newFetcher(c, nil)
+	is := &issuer{Config: c.withDefaults(), log: log.With(zap.String("issuer", c.Prefix)), wanted: make(chan struct{}, 1),
+		next: &round{done: make(chan struct{})}}
+	f, err := is.newFetcher(nil)
 	if err != nil {
 		return nil, err
 	}
-	is := &issuer{Config: c, log: log.With(zap.String("issuer", c.Prefix)), wanted: make(chan struct{}, 1),
-		next: &round{done: make(chan struct{})}}
-	known := Known{Source: c.URL + " " + c.Keys}
-	switch last, err := store.ReadKeys(c.Prefix); {
+	known := Known{Source: f.source()}
+	last, err := store.ReadKeys(c.Prefix)
+	switch {
 	case err != nil:
 		is.log.Warn("the stored keys of an issuer cannot be used, so its tokens have to wait until it answers", zap.Error(err))
-	case last != nil && last.Source == known.Source:
+	case last == nil:
+	case last.Source == known.Source:
 		known, is.stored = *last, last
+	case strings.HasSuffix(last.Source, " "+c.Keys): // the URL has changed while the node was down
+		known.URLs = last.URLs
 	}
+	known.URLs = is.follow(known.URLs, f.URL)
 	if c.KeysAreFile() {
 		if known.Keys, err = f.keys(context.Background(), c.Keys); err != nil {
 			return nil, err
@@ -144,20 +150,53 @@ func (is *issuer) noteLacking(id string) {
 	}
 }
 
+// noteSkipped records the unusable keys of a key set, and logs the new ones.
+func (is *issuer) noteSkipped(skipped []skippedKey) {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	for _, key := range skipped {
+		if slices.Contains(is.skipped, key) {
+			continue
+		}
+		level := zap.WarnLevel
+		if key.forEncryption {
+			level = zap.InfoLevel
+		}
+		is.log.Log(level, "a key of an issuer is skipped", zap.String("kid", key.id), zap.String("reason", key.why))
+	}
+	is.skipped = skipped
+}
+
+// whySkipped returns why the issuer's key with this id is unusable, or "" if it has no such key.
+func (is *issuer) whySkipped(id string) string {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	if at := slices.IndexFunc(is.skipped, func(key skippedKey) bool { return key.id == id }); at >= 0 && id != "" {
+		return is.skipped[at].why
+	}
+	return ""
+}
+
 func (is *issuer) refresh(ctx context.Context, dial DialFunc) error {
-	f, err := newFetcher(is.Config, dial)
+	f, err := is.newFetcher(dial)
 	if err != nil {
 		is.note(err, 0)
 		return err
 	}
 	last := is.known.Load()
 	now, err := f.fetch(ctx, *last)
+	announced := ""
+	if is.follows() && err == nil {
+		announced = f.announcedURL(ctx)
+	}
+	now.Source = f.source()
+	now.URLs = is.follow(last.URLs, announced, f.URL)
 	if !same(last.Keys, now.Keys) {
 		now.Since = time.Now().UTC()
 	}
 	if !same(last, &now) {
 		is.known.Store(&now)
-		is.log.Info("the keys of an issuer are in use", zap.String("url", is.URL), zap.Int("keys", len(now.Keys)))
+		is.log.Info("the keys of an issuer are in use", zap.String("url", is.url()), zap.Int("keys", len(now.Keys)))
 	}
 	if ctx.Err() == nil {
 		is.note(err, f.skew)

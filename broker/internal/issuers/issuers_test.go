@@ -86,11 +86,16 @@ func play(t *testing.T, test func(*scene)) {
 
 func start(t *testing.T, c Config, store Store, dial DialFunc, others ...*Set) *Set {
 	t.Helper()
+	return startLogging(t, c, store, dial, zap.NewNop(), others...)
+}
+
+func startLogging(t *testing.T, c Config, store Store, dial DialFunc, log *zap.Logger, others ...*Set) *Set {
+	t.Helper()
 	set := new(Set)
 	if errs := Validate([]Config{c}); errs != nil {
 		t.Fatal(errs)
 	}
-	if err := set.Open([]Config{c}, store, zap.NewNop()); err != nil {
+	if err := set.Open([]Config{c}, store, log); err != nil {
 		t.Fatal(err)
 	}
 	var running sync.WaitGroup
@@ -135,6 +140,7 @@ func TestClaims(t *testing.T) {
 	type claims = issuertest.Claims
 	for name, c := range map[string]struct {
 		nameClaim, groupsClaim string
+		audienceClaim          string
 		claims                 claims
 		want                   string
 	}{
@@ -160,10 +166,38 @@ func TestClaims(t *testing.T) {
 		"issuer":           {claims: claims{"iss": "http://127.0.0.1:1/"}, want: "TOKEN_ISSUER"},
 		"negative expiry":  {claims: claims{"exp": -1}, want: "TOKEN_EXPIRED"},
 		"early":            {claims: claims{"iat": 1e10, "exp": 2e10}, want: "TOKEN_EARLY"},
+
+		"expiry in capitals":   {claims: claims{"exp": 1, "eXp": 2e10, "EXP": 2e10}, want: "TOKEN_EXPIRED"},
+		"audience in capitals": {claims: claims{"aud": nil, "AUD": "tidewire"}, want: "TOKEN_AUDIENCE"},
+		"others in capitals":   {claims: claims{"EXP": "senior", "Iss": 1, "SUB": 1, "Groups": "web"}, want: "corp:ann"},
+
+		"hasgroups":           {claims: claims{"hasgroups": true}, want: "only refers"},
+		"hasgroups as text":   {groupsClaim: "/groups", claims: claims{"hasgroups": "True", "groups": []string{}}, want: "only refers"},
+		"hasgroups is false":  {claims: claims{"hasgroups": false}, want: "corp:ann"},
+		"hasgroups and roles": {groupsClaim: "roles", claims: claims{"hasgroups": true}, want: "corp:ann"},
+		"some elsewhere":      {claims: claims{"groups": "web", "_claim_names": claims{"groups": "a"}}, want: "only refers"},
+		"parent elsewhere":    {groupsClaim: "/realm/roles", claims: claims{"_claim_names": claims{"realm": "a"}}, want: "only refers"},
+		"other elsewhere":     {claims: claims{"_claim_names": claims{"address": "a"}}, want: "corp:ann"},
+		"object":              {claims: claims{"groups": claims{"web": true}}, want: "neither a string nor a list"},
+
+		"dots":            {groupsClaim: "realm.roles", claims: claims{"realm": claims{"roles": "a"}}, want: "has one at /realm/roles"},
+		"dots in a step":  {groupsClaim: "$.kubernetes.io.namespace", claims: claims{"kubernetes.io": claims{"namespace": "a"}}, want: "/kubernetes.io/namespace"},
+		"no first slash":  {groupsClaim: "realm/roles", claims: claims{"realm": claims{"roles": "a"}}, want: "has one at /realm/roles"},
+		"unescaped slash": {groupsClaim: "/a/b", claims: claims{"a/b": "a"}, want: "has one at /a~1b"},
+		"name with dots":  {groupsClaim: "realm.roles", claims: claims{"realm.roles": "a"}, want: "corp:ann,corp:group:a"},
+		"dots, no groups": {groupsClaim: "https://example.org/g", want: "corp:ann"},
+		"pointer to none": {groupsClaim: "/realm/roles", want: "corp:ann"},
+		"through a list":  {groupsClaim: "/realm/roles", claims: claims{"realm": []claims{{"roles": "a"}}}, want: "not an object"},
+
+		"client id":          {audienceClaim: "client_id", claims: claims{"aud": nil, "client_id": "console"}, want: "corp:ann"},
+		"other client id":    {audienceClaim: "client_id", claims: claims{"aud": nil, "client_id": "billing"}, want: "TOKEN_AUDIENCE"},
+		"aud goes first":     {audienceClaim: "client_id", claims: claims{"aud": "billing", "client_id": "console"}, want: "TOKEN_AUDIENCE"},
+		"client id is unset": {claims: claims{"aud": nil, "client_id": "console"}, want: "audience-claim"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(s *scene) {
 				s.config.NameClaim, s.config.GroupsClaim = c.nameClaim, c.groupsClaim
+				s.config.AudienceClaim = c.audienceClaim
 				s.want(s.node(), s.Sign(c.claims), c.want)
 			})
 		})
@@ -442,7 +476,7 @@ func FuzzKeys(f *testing.F) {
 	text, _ := os.ReadFile(issuertest.New(f).KeysFile)
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text []byte) {
-		keys, _ := parseKeys(text)
+		keys, _, _ := parseKeys(text)
 		if _, err := json.Marshal(keys); err != nil || slices.ContainsFunc(keys, func(k jose.JSONWebKey) bool { return !k.IsPublic() }) {
 			t.Errorf("the keys cannot be stored, or one is secret: %v", err)
 		}

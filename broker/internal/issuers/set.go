@@ -42,8 +42,8 @@ func (s *Set) Open(all []Config, store Store, log *zap.Logger) error {
 	s.store = store
 	for _, c := range all {
 		is, err := newIssuer(c, store, log)
-		if err == nil && s.named(is.URL) != nil {
-			err = fmt.Errorf("%s is also the URL of an earlier issuer", is.URL)
+		if err == nil && slices.ContainsFunc(s.all, func(other *issuer) bool { return other.url() == is.url() }) {
+			err = fmt.Errorf("%s is also the URL of an earlier issuer", is.url())
 		}
 		if err != nil {
 			return fmt.Errorf("auth.issuers: the issuer %s: %w", c.Prefix, err)
@@ -62,8 +62,12 @@ func (s *Set) Run(ctx context.Context, dial DialFunc, others Others) {
 	running.Wait()
 }
 
+// named returns the issuer of the tokens with this claim iss, or nil. A URL in the settings goes before a followed one.
 func (s *Set) named(url string) *issuer {
-	if at := slices.IndexFunc(s.all, func(is *issuer) bool { return is.URL == url }); at >= 0 {
+	if at := slices.IndexFunc(s.all, func(is *issuer) bool { return !is.follows() && is.URL == url }); at >= 0 {
+		return s.all[at]
+	}
+	if at := slices.IndexFunc(s.all, func(is *issuer) bool { return hasURL(is.known.Load().URLs, url) }); at >= 0 {
 		return s.all[at]
 	}
 	return nil
@@ -108,7 +112,7 @@ func (s *Set) Doubt(name string) string {
 func (s *Set) Status() (all []diagnose.Issuer) {
 	for _, is := range s.all {
 		is.mu.Lock()
-		one := diagnose.Issuer{Prefix: is.Prefix, URL: is.URL, Keys: len(is.known.Load().Keys), Problem: is.problem, Skew: is.skew}
+		one := diagnose.Issuer{Prefix: is.Prefix, URL: is.url(), Keys: len(is.known.Load().Keys), Problem: is.problem, Skew: is.skew}
 		if is.problem != "" {
 			one.Failing = time.Since(is.failed)
 		}
@@ -137,7 +141,7 @@ func (s *Set) SignIn() []SignIn {
 		if is.ClientID == "" {
 			continue
 		}
-		one := SignIn{Prefix: is.Prefix, URL: is.URL, ClientID: is.ClientID, Scopes: is.Scopes, Resource: is.Resource, Token: "access"}
+		one := SignIn{Prefix: is.Prefix, URL: is.url(), ClientID: is.ClientID, Scopes: is.Scopes, Resource: is.Resource, Token: "access"}
 		if slices.Contains(is.Audiences, is.ClientID) {
 			one.Token = "id"
 		}

@@ -2,13 +2,11 @@ package issuers
 
 import (
 	"context"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/coreos/go-oidc/v3/oidc"
-	"github.com/go-jose/go-jose/v4"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -21,16 +19,6 @@ const (
 	// leeway is how far the issuer's clock may be ahead. An expiry has none.
 	leeway = time.Minute
 )
-
-// algorithms are the signatures that a token may have. All of them need a private key.
-var algorithms = []string{oidc.RS256, oidc.RS384, oidc.RS512, oidc.PS256, oidc.PS384, oidc.PS512, oidc.ES256, oidc.ES384, oidc.ES512, oidc.EdDSA}
-
-var joseAlgorithms = func() (all []jose.SignatureAlgorithm) {
-	for _, name := range algorithms {
-		all = append(all, jose.SignatureAlgorithm(name))
-	}
-	return all
-}()
 
 func refusal(detail wire.Detail, format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeAuth, Detail: detail, Message: creds.HideTokens(fmt.Sprintf(format, args...))}
@@ -53,6 +41,23 @@ func (m missingKey) Unwrap() error {
 		Message: "this node lacks the key that has signed the token, and cannot get it from the issuer " + m.Prefix + " now: try again, or use another node"}
 }
 
+// refusal is the error after the issuer has answered without a usable key of this id.
+func (m missingKey) refusal() error {
+	if why := m.whySkipped(m.id); why != "" {
+		return refusal("", "the token is signed with a key of the issuer %s that this node cannot use: %s", m.Prefix, why)
+	}
+	return refusal("", "the token is signed with a key that the issuer %s does not have, or has withdrawn: get a new token", m.Prefix)
+}
+
+// unknownIssuer is the claim iss of a token that belongs to no issuer of this node.
+type unknownIssuer string
+
+func (u unknownIssuer) Error() string { return u.Unwrap().Error() }
+
+func (u unknownIssuer) Unwrap() error {
+	return refusal(wire.DetailTokenIssuer, "the token is from the issuer %.200q, which is not in this node's setting auth.issuers", string(u))
+}
+
 // Verify returns the identity that a JWT proves, with its expiry. It never waits, but the first call for a token can
 // take a millisecond. Errors unwrap to a *wire.Error, which is retriable if the node lacks the key.
 func (s *Set) Verify(token string) (auth.Identity, error) {
@@ -68,29 +73,31 @@ func (s *Set) Verify(token string) (auth.Identity, error) {
 	return id, Expired(&id)
 }
 
-// Await is Verify, but asks the issuer for a key that the node lacks. It waits for at most Patience.
+// Await is Verify, but first asks for a key that the node lacks, or for the new URL of an issuer that it follows. It
+// waits for at most Patience.
 func (s *Set) Await(ctx context.Context, token string) (auth.Identity, error) {
 	id, err := s.Verify(token)
+	if err == nil {
+		return id, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	if url, is := errors.AsType[unknownIssuer](err); is {
+		s.awaitURL(ctx, string(url))
+		id, err = s.Verify(token)
+	}
 	missing, is := errors.AsType[missingKey](err)
 	if !is {
 		return id, err
 	}
-	withdrawn := refusal("", "the token is signed with a key that the issuer %s does not have, or has withdrawn: get a new token", missing.Prefix)
 	if missing.lacks(missing.id) {
-		return id, withdrawn
+		return id, missing.refusal()
 	}
-	ctx, cancel := context.WithTimeout(ctx, Patience)
-	defer cancel()
-	asked, answered := missing.ask(), false
-	select {
-	case <-asked.done:
-		answered = asked.err == nil
-	case <-ctx.Done():
-	}
+	answered := missing.ask().await(ctx)
 	id, err = s.Verify(token)
 	if _, still := errors.AsType[missingKey](err); still && answered {
 		missing.noteLacking(missing.id)
-		return id, withdrawn
+		return id, missing.refusal()
 	}
 	return id, err
 }
@@ -128,21 +135,26 @@ func (s *Set) verify(token string) (v verified, err error) {
 	if !s.Any() {
 		return v, refusal(wire.DetailTokenIssuer, "the token is a JWT, but this node has no setting auth.issuers")
 	} else if is == nil {
-		return v, refusal(wire.DetailTokenIssuer, "the token is from the issuer %.200q, which is not in this node's setting auth.issuers", said.Issuer)
+		return v, unknownIssuer(said.Issuer)
 	}
-	// The checks of audience and time follow below: there may be several audiences, and each refusal has its own Detail.
-	keys := &keySet{known: is.known.Load()}
-	signed, err := oidc.NewVerifier(is.URL, keys, &oidc.Config{SupportedSigningAlgs: algorithms, SkipClientIDCheck: true, SkipExpiryCheck: true}).
-		Verify(context.Background(), token)
+	known := is.known.Load()
+	payload, err := is.checkSignature(token, known.Keys)
+	if err != nil {
+		return v, err
+	}
+	var claims map[string]any
+	if json.Unmarshal(payload, &claims) != nil { // its text may repeat parts of the token
+		return v, refusal("", "the token of the issuer %s has malformed claims", is.Prefix)
+	}
+	audiences := is.audiences(claims)
 	latest := time.Now().Add(leeway)
 	switch {
-	case keys.missing:
-		return v, missingKey{is, keys.id}
-	case err != nil: // its text may repeat parts of the token
-		return v, refusal("", "the token has no valid signature of the issuer %s, or malformed claims", is.Prefix)
-	case !slices.ContainsFunc(signed.Audience, func(one string) bool { return slices.Contains(is.Audiences, one) }):
+	case len(audiences) == 0:
+		return v, refusal(wire.DetailTokenAudience, "the token of the issuer %s names no audience, but this node needs one of %q in the claim aud, "+
+			"or in the one that the setting audience-claim selects", is.Prefix, is.Audiences)
+	case !slices.ContainsFunc(audiences, func(one string) bool { return slices.Contains(is.Audiences, one) }):
 		return v, refusal(wire.DetailTokenAudience, "the token of the issuer %s is for the audience %.100q, but this node needs one of %q",
-			is.Prefix, signed.Audience[:min(len(signed.Audience), 4)], is.Audiences)
+			is.Prefix, audiences[:min(len(audiences), 4)], is.Audiences)
 	case said.Expires.IsZero():
 		return v, refusal("", "the token has no expiry: the issuer %s must set the claim exp", is.Prefix)
 	case said.NotBefore.After(latest) || said.Issued.After(latest):
@@ -150,42 +162,10 @@ func (s *Set) verify(token string) (v verified, err error) {
 		return v, refusal(wire.DetailTokenEarly, "the token is valid from %s UTC, but this node's clock says %s: correct the clock of the node, or of the issuer %s",
 			begins.Format(time.DateTime), time.Now().UTC().Format(time.DateTime), is.Prefix)
 	}
-	var claims map[string]any
-	if err = signed.Claims(&claims); err == nil {
-		v.id, err = is.identify(claims)
-	}
+	id, err := is.identify(claims)
 	if err != nil {
 		return v, refusal("", "the token of the issuer %s cannot be used: %v", is.Prefix, err)
 	}
-	v.id.Expires, v.by, v.keys = said.Expires, is, keys.known
-	return v, nil
-}
-
-// keySet is the oidc.KeySet of one verification. Unlike oidc.RemoteKeySet, it never fetches.
-type keySet struct {
-	known   *Known
-	id      string // of the token's key
-	missing bool   // a newer key may verify the token
-}
-
-func (k *keySet) VerifySignature(_ context.Context, token string) ([]byte, error) {
-	signed, err := jose.ParseSignedCompact(token, joseAlgorithms)
-	if err != nil {
-		return nil, err
-	}
-	header, named := signed.Signatures[0].Header, false
-	for _, key := range k.known.Keys {
-		if header.KeyID != "" && key.KeyID != "" && key.KeyID != header.KeyID {
-			continue
-		}
-		named = named || header.KeyID != "" && key.KeyID == header.KeyID
-		if key.Algorithm != "" && key.Algorithm != header.Algorithm {
-			continue
-		}
-		if payload, err := signed.Verify(key.Key); err == nil {
-			return payload, nil
-		}
-	}
-	k.id, k.missing = header.KeyID, !named
-	return nil, errors.New("no key verifies the signature")
+	id.Expires = said.Expires
+	return verified{id: id, by: is, keys: known}, nil
 }
