@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -51,6 +52,9 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Is reports whether target is an *Error with the same code.
 func (e *Error) Is(target error) bool {
+	if target == bearer.ErrLate { // for the commands
+		return e.Code == wire.CodeAuth && e.Retriable
+	}
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
 }

@@ -87,16 +87,13 @@ func (p *proof) tokenRefused(ctx context.Context, token bearer.Token, e *Error) 
 	if e.Code == wire.CodeTooLarge && token.IsJWT() { // a node that takes JWTs takes the largest that the client sends
 		*e = Error{Code: wire.CodeUnsupported, Message: "the node takes no JWT: it has no issuer in its settings, or is too old"}
 	}
-	if e.Code != wire.CodeAuth || e.Detail == wire.DetailShutOut || !p.tokens.Renews() {
+	if e.Code != wire.CodeAuth {
 		return
 	}
-	if err := p.tokens.Refused(token); err != nil {
-		e.Retriable, e.Err = true, fmt.Errorf("the client gets no new token: %w", err)
-	} else if token.IsJWT() {
-		e.Retriable = true
-	} else { // an operator has revoked it, or must replace it
-		next, err := p.tokens.Get(ctx)
-		e.Retriable = err != nil || next.Text != token.Text
+	late, failing := p.tokens.Late(ctx, token, e.Detail)
+	e.Retriable = e.Retriable || late
+	if failing != nil {
+		e.Err = fmt.Errorf("the client gets no new token: %w", failing)
 	}
 }
 

@@ -173,15 +173,19 @@ func TestLogin(t *testing.T) {
 	c.fail("")
 	ann.prints("whoami", "corp:ann")
 
-	c.fail("invalid_grant")
-	ageLogin(ann, "refresh|expires")
-	for range 2 {
-		if r := ann.run("stream", "ls"); !strings.Contains(r.err, "run `tidewire login` again") || strings.Contains(r.err, "secret-") || strings.Contains(r.err, "\x1b") {
-			t.Errorf("%+v", r)
+	signedIn := string(sure(os.ReadFile(loginFiles(ann)[0])))
+	for _, refusal := range []string{"invalid_grant", "invalid_client", "unauthorized_client", "interaction_required"} {
+		clitest.WriteFile(t, loginFiles(ann)[0], signedIn)
+		c.fail(refusal)
+		ageLogin(ann, "refresh|expires")
+		for range 2 {
+			if r := ann.run("stream", "ls"); !strings.Contains(r.err, "run `tidewire login` again") || strings.Contains(r.err, "secret-") || strings.Contains(r.err, "\x1b") {
+				t.Errorf("%s: %+v", refusal, r)
+			}
 		}
-	}
-	if n := c.fail(""); n != 1 {
-		t.Errorf("the refused refresh token was sent %d times", n)
+		if n := c.fail(""); n != 1 {
+			t.Errorf("%s: the refused refresh token was sent %d times", refusal, n)
+		}
 	}
 
 	path := loginFiles(ann)[0]

@@ -47,7 +47,7 @@ var rooms = map[string][]string{
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},
 	"internal/issuertest":   {},
-	"internal/bearer":       {"proto/creds"},
+	"internal/bearer":       {"proto/wire", "proto/creds"},
 	"internal/problem":      {},
 	"internal/units":        {},
 	"internal/errorinfo":    {"proto/wire"},

@@ -73,6 +73,8 @@ func login(ctx context.Context, cn *cli.Connection, prefix string) error {
 	}
 	tokens, err := is.SignIn(ctx, func(page, code string) {
 		fmt.Fprintf(a.Err, "open %s\nand confirm the code %s\n", page, code)
+	}, func(err error) {
+		fmt.Fprintf(a.Err, "warning: %v; trying again\n", err)
 	})
 	if err != nil {
 		return &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Err: err}

@@ -42,7 +42,7 @@ func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string,
 	ctx, cancel := cn.Request(ctx)
 	defer cancel()
 	ctx, unanswered := watchChanges(ctx)
-	err = whileTransient(ctx, func() error {
+	err = cn.whileTransient(ctx, func() error {
 		return cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 			if err := cn.sameCluster(ctx, conn); err != nil {
 				return err

@@ -268,7 +268,7 @@ func (cn *Connection) newClient(ctx context.Context, opts ...client.Option) (c *
 	}
 	ctx, cancel := cn.Request(ctx)
 	defer cancel()
-	err = whileTransient(ctx, func() (err error) {
+	err = cn.whileTransient(ctx, func() (err error) {
 		c, err = cn.connectOnce(ctx, opts...)
 		return err
 	})
@@ -319,6 +319,9 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 	}
 	if err != nil {
 		return nil, cn.notConnected(err)
+	}
+	if cn.Proof != nil {
+		cn.Proof.accepted.Store(true)
 	}
 	found := c.Server()
 	cn.answered = HostPorts(found.Address)[0]

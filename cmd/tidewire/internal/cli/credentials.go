@@ -18,10 +18,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
@@ -56,6 +54,8 @@ type Proof struct {
 	first  bearer.Token   // the token at the start, which may name the CA; zero for a login
 	source bearer.Source  // nil unless the token can change
 	tokens *bearer.Keeper // for all protocols but the native one; nil without a token
+
+	accepted atomic.Bool // a node has accepted the proof
 }
 
 // EnvironmentProof returns what the environment gives.
@@ -239,16 +239,20 @@ func (s ProofSource) readToken(p *Proof) (err error) {
 // follow makes p take its tokens from source.
 func (p *Proof) follow(source bearer.Source) { p.source, p.tokens = source, bearer.New(source, nil) }
 
-// warnOfFailures makes p tell the user when its source stops giving tokens. A running command waits for the next one.
+// warnOfFailures makes p tell the user when its source stops giving tokens, and again if the user has to sign in. A
+// running command waits for the next token.
 func (p *Proof) warnOfFailures(w io.Writer) {
 	if p == nil || p.source == nil {
 		return
 	}
-	var works atomic.Bool
+	var works, waits atomic.Bool // waits: the source fails, but the user need not sign in
 	source := p.source
 	p.follow(func(ctx context.Context) (string, error) {
 		text, err := source(ctx)
-		if works.Swap(err == nil) && err != nil && ctx.Err() == nil {
+		login, _ := errors.AsType[loginError](err)
+		begins := works.Swap(err == nil) && err != nil
+		ends := waits.Swap(err != nil && !login.ended) && login.ended
+		if (begins || ends) && ctx.Err() == nil {
 			fmt.Fprintln(w, "warning: there is no new token:", err)
 		}
 		return text, err
@@ -312,18 +316,6 @@ func (p *Proof) TLS(address, protocol string) *tls.Config {
 	return p.first.ClientConfig(host, protocol, p.ca, p.Certs)
 }
 
-// perCall sends the current token with each gRPC request.
-type perCall struct{ proof *Proof }
-
-func (c perCall) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	token, err := c.proof.Token(ctx)
-	if err != nil {
-		return nil, status.Error(codes.Unavailable, err.Error()) // long commands try again
-	}
-	return map[string]string{"authorization": "Bearer " + token}, nil
-}
-func (perCall) RequireTransportSecurity() bool { return true }
-
 // Admin calls f with a connection to the admin API at address.
 func (p *Proof) Admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error, more ...grpc.DialOption) error {
 	conn, err := p.DialAdmin(address, append(more, grpc.WithUnaryInterceptor(noteUnanswered))...)
@@ -340,7 +332,7 @@ func (p *Proof) DialAdmin(address string, more ...grpc.DialOption) (*grpc.Client
 	if p != nil {
 		options = []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(p.TLS(address, "h2")))}
 		if p.HasToken() {
-			options = append(options, grpc.WithPerRPCCredentials(perCall{p}))
+			options = append(options, grpc.WithChainUnaryInterceptor(p.sendToken)) // the admin API has no streaming calls
 		}
 	}
 	if localname.Is(address) { // other addresses keep the dialer of gRPC, which can use a proxy

@@ -42,7 +42,7 @@ func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer
 	cn.Remind()
 	waiting, cancel := cn.Request(ctx)
 	defer cancel()
-	err = whileTransient(waiting, func() (err error) {
+	err = cn.whileTransient(waiting, func() (err error) {
 		if answer, from, err = JudgedAt(ctx, cn, HostPorts(cn.Address()), ask); err != nil {
 			err = cn.notJudged(ctx, err)
 		}

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"golang.org/x/oauth2"
@@ -43,8 +42,8 @@ type Tokens struct {
 const issuerTimeout = 8 * time.Second
 
 // SignIn runs the device flow of RFC 8628. It calls show with the page and the code for the user, as printable text,
-// and waits until the user has answered there.
-func (is *Issuer) SignIn(ctx context.Context, show func(page, code string)) (Tokens, error) {
+// and waits until the user has answered there. It calls warn for each failure that it outlasts.
+func (is *Issuer) SignIn(ctx context.Context, show func(page, code string), warn func(error)) (Tokens, error) {
 	ctx, err := is.with(ctx, is.TokenEndpoint, is.DeviceEndpoint)
 	if err != nil {
 		return Tokens{}, err
@@ -66,14 +65,41 @@ func (is *Issuer) SignIn(ctx context.Context, show func(page, code string)) (Tok
 		return Tokens{}, errors.New("the issuer's answer lacks the code, or an https page to enter it")
 	}
 	show(issuerText(page, 2000), issuerText(device.UserCode, 100))
-	device.Interval = min(max(device.Interval, 0), 60) // 0 stands for 5 s
-	got, err := config.DeviceAccessToken(ctx, device, end...)
-	if err != nil && !device.Expiry.IsZero() && time.Now().After(device.Expiry) {
-		return Tokens{}, errors.New("the code has expired before it was confirmed")
-	} else if err != nil {
-		return Tokens{}, issuerFailure(err, device.DeviceCode)
+	got, err := poll(ctx, &config, *device, warn, end...)
+	if err != nil {
+		return Tokens{}, err
 	}
 	return is.tokensIn(got)
+}
+
+// Seconds between two polls.
+const (
+	defaultInterval = 5
+	longestInterval = 60
+)
+
+// poll asks for the tokens until the user has answered or the code has expired. After a poll that the issuer has failed
+// to answer, it calls warn and polls half as often (RFC 8628, section 3.5).
+func poll(ctx context.Context, config *oauth2.Config, device oauth2.DeviceAuthResponse, warn func(error),
+	options ...oauth2.AuthCodeOption) (*oauth2.Token, error) {
+	if device.Interval <= 0 {
+		device.Interval = defaultInterval
+	}
+	for ; ; device.Interval *= 2 {
+		device.Interval = min(device.Interval, longestInterval)
+		got, err := config.DeviceAccessToken(ctx, &device, options...)
+		if err == nil {
+			return got, nil
+		}
+		if !device.Expiry.IsZero() && !time.Now().Before(device.Expiry) {
+			return nil, errors.New("the code has expired before it was confirmed")
+		}
+		err = issuerFailure(err, device.DeviceCode)
+		if verdictOn(err) != issuerBusy || ctx.Err() != nil {
+			return nil, err
+		}
+		warn(err)
+	}
 }
 
 // refresh trades a refresh token for new tokens. The next refresh token may come together with an error.
@@ -102,10 +128,10 @@ func (is *Issuer) tokensIn(got *oauth2.Token) (Tokens, error) {
 		kind = "ID token"
 	}
 	if t.JWT == "" {
-		return t, fmt.Errorf("the issuer gave no %s: check `scopes` of the issuer in the settings of the nodes", kind)
+		return t, &issuerError{issuerRefuses, fmt.Sprintf("the issuer gave no %s: check `scopes` of the issuer in the settings of the nodes", kind)}
 	}
 	if _, err := creds.ParseJWT(t.JWT); err != nil {
-		return t, fmt.Errorf("the issuer's %s is of no use to the nodes: %w", kind, err)
+		return t, &issuerError{issuerRefuses, fmt.Sprintf("the issuer's %s is of no use to the nodes: %v", kind, err)}
 	}
 	return t, nil
 }
@@ -136,30 +162,6 @@ func isProtected(text string) bool {
 	}
 	loopback := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
 	return u.Scheme == "https" || u.Scheme == "http" && loopback
-}
-
-// issuerError is a failed request to an issuer. It hides the cause, which other code would take for one of a node.
-type issuerError struct {
-	code string // of OAuth; empty if the issuer gave none
-	text string
-}
-
-func (e *issuerError) Error() string { return e.text }
-
-// issuerFailure converts an error of package oauth2, which may quote a whole answer. secret was in the request.
-func issuerFailure(err error, secret string) error {
-	e := &issuerError{text: "the issuer cannot be asked: " + err.Error()}
-	if said, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		e.code, e.text = said.ErrorCode, "the issuer answers "+cmp.Or(said.ErrorCode, said.Response.Status)
-		if said.ErrorDescription != "" {
-			e.text += " (" + said.ErrorDescription + ")"
-		}
-	}
-	if secret != "" {
-		e.text = strings.ReplaceAll(e.text, secret, "(a token)")
-	}
-	e.text = issuerText(creds.HideTokens(e.text), 400)
-	return e
 }
 
 // issuerText makes a text of the issuer one line for the terminal, of at most so many characters.

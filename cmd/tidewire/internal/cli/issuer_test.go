@@ -1,15 +1,21 @@
 package cli
 
 import (
+	"context"
 	"encoding/pem"
 	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"golang.org/x/oauth2"
 
 	"github.com/tidewire/tidewire/internal/issuertest"
 )
@@ -61,5 +67,55 @@ func TestRefreshAnswers(t *testing.T) {
 		if leaks || got.Refresh != x.next || !strings.Contains(said, x.complaint) || x.complaint == "" && (err != nil || got.JWT != jwt) {
 			t.Errorf("%s for the %s token: %q, %v", x.path, x.kind, got.Refresh, err)
 		}
+	}
+}
+
+// scriptedIssuer gives each request the next of its answers, and repeats the last. An answer is "hang", or a status and
+// an error code.
+type scriptedIssuer struct {
+	answers []string
+	began   time.Time
+	asked   []int // seconds after began
+}
+
+func (s *scriptedIssuer) RoundTrip(r *http.Request) (*http.Response, error) {
+	answer := s.answers[min(len(s.asked), len(s.answers)-1)]
+	s.asked = append(s.asked, int(time.Since(s.began).Seconds()))
+	if answer == "hang" {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	text, code, _ := strings.Cut(answer, " ")
+	status, err := strconv.Atoi(text)
+	w := httptest.NewRecorder()
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, `{"access_token": "granted", "error": %q}`, code)
+	return w.Result(), err
+}
+
+func TestPollOutlastsABusyIssuer(t *testing.T) {
+	for _, c := range []struct {
+		answers  []string
+		asked    []int // in virtual time
+		warnings int
+		want     string
+	}{
+		{[]string{"400 authorization_pending", "hang", "400 authorization_pending", "200"}, []int{5, 10, 28, 38}, 1, "granted"},
+		{[]string{"503", "429", "400 temporarily_unavailable", "200"}, []int{5, 15, 35, 75}, 3, "granted"},
+		{[]string{"502", "400 access_denied"}, []int{5, 15}, 1, "access_denied"},
+		{[]string{"404"}, []int{5}, 0, "404"},
+		{[]string{"500"}, []int{5, 15, 35, 75, 135, 195}, 6, "the code has expired"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			issuer := &scriptedIssuer{answers: c.answers, began: time.Now()}
+			ctx := context.WithValue(t.Context(), oauth2.HTTPClient, &http.Client{Transport: issuer, Timeout: issuerTimeout})
+			config := &oauth2.Config{Endpoint: oauth2.Endpoint{TokenURL: "https://issuer.invalid", AuthStyle: oauth2.AuthStyleInParams}}
+			warnings := 0
+			got, err := poll(ctx, config, oauth2.DeviceAuthResponse{Expiry: time.Now().Add(200 * time.Second)}, func(error) { warnings++ })
+			if !strings.Contains(fmt.Sprint(got, err), c.want) || !slices.Equal(issuer.asked, c.asked) || warnings != c.warnings {
+				t.Errorf("%q: got %v, %v after polls at %v, with %d warnings", c.answers, got, err, issuer.asked, warnings)
+			}
+		})
 	}
 }

@@ -38,7 +38,10 @@ type session struct {
 }
 
 // loginError says why a Login gives no token.
-type loginError struct{ error }
+type loginError struct {
+	error
+	ended bool // only a new sign-in helps
+}
 
 func (e loginError) Unwrap() error { return e.error }
 
@@ -124,7 +127,7 @@ func (l *Login) token(ctx context.Context) (string, error) {
 	}
 	switch {
 	case err != nil && l.Exists() && s != nil: // the refresh token is still good
-		return "", loginError{fmt.Errorf("the sign-in for %s cannot be renewed now: %w; try again when the issuer answers", l.For, err)}
+		return "", loginError{error: fmt.Errorf("the sign-in for %s cannot be renewed now: %w; try again when the issuer answers", l.For, err)}
 	case err != nil:
 	case time.Now().Before(s.Expires):
 		return s.Token, nil
@@ -133,7 +136,7 @@ func (l *Login) token(ctx context.Context) (string, error) {
 	default:
 		err = errors.New("the token has expired, and the issuer gave no refresh token")
 	}
-	return "", loginError{fmt.Errorf("the sign-in for %s cannot be renewed: %w; run `tidewire login` again", l.For, err)}
+	return "", loginError{error: fmt.Errorf("the sign-in for %s cannot be renewed: %w; run `tidewire login` again", l.For, err), ended: true}
 }
 
 // refreshPause is the longest wait after a refresh has failed, while the token is still valid.
@@ -161,11 +164,10 @@ func (l *Login) refresh(ctx context.Context) (*session, error) {
 	if t.Refresh != "" {
 		s.RefreshToken = t.Refresh
 	}
-	refusal, _ := errors.AsType[*issuerError](err)
 	switch left := time.Until(s.Expires); {
 	case err == nil:
 		s.take(t)
-	case refusal != nil && refusal.code == "invalid_grant":
+	case verdictOn(err) == issuerRefuses:
 		s.RefreshToken, s.Ended, err = "", err.Error(), nil
 	case left > 0:
 		s.Refresh, err = time.Now().Add(min(left/4, refreshPause)), nil

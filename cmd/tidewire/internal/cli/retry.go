@@ -19,15 +19,15 @@ import (
 
 const retryPause = 250 * time.Millisecond
 
-// whileTransient calls ask again while a node refuses it for a cause that passes by itself. If ctx ends first, it returns
-// the last refusal.
-func whileTransient(ctx context.Context, ask func() error) error {
+// whileTransient calls ask again while a node refuses it for a cause that passes by itself, or while the next token
+// is late. If ctx ends first, it returns the last refusal.
+func (cn *Connection) whileTransient(ctx context.Context, ask func() error) error {
 	err := ask()
 	first := time.Now()
 	mayPass := func(e *client.Error) bool {
 		return e.Transient || e.Detail == wire.DetailDiskFull && time.Since(first) < link.DiskRecheck
 	}
-	for told := refusalIn(err); told != nil && mayPass(told); told = refusalIn(err) {
+	for told := refusalIn(err); told != nil && mayPass(told) || cn.Proof.awaitsToken(err); told = refusalIn(err) {
 		select {
 		case <-time.After(retryPause):
 		case <-ctx.Done():
@@ -35,7 +35,8 @@ func whileTransient(ctx context.Context, ask func() error) error {
 		}
 		next := ask()
 		late := status.Code(next) == codes.DeadlineExceeded || next != nil && ctx.Err() != nil
-		opens := told.Detail == wire.DetailStarting && unconnected(next) // a node that has joined closes its port for a moment
+		starts := told != nil && told.Detail == wire.DetailStarting
+		opens := starts && unconnected(next) // a node that has joined closes its port for a moment
 		if !late && !opens {
 			err = next
 		}

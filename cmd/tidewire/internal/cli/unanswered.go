@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"sync/atomic"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/internal/errorinfo"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -49,6 +51,9 @@ func changes(method string, request any) bool {
 func leavesOpen(err error) bool {
 	if told := errorinfo.Decode(err); told.Reason != "" {
 		return told.Code == wire.CodeUnknownOutcome
+	}
+	if errors.Is(err, bearer.ErrLate) { // the call was not sent
+		return false
 	}
 	code := status.Code(err)
 	return code == codes.DeadlineExceeded || code == codes.Canceled || code == codes.Unavailable

@@ -2,6 +2,7 @@ package examine
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -112,7 +114,8 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 }
 
 func failureText(err error) string {
-	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
+	code := status.Code(err)
+	if silent := code == codes.Unavailable || code == codes.DeadlineExceeded; silent && !errors.Is(err, bearer.ErrLate) {
 		return "no node answers"
 	}
 	return status.Convert(err).Message()

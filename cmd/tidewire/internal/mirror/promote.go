@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -33,7 +34,8 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	if m.Source == nil {
 		return errNoSource, nil
 	}
-	if _, err := m.Source.Describe(ctx); lasting(err) || errors.Is(err, errNoStream) { // it may be the wrong server
+	// After these errors, the source may be running, or be the wrong server.
+	if _, err := m.Source.Describe(ctx); lasting(err) || errors.Is(err, bearer.ErrLate) || errors.Is(err, errNoStream) {
 		return nil, atSource(err)
 	} else if err != nil {
 		return atSource(err), nil

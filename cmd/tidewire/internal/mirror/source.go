@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/bearer"
 	"github.com/tidewire/tidewire/internal/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -96,6 +97,9 @@ var (
 
 // lasting reports whether an error will not go away by itself.
 func lasting(err error) bool {
+	if errors.Is(err, bearer.ErrLate) {
+		return false
+	}
 	switch status.Code(err) {
 	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument, codes.FailedPrecondition, codes.NotFound, codes.Unimplemented:
 		return true

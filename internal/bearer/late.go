@@ -1,0 +1,28 @@
+package bearer
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ErrLate matches the error of a call that has failed for lack of a valid token, if the source can still give one. A
+// client or a command that is running waits for that token.
+var ErrLate = errors.New("the next token is late")
+
+// Late decides whether a later token can cure a node's refusal of t, which has the code AUTH and this detail. It also
+// returns the error of the source if that is failing. k may be nil.
+func (k *Keeper) Late(ctx context.Context, t Token, detail wire.Detail) (late bool, failing error) {
+	if detail == wire.DetailShutOut || !k.Renews() {
+		return false, nil
+	}
+	if err := k.Refused(t); err != nil {
+		return true, err
+	}
+	if t.IsJWT() {
+		return true, nil
+	}
+	next, err := k.Get(ctx) // an operator has revoked the token, or must replace it
+	return err != nil || next.Text != t.Text, nil
+}
