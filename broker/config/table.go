@@ -226,7 +226,7 @@ var table = finish([]Setting{
 		field: func(c *Config) any { return &c.ConsoleMode },
 		Doc:   "`MODE` of the console: off, read or write. The console is a page for browsers at /console. With write, it can also publish and move consumers. ACLs still apply"},
 	{Key: "console.hosts", Kind: Text, None: true, field: func(c *Config) any { return &c.ConsoleHosts },
-		Doc: "`LIST` of more host names for the console and the HTTP API, separated by commas. A node without certificates refuses other names. " +
+		Doc: "`LIST` of more host names for HTTP (console, API, metrics), separated by commas. A node without certificates refuses other names. " +
 			"IP addresses, localhost and the names in the node's own addresses always work"},
 
 	{Key: "http.off", Kind: Bool, field: func(c *Config) any { return &c.HTTPOff },

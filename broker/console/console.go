@@ -24,6 +24,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/broker/web"
+	"github.com/tidewire/tidewire/internal/hostcheck"
 )
 
 // Node is what the console needs of its node. Its methods are safe for concurrent use.
@@ -75,7 +76,7 @@ func (c *Console) Serve(conn net.Conn, w http.ResponseWriter, r *http.Request) {
 	switch {
 	case settings.Off:
 		http.Error(w, "the console is off: the setting console.mode turns it on", http.StatusNotFound)
-	case !settings.TLS && !httprules.KnownHost(r.Host, settings.Hosts):
+	case !settings.TLS && !hostcheck.Known(r.Host, settings.Hosts):
 		http.Error(w, httprules.UnknownHost, http.StatusMisdirectedRequest)
 	case isCall:
 		c.serveCall(conn, w, r, name)

@@ -167,6 +167,9 @@ var (
 
 	httpRequests = define("tidewire_http_requests_total", counter, "requests", "Requests over HTTP/1, by path and status. (other): the path does not exist.", "path", "code")
 
+	metricsPartial = define("tidewire_metrics_partial", gauge, "1", "Always 1, and only in the answer to a client that lacks the permission read on `$SYS.METRICS`. "+
+		"That answer leaves out the streams, consumers and quotas that the client may not see. user is its name.", "user")
+
 	auditDropped = define("tidewire_audit_dropped_total", counter, "entries", "Acts and refusals without a line of their own in the audit log: refusals above 100 a second, which it only counts, and what came while it could not be written.")
 
 	traceDropped = define("tidewire_trace_export_failures_total", counter, "exports", "Exports of spans that failed. Their spans are lost. 0 if no collector is configured.")
@@ -181,7 +184,7 @@ Generated from the code (` + "`go generate ./broker/telemetry`" + `); a test fai
 
 A node serves them at ` + "`/metrics`" + ` on its own port, as Prometheus text or OpenMetrics, beside ` + "`go_*` and `process_*`" + `
 of the Go runtime and the process. Counters begin at 0 when the process starts. Units are base units: bytes and
-seconds. How to watch them: [monitoring](../guides/monitoring.md).
+seconds. [Monitoring](../guides/monitoring.md) says how to watch them, and who sees which.
 
 | metric | type | unit | labels | meaning |
 |---|---|---|---|---|

@@ -16,7 +16,7 @@ import (
 type collector Metrics
 
 // separate are the metrics that other collectors collect.
-var separate = map[*Metric]bool{rpcSeconds: true, rpcCalls: true, rpcPanics: true, httpRequests: true}
+var separate = map[*Metric]bool{rpcSeconds: true, rpcCalls: true, rpcPanics: true, httpRequests: true, metricsPartial: true}
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"net/http"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -202,6 +203,15 @@ func New(cfg Config) *Metrics {
 
 // Gatherer returns the metrics for the server that serves them.
 func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
+
+// Partial returns the metric that tells a client that it gets only a part of the metrics.
+func Partial(user string) prometheus.Gatherer {
+	mark := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: metricsPartial.Name, Help: metricsPartial.Help}, metricsPartial.Labels)
+	mark.WithLabelValues(strings.ToValidUTF8(user, "?")).Set(1)
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(mark)
+	return registry
+}
 
 // Loop returns the counters of one event loop.
 func (m *Metrics) Loop(i int) *Loop { return &m.loops[i] }

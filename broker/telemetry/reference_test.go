@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"google.golang.org/grpc/codes"
@@ -61,7 +62,8 @@ func TestCatalogue(t *testing.T) {
 		}
 		runtime.Gosched()
 	}
-	families, err := m.Gatherer().Gather()
+	all := prometheus.Gatherers{m.Gatherer(), Partial("prometheus")}
+	families, err := all.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +99,7 @@ func TestCatalogue(t *testing.T) {
 	for name := range collected {
 		t.Errorf("%s is collected and not in the catalogue", name)
 	}
-	problems, err := testutil.GatherAndLint(m.Gatherer())
+	problems, err := testutil.GatherAndLint(all)
 	if err != nil {
 		t.Fatal(err)
 	}

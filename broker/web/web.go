@@ -24,6 +24,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/internal/hostcheck"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -38,6 +40,11 @@ type Config struct {
 	// Authorize decides who may see a page: 0, or the status of the refusal and why. c is the connection of r. Default: all clients see all
 	// pages, but profiles only those on this machine.
 	Authorize func(c net.Conn, r *http.Request, page string) (status int, why string)
+	// Hosts returns the names under which the pages are served, besides IP addresses and localhost. Default: any name, which is
+	// safe only with TLS.
+	Hosts func() []string
+	// Metrics returns what /metrics shows to the client of a request that Authorize has allowed. Default: Gatherer.
+	Metrics func(c net.Conn, r *http.Request) prometheus.Gatherer
 	// JetStream returns the JSON of /jsz for the client of a request that Authorize has allowed. nil: there is no such page.
 	JetStream func(c net.Conn, r *http.Request) ([]byte, error)
 	// NATS is JetStream for /varz, /connz, /subsz and /routez. If it is set, /healthz has the result of Ready as JSON.
@@ -86,6 +93,8 @@ type Server struct {
 	cfg   Config
 	http  *http.Server
 	paths map[string]page
+
+	scraping chan struct{} // has an element for each request for /metrics that is under way
 }
 
 // page is what the server serves at one path.
@@ -106,11 +115,8 @@ func New(cfg Config) *Server {
 	if cfg.Observe == nil {
 		cfg.Observe = func(string, int) {}
 	}
-	s := &Server{cfg: cfg}
-	metrics := promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{
-		ErrorLog: zap.NewStdLog(cfg.Logger), ErrorHandling: promhttp.HTTPErrorOnError,
-		MaxRequestsInFlight: scrapes, Timeout: scrapeTimeout, EnableOpenMetrics: true,
-	})
+	s := &Server{cfg: cfg, scraping: make(chan struct{}, scrapes)}
+	metrics := http.TimeoutHandler(http.HandlerFunc(s.metrics), scrapeTimeout, "the node has not collected its metrics in time\n")
 	live, ready := newHealth(cfg.Live, cfg.Logger), newHealth(cfg.Ready, cfg.Logger)
 	s.paths = map[string]page{
 		"/":        {"", s.index},
@@ -187,6 +193,23 @@ func (s *Server) Stop(ctx context.Context) error {
 	return nil
 }
 
+// metrics serves /metrics.
+func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
+	select {
+	case s.scraping <- struct{}{}:
+		defer func() { <-s.scraping }()
+	default:
+		refuse(w, http.StatusServiceUnavailable, fmt.Sprintf("%d other scrapes are under way: try again", scrapes))
+		return
+	}
+	shown := s.cfg.Gatherer
+	if s.cfg.Metrics != nil {
+		shown = s.cfg.Metrics(connOf(r), r)
+	}
+	options := promhttp.HandlerOpts{ErrorLog: zap.NewStdLog(s.cfg.Logger), ErrorHandling: promhttp.HTTPErrorOnError, EnableOpenMetrics: true}
+	promhttp.HandlerFor(shown, options).ServeHTTP(w, r)
+}
+
 // natsPage serves a page of nats-server. An error is plain text: its readers ignore the status, and would take any JSON for an answer.
 func natsPage(get func(net.Conn, *http.Request) ([]byte, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -230,6 +253,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	if path == ConsolePath || path == apiPath {
 		p.serve(seen, r)
+		return
+	}
+	// A browser always names the host. The health checks of some load balancers, such as HAProxy, name none.
+	if s.cfg.Hosts != nil && r.Host != "" && !hostcheck.Known(r.Host, s.cfg.Hosts()) {
+		refuse(seen, http.StatusMisdirectedRequest, httprules.UnknownHost)
 		return
 	}
 	if s.cfg.Authorize != nil && path != signInPath {

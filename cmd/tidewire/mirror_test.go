@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"net"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -85,7 +86,8 @@ func TestMirrorFollows(t *testing.T) {
 	}
 	l.Close()
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	p := spawn(t, "", "mirror", "events", "--from", source.Addr().String(), "--to", target.Addr().String(), "--interval", "10ms", "--metrics", l.Addr().String())
+	p := spawn(t, "", "mirror", "events", "--from", source.Addr().String(), "--to", target.Addr().String(), "--interval", "10ms", "--metrics", l.Addr().String(),
+		"--metrics-hosts", "mirror.example")
 	if line := p.line(); !strings.HasPrefix(line, "events: copied 1 record and 0 consumers") {
 		t.Fatalf("%q\n%s", line, p.err.String())
 	}
@@ -95,6 +97,18 @@ func TestMirrorFollows(t *testing.T) {
 	}
 	if text, _, err := (*cli.Proof)(nil).Get(t.Context(), l.Addr().String(), "/metrics"); err != nil || !strings.Contains(text, `tidewire_mirror_behind_seconds{stream="events"}`) {
 		t.Errorf("metrics: %v\n%s", err, text)
+	}
+	for host, want := range map[string]int{"mirror.example:9420": http.StatusOK, "other.example": http.StatusMisdirectedRequest} {
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+l.Addr().String()+"/metrics", nil)
+		r.Host, r.Close = host, true
+		answer, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = answer.Body.Close()
+		if answer.StatusCode != want {
+			t.Errorf("metrics under the name %s: %s", host, answer.Status)
+		}
 	}
 	p.signal(os.Interrupt)
 	p.ends(0, "is still a mirror")

@@ -192,6 +192,12 @@ func TestHealthAtTheConnectionLimit(t *testing.T) {
 	}
 }
 
+// A node refuses browsers that use a name which it does not know. Commands work under any name.
+func TestHealthUnderAnotherName(t *testing.T) {
+	_, port, _ := net.SplitHostPort(clitest.StartNode(t, t.TempDir(), false).Addr().String())
+	newCLI(t, nil).ok("health", "--wait", "30s", "--server", "alias.localhost:"+port)
+}
+
 func TestHealth(t *testing.T) {
 	const bad, good = "[+] loops\n[-] disk: full: 0 B free\nof 1 GiB\nnot ok\n", "[+] loops\n[+] disk\nok\n"
 	failing := healthServer(t, func() (int, string) { return 503, bad })

@@ -24,6 +24,18 @@ groups:
           summary: "Prometheus cannot reach {{ or $labels.instance `any node` }}"
           description: "The node is down, unreachable, or still recovering its data. It opens its port after the recovery."
           runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiredown
+      # Without this one, the alerts about streams and consumers would be silent, and nobody would notice. The first term is about this
+      # Prometheus. The second is about another one, which is the only scraper of a node.
+      - alert: TidewireMetricsPartial
+        expr: |-
+          max by (job, namespace, user) (tidewire_metrics_partial)
+          or on (job, namespace) max by (job, namespace) (cluster:tidewire_findings:max{kind="metrics-partial"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ or $labels.user `a scraper` }} gets only a part of the metrics of {{ $labels.job }}"
+          description: "Alerts about the streams and consumers that it may not see cannot fire. It needs the permission read on $SYS.METRICS. `tidewire why` has the command."
+          runbook_url: file:///usr/share/doc/tidewire/docs/runbooks.md#tidewiremetricspartial
       - alert: TidewireNotReady
         expr: tidewire_ready == 0
         for: 3m
@@ -143,7 +155,7 @@ groups:
             kind!~"disk-full|disk-filling|disk-hangs|disk-slow|records-damaged",
             kind!~"stream-slow|stream-flood|node-overloaded|consumer-lost|consumer-losing|consumer-behind|consumer-absent|consumer-stuck|consumer-full",
             kind!~"client-refused|clients-lost|topic-missing|memory-exhausted|node-restarting|node-flapping|consumer-dead-letters|consumer-failing|consumer-rebalancing",
-            kind!~"consumer-dropping|mirror-stopped|mirror-behind",
+            kind!~"consumer-dropping|mirror-stopped|mirror-behind|metrics-partial",
           }
       - alert: TidewireProblem
         expr: cluster:tidewire_findings:other{level="problem"}

@@ -276,3 +276,17 @@ tests:
         eval_time: 25h
         exp_samples:
           - {labels: '{alertname="TidewireDown", instance="d"}', value: 1}
+
+  - name: a scraper without the permission for all metrics raises one alert, until it has the permission
+    interval: 1m
+    input_series:
+      - {series: 'up{job="tidewire", instance="a"}', values: '1x130'}
+      - {series: 'tidewire_metrics_partial{job="tidewire", instance="a", user="prometheus"}', values: '1x120 stale'}
+      - {series: 'tidewire_metrics_partial{job="tidewire", instance="b", user="prometheus"}', values: '1x120 stale'}
+      - {series: 'tidewire_findings{job="tidewire", instance="a", level="warning", kind="metrics-partial", about="cluster"}', values: '1x120 stale'}
+    promql_expr_test:
+      - expr: count by (alertname, user) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="TidewireMetricsPartial", user="prometheus"}', value: 1}
+      - {expr: 'count by (alertname) (ALERTS)', eval_time: 2h2m, exp_samples: []}

@@ -79,6 +79,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 	s.examineChurn(&r.Findings)
 	s.examineResets(&r.Findings)
 	s.examineSlowReaders(&r.Findings)
+	s.examineScrapers(&r.Findings)
 	s.examineUnstored(&r.Findings, s.Streams)
 	s.examineUnmatched(&r.Findings, s.Streams)
 	for _, st := range s.Deleted {

@@ -20,6 +20,9 @@ func (gd *Guard) AnyOf(names []string) func(action auth.Action, subjects []strin
 	}
 }
 
+// ReadsMetrics reports whether a client gets all metrics.
+func (a *Rules) ReadsMetrics(id *auth.Identity) bool { return a.policy.ReadsMetrics(id.Principal()) }
+
 // AnyPublishes reports whether one of these clients may publish a subject that one of the filters matches.
 func (a *Rules) AnyPublishes(names, filters []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {

@@ -64,8 +64,8 @@ type Config struct {
 	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
-	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves the console and the HTTP API.
-	// It always serves them under IP addresses, localhost, and the names in Address, AdminAddress, Advertise and ExternalAdvertise. Default: none.
+	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves HTTP.
+	// It always serves it under IP addresses, localhost, and the names in Address, AdminAddress, Advertise and ExternalAdvertise. Default: none.
 	ConsoleHosts string
 	// ClusterName is the name of the cluster in the console's header. Default: the first eight digits of the cluster's id.
 	ClusterName string

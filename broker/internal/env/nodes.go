@@ -83,7 +83,7 @@ func (env *Env) Nodes(side Side, state *cluster.State) []wire.NodeInfo {
 	return all
 }
 
-// Hosts returns the names under which a node without certificates serves browsers, in addition to IP addresses and localhost.
+// Hosts returns the names under which a node without certificates serves HTTP, in addition to IP addresses and localhost.
 func (env *Env) Hosts() (names []string) {
 	cfg := env.Config()
 	for name := range strings.SplitSeq(cfg.ConsoleHosts, ",") {

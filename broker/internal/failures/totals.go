@@ -27,7 +27,8 @@ type totals struct {
 func (t *totals) count(c *diagnose.Cause, count uint64, now time.Time) {
 	switch c.Kind {
 	case diagnose.AckLimit, diagnose.ClientReset, diagnose.ClientSlow, diagnose.Conflict, diagnose.Rewound,
-		diagnose.JoinsAsNew, diagnose.Matched, diagnose.ReaderLags, diagnose.Unmatched, diagnose.ShortLived:
+		diagnose.JoinsAsNew, diagnose.Matched, diagnose.ReaderLags, diagnose.Unmatched, diagnose.ShortLived,
+		diagnose.PartialScrape, diagnose.FullScrape:
 		return
 	}
 	if t.counters == nil {

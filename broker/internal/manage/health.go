@@ -128,7 +128,7 @@ func (mg *Manager) checkDisk() error {
 
 func (mg *Manager) checkWrites() error {
 	if err := mg.Err(); err != nil {
-		return fmt.Errorf("a write failed and the process ends: %w", err)
+		return errors.New("a write failed and the process ends: " + mg.openly(err.Error()))
 	}
 	if age := mg.replicas.WriteAge(); age > native.WriteStall {
 		return fmt.Errorf("a write to disk has been running for %s: the disk hangs", age.Round(time.Second))

@@ -1,7 +1,10 @@
 package manage_test
 
 import (
+	"bufio"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -47,5 +50,42 @@ func TestSignInPage(t *testing.T) {
 		if err != nil || got.StatusCode != http.StatusOK || !strings.HasPrefix(string(body), want) || strings.Contains(string(body), "pods") {
 			t.Errorf("%s: %d %s %v; want %s", address, got.StatusCode, body, err, want)
 		}
+	}
+}
+
+// A site that points its name at a node without certificates reads none of its pages.
+func TestEveryPageChecksTheHost(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress, c.ConsoleHosts, c.Pprof = "127.0.0.1:0", "broker.example", true })
+	status := func(address, path, header string) int {
+		conn, err := net.Dial("tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n%s\r\n", path, header)
+		answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer answer.Body.Close()
+		return answer.StatusCode
+	}
+	admin := n.Port.AdminAddr().String()
+	for address, paths := range map[string][]string{
+		n.Address: {"/sign-in", "/v1/openapi.json"},
+		admin: {"/", "/metrics", "/livez", "/readyz", "/healthz", "/version", "/sign-in", "/jsz", "/varz", "/connz", "/subsz", "/routez",
+			"/debug/pprof/", "/debug/pprof/cmdline", "/console", "/nothing"},
+	} {
+		for _, path := range paths {
+			for host, known := range map[string]bool{"other.example": false, "broker.example:7421": true, "192.0.2.7:7421": true} {
+				if got := status(address, path, "Host: "+host+"\r\n"); (got == http.StatusMisdirectedRequest) == known {
+					t.Errorf("%s under the name %s: %d", path, host, got)
+				}
+			}
+		}
+	}
+	if got := status(admin, "/livez", ""); got != http.StatusOK {
+		t.Errorf("a health check without a host gets %d", got)
 	}
 }

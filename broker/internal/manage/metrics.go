@@ -86,6 +86,11 @@ func (mg *Manager) webConfig(door *httpapi.Door) web.Config {
 	}
 	if mg.Certs != nil {
 		c.Authorize = mg.authorizePage
+	} else {
+		c.Hosts = mg.Hosts
+	}
+	if mg.guard.ByRules() {
+		c.Metrics = mg.metricsFor
 	}
 	return c
 }

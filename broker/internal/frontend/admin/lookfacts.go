@@ -83,9 +83,9 @@ func (v *viewer) seesKafkaGroup(g diagnose.KafkaGroup) bool {
 func (v *viewer) seesFailure(f diagnose.Failure) bool {
 	st := v.catalog.Streams[f.Stream]
 	switch f.Kind {
-	case diagnose.Exhausted, diagnose.PeerFailed, diagnose.LinkLost, diagnose.JoinsAsNew:
+	case diagnose.Exhausted, diagnose.PeerFailed, diagnose.LinkLost, diagnose.JoinsAsNew, diagnose.FullScrape:
 		return true
-	case diagnose.Refused, diagnose.ShortLived, diagnose.ReaderLags:
+	case diagnose.Refused, diagnose.ShortLived, diagnose.ReaderLags, diagnose.PartialScrape:
 		createdSince := f.Topic != "" && v.catalog.Stream(f.Topic) != nil
 		return v.seesUser(f.User) && !createdSince
 	case diagnose.Deduplicated, diagnose.Conflict, diagnose.PublishDropped, diagnose.Throttled, diagnose.Matched, diagnose.Unmatched:

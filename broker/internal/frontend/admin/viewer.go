@@ -24,9 +24,10 @@ type viewer struct {
 	listed map[api.ConsumerIn]bool    // the verdicts of listable; nil: not loaded
 }
 
-func (s *Server) viewerOf(ctx context.Context) *viewer {
-	id := calls.Caller(ctx)
-	v := &viewer{catalog: s.node.State(), sees: s.sees(ctx), clients: s.node.SeesClients(id),
+func (s *Server) viewerOf(ctx context.Context) *viewer { return s.viewerFor(ctx, calls.Caller(ctx)) }
+
+func (s *Server) viewerFor(ctx context.Context, id *auth.Identity) *viewer {
+	v := &viewer{catalog: s.node.State(), sees: s.node.Sees(id), clients: s.node.SeesClients(id),
 		lists: func(filters []string) bool { return s.node.MayList(id, filters) },
 		reads: func(filters []string) bool { return s.node.MayRead(id, filters) }}
 	v.load = func() []api.ConsumerState {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/internal/hostcheck"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -30,7 +31,7 @@ func (x *exchange) barred() error {
 		return refusal(http.StatusNotFound, wire.CodeUnsupported, "the HTTP API is off on this node, by the setting http.off")
 	case cfg.AdminAddress != "" && onClientPort.AdminElsewhere() == "": // an operator may have opened that address for metrics alone
 		return refusal(http.StatusMisdirectedRequest, wire.CodeUnsupported, "this is the admin address: the HTTP API is on the port for clients, "+x.env.Address)
-	case x.env.Certs == nil && !httprules.KnownHost(x.r.Host, x.env.Hosts()):
+	case x.env.Certs == nil && !hostcheck.Known(x.r.Host, x.env.Hosts()):
 		return refusal(http.StatusMisdirectedRequest, wire.CodeDenied, httprules.UnknownHost)
 	case httprules.CrossOrigin(x.r) && !x.namedOrigin():
 		return refusal(http.StatusForbidden, wire.CodeDenied, "the request comes from a page of another site: the setting http.origins names those that may use the HTTP API")

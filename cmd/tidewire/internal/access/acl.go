@@ -17,8 +17,8 @@ import (
 )
 
 const aclLong = `ACLs give clients their permissions. Anything that no ACL allows is denied, and a deny overrides
-every allow. Every client that the node knows may see the state of the nodes and their metrics,
-which name streams.
+every allow. Every client that the node knows may see the state of the nodes, and the metrics of
+what it may see. read on '$SYS.METRICS' gives a scraper all metrics.
 
 WHO is the name in a client's certificate or token, a role, or '*' for every client. A user of an
 issuer is PREFIX:NAME, and a group is the role PREFIX:group:NAME. tidewire whoami shows yours.

@@ -39,6 +39,7 @@ type mirroring struct {
 	replicas int
 	interval time.Duration
 	metrics  string
+	hosts    []string // under which the metrics are served
 	save     string
 	yes      cli.Answer
 
@@ -112,6 +113,7 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 	f.IntVar(&v.replicas, "replicas", 0, "keep a new mirror on `N` nodes; default: 3, or all nodes if there are fewer")
 	f.DurationVar(&v.interval, "interval", time.Second, "pause before asking the source for more; 200ms with --all or --streams")
 	f.StringVar(&v.metrics, "metrics", "", "serve the lag for Prometheus at `ADDRESS`, without TLS")
+	f.StringSliceVar(&v.hosts, "metrics-hosts", nil, "host `NAMES` for --metrics, besides its own, localhost and IP addresses")
 	v.target.CompleteStreams(c)
 	v.view = a.View(c, mirrorJSON{}, cli.FormatText, cli.FormatJSON)
 	c.AddCommand(mirrorPromoteCommand(a))

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/hostcheck"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
@@ -35,9 +36,23 @@ func (v *mirroring) serveMetrics() error {
 			out <- prometheus.MustNewConstMetric(behindRecords, prometheus.GaugeValue, float64(p.Behind), name)
 		}
 	}))
-	server := &http.Server{Handler: promhttp.HandlerFor(all, promhttp.HandlerOpts{}), ReadHeaderTimeout: v.target.Timeout}
+	server := &http.Server{Handler: v.forKnownHosts(promhttp.HandlerFor(all, promhttp.HandlerOpts{})), ReadHeaderTimeout: v.target.Timeout}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
 	v.closers = append(v.closers, func() { _ = server.Close(); serving.Wait() })
 	return nil
+}
+
+// forKnownHosts refuses the requests that a web site may have made through DNS rebinding.
+func (v *mirroring) forKnownHosts(next http.Handler) http.Handler {
+	own, _, _ := net.SplitHostPort(v.metrics) // Listen has accepted it
+	names := append([]string{own}, v.hosts...)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !hostcheck.Known(r.Host, names) {
+			http.Error(w, "the mirror serves its metrics only under names that it knows: use its IP address, or add the name to --metrics-hosts",
+				http.StatusMisdirectedRequest)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }

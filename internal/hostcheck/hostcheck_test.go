@@ -1,8 +1,8 @@
-package httprules
+package hostcheck
 
 import "testing"
 
-func TestKnownHost(t *testing.T) {
+func TestKnown(t *testing.T) {
 	names := []string{"", "Broker.example.org"}
 	for header, want := range map[string]bool{
 		"127.0.0.1:7420": true, "192.0.2.7": true, "[::1]:7420": true, "localhost:7420": true, "LOCALHOST.": true,
@@ -10,7 +10,7 @@ func TestKnownHost(t *testing.T) {
 		"": false, ":7420": false, "other.example:7420": false, "127.0.0.1.other.example": false, "localhost.other.example": false,
 		"a.broker.example.org": false, "broker.example.org.other.example": false,
 	} {
-		if got := KnownHost(header, names); got != want {
+		if got := Known(header, names); got != want {
 			t.Errorf("%q: %t", header, got)
 		}
 	}

@@ -1,0 +1,33 @@
+package diagnose
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// Nodes with ACLs count the requests for /metrics as failures of these kinds. Only findings use them.
+const (
+	PartialScrape = "partial_scrape" // Cause.User has got only the metrics that it may see
+	FullScrape    = "full_scrape"    // a client has got all metrics; it has no name, so everybody may know
+)
+
+// examineScrapers finds the clients that get only a part of the metrics. A team may want that for its own streams, so it is
+// a warning only if no other scraper of a node gets them all.
+func (s *Snapshot) examineScrapers(found *Findings) {
+	unwatched := func(id uint64) bool {
+		return !slices.ContainsFunc(tallies([]*Node{s.Node(id)}, FullScrape, byCause), (*tally).continues)
+	}
+	for _, t := range tallies(s.Nodes, PartialScrape, byCause) {
+		if !t.continues() && t.Ago >= leastPause {
+			continue
+		}
+		f := found.add(levelNote, "metrics-partial", "cluster", "The scraper %s gets only a part of the metrics of %s.", t.User, t.where()).
+			because("It gets none of the streams, consumers and quotas that it may not see, so its alerts about them never fire.").
+			because("It last asked from %s, %s ago.", t.Host, prose.Roughly(t.Ago)).
+			do("If it is to watch the whole cluster, give it all metrics:", "acl", "allow", t.User, "read", "$SYS.METRICS")
+		if t.continues() && slices.ContainsFunc(t.nodes, unwatched) {
+			f.Level = levelWarning
+		}
+	}
+}
