@@ -35,11 +35,12 @@ check() { # check NAME ARGUMENT...: render, and check the objects and the settin
 	sed -i "s|^certs: .*|certs: $work/certs|" "$work/tidewire.yaml"
 	tidewire config check "$work/tidewire.yaml" >/dev/null
 }
-helm lint --strict --quiet tidewire
-check defaults
+open=(--set insecure=true)
+helm lint --strict --quiet tidewire "${open[@]}"
+check defaults "${open[@]}"
 for values in values/*.yaml; do
-	helm lint --strict --quiet tidewire --values "$values"
-	check "$(basename "$values" .yaml)" --values "$values"
+	helm lint --strict --quiet tidewire --values "$values" --set tls.secret=certs
+	check "$(basename "$values" .yaml)" --values "$values" --set tls.secret=certs
 done
 
 fail() { echo "$*" >&2; exit 1; }
@@ -54,7 +55,7 @@ zones=$(awk '/^  everything-tidewire-[0-9]+.yaml:/ { printf " %d:", pod++ } /^  
 
 pulls() { # pulls 'IMAGE POLICY' ARGUMENT...: all containers have this image and pull policy
 	local got
-	got=$(helm template tidewire tidewire "${@:2}" |
+	got=$(helm template tidewire tidewire --set tls.secret=certs "${@:2}" |
 		awk '$1 == "image:" { sub(/:[^:]*$/, "", $2); image = $2 } $1 == "imagePullPolicy:" { print image, $2 }' | sort -u)
 	[ "$got" = "$1" ] || fail "with '${*:2}', the containers have $got, want $1"
 }
@@ -64,18 +65,18 @@ pulls 'localhost:5000/tidewire IfNotPresent' --set image.repository=localhost:50
 pulls 'registry.example.org/tidewire Always' --values values/everything.yaml
 
 for wrong in 'addresses={a:1,b:1}' 'addresses={a:1,a:1,b:1}' 'addresses={a,b,c}' 'natsAddresses={a:1,b:1,c:1}'; do
-	! helm template tidewire tidewire --set "external.$wrong" >/dev/null 2>&1 || fail "the chart accepts external.$wrong"
+	! helm template tidewire tidewire "${open[@]}" --set "external.$wrong" >/dev/null 2>&1 || fail "the chart accepts external.$wrong"
 done
 
 # The binary knows the flags of the mirror, and the chart refuses what must not run unattended.
 mirror=(--set mirror.enabled=true,mirror.from=primary:7420)
-check mirror "${mirror[@]}"
+check mirror "${mirror[@]}" "${open[@]}"
 for name in mirror everything; do
 	mapfile -t args < <(awk '/^            - mirror$/ { on = 1 } on && $1 != "-" { exit } on { print $2 }' "$work/$name.yaml")
 	[ "${args[0]:-}" = mirror ] && tidewire "${args[@]}" --help >/dev/null || fail "tidewire refuses the arguments of the mirror: ${args[*]}"
 done
-for wrong in 'mirror.args={--yes}' 'mirror.args={--save=/tmp}' 'mirror.args={--once}' mirror.from= mirror.source.tokenKey=token tls.secret=certs; do
-	! helm template tidewire tidewire "${mirror[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts a mirror with $wrong"
+for wrong in 'mirror.args={--yes}' 'mirror.args={--save=/tmp}' 'mirror.args={--once}' mirror.from= mirror.source.tokenKey=token insecure=false,tls.secret=certs; do
+	! helm template tidewire tidewire "${mirror[@]}" "${open[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts a mirror with $wrong"
 done
 
 # The issuer of service accounts comes before the user's issuers, however the values spell their key.
@@ -95,7 +96,7 @@ got=$(issuers everything --values values/everything.yaml)
 ! grep -q -E 'auth\.issuers|serviceAccountToken|kind: Job' "$work/defaults.yaml" || fail "the defaults have an issuer, a token or a Job"
 
 job=(--set-json 'apply.file={"streams": {"bare": {}, "large": {"max_records": 10000000}}, "quotas": {}}')
-check job "${job[@]}"
+check job "${job[@]}" "${open[@]}"
 check job-token "${job[@]}" "${trust[@]}" --set apply.serviceAccount=apply
 check mirror-token "${mirror[@]}" "${trust[@]}" --set mirror.serviceAccount=mirror,mirror.target.secret=certs,mirror.target.audience=a
 got=$(sed -n 's/^  apply.yaml: //p' "$work/job.yaml" | jq -r . | xargs)
@@ -106,20 +107,32 @@ refuses() { # refuses WORDS ARGUMENT...
 	local said
 	! said=$(helm template tidewire tidewire "${@:2}" 2>&1) && [[ $said == *"$1"* ]] || fail "with ${*:2}, the chart does not say: $1"
 }
-refuses "needs tls.secret" --set auth.serviceAccounts=true
+refuses "--set insecure=true"
+refuses "--set insecure=true" --set service.type=LoadBalancer
+refuses "to keep that, add --set insecure=true" --is-upgrade
+refuses "to keep that, add --set insecure=true" --is-upgrade --set insecure=null # as with --reuse-values from an older chart
+refuses "--set insecure=false" "${open[@]}" --set tls.secret=certs
+refuses "insecure" --set-string insecure=false
+refuses "its own value insecure" "${open[@]}" --set config.insecure=true
+refuses "needs tls.secret" "${open[@]}" --set auth.serviceAccounts=true
 refuses "audience" "${trust[@]}" --set auth.audience=https://kubernetes.default.svc.cluster.local
 refuses "must be a list" "${trust[@]}" --set config.auth.issuers.prefix=corp
-refuses "bare" --set-json 'apply.file={"streams": {"bare": null}}'
-refuses "strems" --set apply.file.strems.a.partitions=1
+refuses "bare" "${open[@]}" --set-json 'apply.file={"streams": {"bare": null}}'
+refuses "strems" "${open[@]}" --set apply.file.strems.a.partitions=1
 refuses "the certificate of an administrator" "${job[@]}" "${trust[@]}"
 refuses "either secret or serviceAccount" "${job[@]}" "${trust[@]}" --set apply.secret=a,apply.serviceAccount=b
 refuses "needs auth.serviceAccounts" "${job[@]}" --set tls.secret=certs,apply.serviceAccount=b
-refuses "have no certificates" "${job[@]}" --set apply.secret=a
-refuses "needs mirror.serviceAccount" "${mirror[@]}" --set mirror.source.secret=a,mirror.source.audience=a
+refuses "have no certificates" "${job[@]}" "${open[@]}" --set apply.secret=a
+refuses "needs mirror.serviceAccount" "${mirror[@]}" "${open[@]}" --set mirror.source.secret=a,mirror.source.audience=a
+! grep -q 'insecure' "$work/everything.yaml" || fail "nodes with certificates get the setting insecure"
+
+checksum() { helm template tidewire tidewire "${open[@]}" "$@" | grep tidewire/checksum; }
+[ "$(checksum)" = "$(checksum --set replicas=5)" ] || fail "scaling restarts the nodes"
+[ "$(checksum)" != "$(checksum --set config.console.hosts=example.org)" ] || fail "the nodes do not learn of another host name"
 
 # job_of RELEASE prints the job as the Prometheus operator names it: after the service that it scrapes, unless a relabeling replaces that.
 job_of() {
-	helm template "$1" tidewire --set serviceMonitor.enabled=true |
+	helm template "$1" tidewire "${open[@]}" --set serviceMonitor.enabled=true |
 		awk '/^  name: / { name = $2 } /^    tidewire\/scrape:/ { job = name } /replacement: / { replaced = $NF } END { print replaced ? replaced : job }'
 }
 pattern=$(tidewire generate alerts - | sed -n 's/.*absent(up{job=~"\([^"]*\)".*/\1/p')

@@ -77,10 +77,14 @@ use_and_stop() {
 }
 
 scheme=http curl=(-fsS) kcat=(-q)
-render
+render --set insecure=true
 start
 on inside tidewire stream create names --server tidewire >/dev/null
 for name in $(head -n 1 hosts); do on inside curl -fsS -d x "http://$name:7420/v1/publish/names" >/dev/null; done
+for name in 10.244.0.11 tidewire{,-nodes,-ready,-1.tidewire-nodes}{,.shop,.shop.svc,.shop.svc.cluster.local}; do
+	on inside curl -fsS -H "Host: $name:7421" http://10.244.0.11:7421/{metrics,readyz} >/dev/null
+done
+[ "$(on inside curl -s -o /dev/null -w '%{http_code}' -H 'Host: other.example' http://10.244.0.11:7421/metrics)" = 421 ] || fail "any name gets the metrics"
 use_and_stop
 
 render --set tls.secret=certs

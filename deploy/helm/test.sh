@@ -124,12 +124,14 @@ END
 say "wrong values are refused"
 refused "replicas" helm install x $chart --set replicas=three
 refused "nodes" helm install x $chart --set nodes=3
-refused "the chart sets it" helm install x $chart --set config.cluster.nodes=a
-refused "backup.to" helm install x $chart --set backup.enabled=true
-helm install x $chart --dry-run=server >/dev/null
+refused "--set insecure=true" helm install x $chart
+refused "the chart sets it" helm install x $chart --set insecure=true,config.cluster.nodes=a
+refused "backup.to" helm install x $chart --set insecure=true,backup.enabled=true
+helm install x $chart --set insecure=true --dry-run=server >/dev/null
 
 say "the guide, from the first message to lost volumes, while a program publishes"
 guide "Run on Kubernetes" "Settings"
+refused "to keep that, add --set insecure=true" helm upgrade tidewire $chart --reset-values
 began=$(cluster_of tidewire-0)
 kubectl exec tidewire-0 -- tidewire stream create load
 load() { # about a thousand records a second
@@ -230,6 +232,8 @@ export MACHINE=10.240.0.1
 guide "Certificates" "Uninstall"
 second=$(tidewire cluster status --server secure-tidewire.default.svc --certs certs -o json | jq -r .id)
 [ "$second" != "$began" ] || fail "two releases are one cluster"
+curl -fsS --noproxy '*' --cacert certs/ca.crt -H "Authorization: Bearer $(cat prometheus.token)" https://secure-tidewire.default.svc:7421/metrics >metrics
+grep -q 'stream="orders"' metrics || fail "the token of the guide does not get all metrics"
 
 say "with certificates a pod waits too, but not for an uninstall"
 take_down secure-tidewire-0
@@ -241,7 +245,7 @@ kubectl wait --for=delete pod -l app.kubernetes.io/instance=secure --timeout=2m
 bring_up
 
 say "a release with one node does not wait"
-helm install single $chart --values deploy/helm/values/one-machine.yaml --wait >/dev/null
+helm install single $chart --values deploy/helm/values/one-machine.yaml --set insecure=true --wait >/dev/null
 kubectl exec single-tidewire-0 -- tidewire stream create orders
 helm upgrade single $chart --reset-then-reuse-values --set config.limits.max-requests=600 --wait --timeout 2m >/dev/null
 helm uninstall single >/dev/null

@@ -1,6 +1,6 @@
 # Adds external addresses to compose.yaml, for clients that cannot resolve its names or run on another machine.
 #
-#	VERSION=0.3.0 docker compose -f compose.yaml -f compose.external.yaml up -d
+#	INSECURE=true VERSION=0.3.0 docker compose -f compose.yaml -f compose.external.yaml up -d
 #	tidewire cluster status --server 127.0.0.1:7430
 #
 # EXTERNAL_IP is an IPv4 address of the host; by default 127.0.0.1. Everybody who reaches it may do everything.

@@ -1,5 +1,7 @@
-# A cluster of three nodes on one machine, to try it out: every program on this machine may do everything.
+# A cluster of three nodes on one machine, to try it out. It has no authentication, so every program on this machine may do everything.
+# It starts only if you agree to that with INSECURE=true.
 #
+#	export INSECURE=true
 #	VERSION=0.3.0 docker compose up -d        or podman-compose
 #	tidewire cluster status                   or docker compose exec a tidewire cluster status
 #
@@ -13,7 +15,7 @@
 name: tidewire
 
 x-environment: &environment
-  TIDEWIRE_INSECURE: "true"
+  TIDEWIRE_INSECURE: ${INSECURE:?these nodes have no authentication, so set INSECURE=true if everybody who reaches them may do everything}
   TIDEWIRE_CLUSTER_NODES: tidewire-a.localhost:${PORT_A:-7420},tidewire-b.localhost:${PORT_B:-7421},tidewire-c.localhost:${PORT_C:-7422}
   TIDEWIRE_CLUSTER_SECRET: ${SECRET:-only-to-try-it-out}
 

@@ -94,11 +94,14 @@ grep -c BEGIN "$at/etc/ssl/certs/ca-certificates.crt"
 podman image unmount "$image" >/dev/null
 
 step "three nodes with compose.yaml, used from the host"
-unset IMAGE PULL_POLICY
+unset IMAGE PULL_POLICY INSECURE
 export VERSION=test PORT_A=22110 PORT_B=22111 PORT_C=22112
 compose() { podman-compose --file compose.yaml "$@" >"$dir/log" 2>&1 || { cat "$dir/log"; fail "compose failed"; }; }
 container() { echo "tidewire-$1.localhost"; }
 tidewire() { "$dir/tidewire" "${@:2}" --server "127.0.0.1:$1"; } # tidewire PORT ARGUMENT...
+if podman-compose --file compose.yaml up --detach >"$dir/log" 2>&1; then fail "Compose turns authentication off unasked"; fi
+grep -q INSECURE=true "$dir/log" || { cat "$dir/log"; fail "the refusal does not name the variable"; }
+export INSECURE=true
 compose up --detach
 podman cp "$(container a):/usr/local/bin/tidewire" "$dir/tidewire"
 await 60 tidewire $PORT_A cluster status --wait 1s

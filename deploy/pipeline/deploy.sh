@@ -4,7 +4,9 @@
 # The script first waits until `tidewire cluster can-stop` agrees to the first restart. If that takes longer than $PATIENCE (15m), it fails and changes
 # nothing. Then Kubernetes restarts one node after the other. If that takes longer than $PATIENCE, the script goes back to the version before, and fails.
 #
-# RELEASE (tidewire) and NAMESPACE (default) name the release of the chart. Its values stay as they are.
+# RELEASE (tidewire) and NAMESPACE (default) name the release of the chart. Its values stay as they are, except those in the file $VALUES,
+# whose path is absolute or begins at the root of the repository.
+# The first installation needs that file, with tls.secret or with `insecure: true`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 reference=${1:-$(deploy/pipeline/reference.sh)}
@@ -53,7 +55,7 @@ if ! await_first_restart; then
 	exit 1
 fi
 before=$(revision)
-if helm upgrade --install "$release" deploy/helm/tidewire --reset-then-reuse-values \
+if helm upgrade --install "$release" deploy/helm/tidewire --reset-then-reuse-values ${VALUES:+--values "$VALUES"} \
 	--set-string "image.repository=${reference%:*},image.tag=${reference##*:}" --wait --timeout "$patience" >/dev/null; then
 	echo "$release runs $reference"
 	exit

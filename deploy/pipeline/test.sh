@@ -39,7 +39,10 @@ fail() {
 	exit 1
 }
 cd ../..
-groovy deploy/pipeline/jenkinsfile.groovy Jenkinsfile Deploy || fail "the cluster was not installed"
+if said=$(deploy/pipeline/deploy.sh 2>&1); then fail "a cluster without authentication was installed unasked"; fi
+[[ $said == *insecure=true* ]] || fail "the refusal does not name the value: $said"
+echo 'insecure: true' >"$TW_KUBE_DIR/values.yaml"
+VALUES=$TW_KUBE_DIR/values.yaml groovy deploy/pipeline/jenkinsfile.groovy Jenkinsfile Deploy || fail "the cluster was not installed"
 kubectl exec tidewire-0 -- tidewire stream create orders
 kubectl exec tidewire-0 -- tidewire pub orders.new 'one espresso'
 images() { kubectl get pods --selector app.kubernetes.io/instance=tidewire --output 'jsonpath={.items[*].spec.containers[*].image}'; }

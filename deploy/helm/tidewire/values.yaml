@@ -8,7 +8,7 @@ image:
   pullSecrets: []        # names of secrets
 
 # Settings of the nodes, as in a configuration file (docs/reference/configuration.md). The chart itself sets listen, admin.listen, advertise, data,
-# certs, join, cluster.nodes, node.zone and the external addresses, and adds the names of the service to console.hosts.
+# certs, join, cluster.nodes, node.zone and the external addresses, and adds the names of its services and pods to console.hosts.
 # A change restarts one node after the other.
 config: {}
 #  limits:
@@ -26,8 +26,11 @@ resources:
 # If you install with a tool that only renders templates (Argo CD, `helm template`), make a secret with the key cluster.secret yourself, and name it here.
 clusterSecret: ""
 
+# Run without certificates and authentication: everybody who reaches the nodes may do everything. Set either this or tls.secret.
+insecure: false
+
 tls:
-  # Secret with ca.crt, and node.crt and node.key (or tls.crt and tls.key). Without it, everybody who reaches the nodes may do everything.
+  # Secret with ca.crt, and node.crt and node.key (or tls.crt and tls.key).
   secret: ""
   # Secret with ca.crt, and client.crt and client.key (or tls.crt and tls.key) of any client, which needs no rights. Pods ask `tidewire cluster can-stop`
   # with it. If the nodes have certificates and this is empty, a pod stops without asking.
@@ -51,6 +54,7 @@ apply:
   #     dead: {}
   #   rules:
   #     - allow k8s:group:shop publish,read orders.>
+  #     - allow prometheus read $SYS.METRICS
   args: []               # more flags. With [--prune, --yes], the Job deletes what the file lacks, and makes other destructive changes
   # If the nodes have certificates, the Job needs one of these two. In a new cluster, only the certificate of admin has permissions.
   secret: ""             # with ca.crt, and client.crt and client.key (or tls.crt and tls.key) of an administrator
@@ -102,7 +106,8 @@ serviceMonitor:          # for the Prometheus operator
   enabled: false
   labels: {}
   interval: 15s
-  endpoint: {}           # more fields of the endpoint; with TLS: tlsConfig and authorization
+  # More fields of the endpoint. With TLS: tlsConfig, and the credentials of a client with the ACL `allow NAME read $SYS.METRICS`.
+  endpoint: {}
 
 serviceAccount: ""       # for access to a cloud's storage; only with auth.serviceAccounts do the nodes get a token for the API of Kubernetes
 env: []                  # more environment variables of the nodes
@@ -138,7 +143,7 @@ mirror:
   source: {secret: "", tokenKey: "", audience: ""}
   target: {secret: "", tokenKey: "", audience: ""}
   serviceAccount: ""
-  metrics: false         # serve the metrics of the process at port 9420, without TLS. The alerts need only those of the nodes
+  metrics: false         # serve the metrics of the process at port 9420, without TLS or authentication. The alerts need only those of the nodes
   args: []               # more flags of `tidewire mirror`
   resources:
     requests: {cpu: 100m, memory: 512Mi}

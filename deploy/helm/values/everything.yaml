@@ -1,4 +1,4 @@
-# Every value differs from its default, so that check.sh renders every line of the chart.
+# Every value but insecure, which excludes tls.secret, differs from its default, so that check.sh renders every line of the chart.
 replicas: 5
 image: {repository: registry.example.org/tidewire, tag: 0.3.0+3.gabc, pullPolicy: Always, pullSecrets: [registry]}
 config: {limits: {max-requests: 512}, log.level: debug, cluster: {move-rate: 10MiB}}
@@ -7,7 +7,7 @@ resources: {requests: {cpu: 2, memory: 4Gi}, limits: {memory: 4Gi}}
 clusterSecret: own
 tls: {secret: certs, clientSecret: client}
 auth: {serviceAccounts: true, audience: broker, apiServer: "https://api.example.org:6443/", configMap: issuers}
-apply: {file: "streams:\n  orders:\n", args: [--prune, --yes], secret: admin, waitSeconds: 60, resources: {limits: {memory: 1Gi}}}
+apply: {file: "streams:\n  orders:\nrules:\n  - allow admin admin >\n  - allow prometheus read $SYS.METRICS\n", args: [--prune, --yes], secret: admin, waitSeconds: 60, resources: {limits: {memory: 1Gi}}}
 nats: {enabled: true}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 external:

@@ -1,4 +1,16 @@
-{{- /* With --reuse-values, a release of an older chart lacks the values auth and apply. */}}
+{{- /* With --reuse-values, a release of an older chart lacks the values auth, apply and insecure. */}}
+
+{{- /* Fails unless the user has chosen either certificates or no authentication. */}}
+{{- define "tidewire.requireChoice" -}}
+{{- if and .Values.tls.secret .Values.insecure -}}
+  {{- fail "tls.secret and insecure=true exclude each other: to turn authentication on, add --set insecure=false" -}}
+{{- else if or .Values.tls.secret .Values.insecure -}}
+{{- else if .Release.IsUpgrade -}}
+  {{- fail "this upgrade has neither tls.secret nor insecure=true, so nothing was changed. If the release runs without certificates, everybody who reaches it may do everything: to keep that, add --set insecure=true. To turn authentication on, stop all pods and set tls.secret, as \"Certificates\" in docs/guides/kubernetes.md shows. If the release has certificates, add --reset-then-reuse-values" -}}
+{{- else -}}
+  {{- fail "set tls.secret to a secret with the certificate of the nodes, as \"Certificates\" in docs/guides/kubernetes.md shows. Or add --set insecure=true, with which everybody who reaches the nodes may do everything" -}}
+{{- end -}}
+{{- end }}
 
 {{- /* the audience of service account tokens for this release. A token for one release is worthless at another, and at the API server */}}
 {{- define "tidewire.audience" -}}

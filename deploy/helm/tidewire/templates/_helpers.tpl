@@ -41,23 +41,41 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- /* the file tidewire.yaml: the settings of the user, and those of the chart */}}
 {{- define "tidewire.config" -}}
 {{- $config := deepCopy .Values.config -}}
-{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "insecure" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" "node.zone" "advertise-external" "listen-external" "nats.advertise-external" "nats.listen-external" }}
+{{- if hasKey $config "insecure" }}{{ fail "config: leave out insecure: the chart sets it from its own value insecure" }}{{ end -}}
+{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" "node.zone" "advertise-external" "listen-external" "nats.advertise-external" "nats.listen-external" }}
 {{- $parts := splitList "." . -}}
 {{- $at := $config -}}
 {{- if eq (len $parts) 2 }}{{ $at = get $config (first $parts) | default dict }}{{ end -}}
 {{- if or (hasKey $config .) (hasKey $at (last $parts)) }}{{ fail (printf "config: leave out %s: the chart sets it" .) }}{{ end -}}
 {{- end -}}
-{{- if not .Values.tls.secret }}
-{{- /* Without certificates, a node serves HTTP only under the names that it knows. */ -}}
-{{- $name := include "tidewire.name" . -}}
-{{- $service := printf "%s.%s" $name .Release.Namespace -}}
-{{- $console := get $config "console" | default dict -}}
-{{- $hosts := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") (get $config "console.hosts") (get $console "hosts") -}}
-{{- if not (unset $console "hosts") }}{{ $_ := unset $config "console" }}{{ end -}}
-{{- $_ := set $config "console.hosts" (without (compact $hosts) "none" | join ",") -}}
+{{- if .Values.insecure }}{{/* tidewire.hosts has them */ -}}
+{{- $_ := unset $config "console.hosts" -}}
+{{- if not (unset (get $config "console" | default dict) "hosts") }}{{ $_ := unset $config "console" }}{{ end -}}
 {{- end -}}
 {{- if (.Values.auth).serviceAccounts }}{{ include "tidewire.trustServiceAccounts" (dict "chart" . "config" $config) }}{{ end -}}
 {{- toYaml $config -}}
+{{- end }}
+
+{{- /* the host names that the user has given, separated by commas */}}
+{{- define "tidewire.ownHosts" -}}
+{{- $given := list (get .Values.config "console.hosts") (get (get .Values.config "console" | default dict) "hosts") -}}
+{{- without (compact $given) "none" | join "," -}}
+{{- end }}
+
+{{- /* the names under which a node without certificates serves HTTP: each form of the name of each service and pod, and the user's */}}
+{{- define "tidewire.hosts" -}}
+{{- $name := include "tidewire.name" . -}}
+{{- $short := list $name (print $name "-nodes") (print $name "-ready") -}}
+{{- range until (int .Values.replicas) -}}
+  {{- $short = append $short (printf "%s-%d.%s-nodes" $name . $name) -}}
+  {{- if ($.Values.external).addresses }}{{ $short = append $short (printf "%s-%d-external" $name .) }}{{ end -}}
+{{- end -}}
+{{- $hosts := list -}}
+{{- range $short -}}
+  {{- $long := printf "%s.%s" . $.Release.Namespace -}}
+  {{- $hosts = concat $hosts (list . $long (print $long ".svc") (print $long ".svc.cluster.local")) -}}
+{{- end -}}
+{{- append $hosts (include "tidewire.ownHosts" .) | compact | join "," -}}
 {{- end }}
 
 {{- define "tidewire.scheme" -}}

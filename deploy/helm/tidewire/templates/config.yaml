@@ -6,10 +6,11 @@ nats.listen: ":4222"
 {{- end }}
 data: /var/lib/tidewire
 cluster.nodes: {{ include "tidewire.nodes" . }}
-{{- if .Values.tls.secret }}
-certs: /etc/tidewire/certs
-{{- else }}
+{{- if .Values.insecure }}
 insecure: true
+console.hosts: {{ include "tidewire.hosts" . | quote }}
+{{- else }}
+certs: /etc/tidewire/certs
 {{- end }}
 {{- with include "tidewire.config" . }}{{ if ne . "{}" }}{{ . | nindent 0 }}{{ end }}{{ end }}
 {{- end -}}
@@ -19,7 +20,7 @@ metadata:
   name: {{ include "tidewire.name" . }}
   labels: {{- include "tidewire.labels" . | nindent 4 }}
 data:
-  # cluster.nodes changes with the number of replicas. That restarts nothing: only new nodes need the list.
+  # cluster.nodes and console.hosts change with the number of replicas. That restarts nothing: only new nodes need the longer lists.
   tidewire.yaml: |
     {{- include "tidewire.file" . | nindent 4 }}
   {{- /* The pods of a StatefulSet differ only in their names. So with zone.pods or external.addresses, each has a file of its own. */}}

@@ -1,7 +1,8 @@
+{{- include "tidewire.requireChoice" . }}{{/* before the check of the pods, whose advice would not help */}}
 {{- $name := include "tidewire.name" . }}
 {{- $pod := include "tidewire.pod" . }}
 {{- $perPod := print (join "," (.Values.zone).pods) (join "," (.Values.external).addresses) (join "," (.Values.external).natsAddresses) }}
-{{- $checksum := list $pod (include "tidewire.config" .) (toYaml .Values.podLabels) (toYaml .Values.podAnnotations) $perPod | join "\n" | sha256sum | trunc 16 }}
+{{- $checksum := list $pod (include "tidewire.config" .) (include "tidewire.ownHosts" .) (toYaml .Values.podLabels) (toYaml .Values.podAnnotations) $perPod | join "\n" | sha256sum | trunc 16 }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
