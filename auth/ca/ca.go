@@ -149,7 +149,7 @@ func Open(dir string) (*Authority, error) {
 	case !a.cert.IsCA:
 		return nil, &creds.FileError{Path: caPath, Err: errors.New("is not the certificate of a CA: it cannot sign others")}
 	case now.After(a.cert.NotAfter):
-		return nil, &creds.FileError{Path: caPath, Err: fmt.Errorf("expired on %s: make a new CA in another directory", a.cert.NotAfter.UTC().Format(time.DateTime))}
+		return nil, &creds.FileError{Path: caPath, Err: fmt.Errorf("expired on %s UTC: make a new CA in another directory", a.cert.NotAfter.UTC().Format(time.DateTime))}
 	}
 	if a.secret, err = load(filepath.Join(dir, creds.SecretFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err

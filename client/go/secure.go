@@ -183,7 +183,7 @@ func (p *proof) refused(alert error) error {
 		case leaf == nil:
 			e.Message = "the node wants a certificate, and " + p.certs.Path() + " has none"
 		case time.Now().After(leaf.NotAfter):
-			e.Message = fmt.Sprintf("the client's certificate in %s expired on %s: renew it with `tidewire cert renew`",
+			e.Message = fmt.Sprintf("the client's certificate in %s expired on %s UTC: renew it with `tidewire cert renew`",
 				p.certs.Path(), leaf.NotAfter.UTC().Format(time.DateTime))
 		default:
 			e.Message += " in " + p.certs.Path() + ": it must be from the CA of this cluster"

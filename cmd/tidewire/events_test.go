@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -142,6 +143,9 @@ func TestEventsCommand(t *testing.T) {
 	if out := c.ok("events", "--since", "1h", "--stream", "orders", "-o", "wide"); !strings.Contains(out, "[stream-created]") ||
 		!strings.Contains(out, "undo: tidewire stream edit orders --max-records 0") || strings.Contains(out, "node 1 started") {
 		t.Errorf("events says %s", out)
+	}
+	if out := c.ok("events", "--limit", "1"); !regexp.MustCompile(`\n\d\d:\d\d:\d\d UTC \S`).MatchString(out) {
+		t.Errorf("the time lacks its zone: %s", out)
 	}
 	if out := c.ok("events", "--until", "1h"); out != "" {
 		t.Errorf("events of the past: %s", out)

@@ -54,14 +54,14 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 	case c.Queue == nil && worst.GetOwner() != "" && hasOtherOwner(c, worst.Owner) &&
 		float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
 		f.because("Member %s has %s of them, and the others keep up.", worst.Owner, prose.Count(lagOf(c, worst.Owner))).
-			do("Look at that member and its machine. See its partitions:", "consumer", "show", c.Name)
+			do("Look at that member and its machine. See its partitions:", "consumer", "show", operand(c.Name))
 	case shares && st != nil && worst.Crowding > 0:
 		f.do("Make its application faster. Only one member reads each partition, so more members need more partitions. New records would spread over them:",
-			"stream", "edit", st.Name, "--partitions", 2*st.Partitions)
+			"stream", "edit", operand(st.Name), "--partitions", 2*st.Partitions)
 	case shares:
-		f.do("Make its application faster. See where it lags:", "consumer", "show", c.Name)
+		f.do("Make its application faster. See where it lags:", "consumer", "show", operand(c.Name))
 	default:
-		f.do("Make its application faster, or run more instances of it. See where it lags:", "consumer", "show", c.Name)
+		f.do("Make its application faster, or run more instances of it. See where it lags:", "consumer", "show", operand(c.Name))
 	}
 	return f
 }

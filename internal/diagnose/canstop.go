@@ -131,7 +131,7 @@ func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes,
 	if len(s.Nodes) < enoughReplicas {
 		f.because("The cluster has only %s.", prose.Plural(len(s.Nodes), "node")).do("To stop any one node without harm, run three.")
 	} else if i := slices.IndexFunc(f.Streams, func(name string) bool { return len(s.stopped(s.Named[name])) == 0 }); i >= 0 { // others cannot grow
-		f.do("Give each of them more replicas:", "stream", "edit", f.Streams[i], "--replicas", enoughReplicas)
+		f.do("Give each of them more replicas:", "stream", "edit", operand(f.Streams[i]), "--replicas", enoughReplicas)
 	} else if len(f.Streams) > 0 {
 		f.do("They are already unavailable. See why:", "why")
 	}

@@ -89,7 +89,7 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 	if len(idle) > 0 {
 		found.add(levelWarning, "groups-idle", "cluster", "No client uses %s: %s.", prose.Plural(len(idle), "Kafka consumer group"), prose.SomeNames(idle)).
 			because("The cluster has so many idle groups that they get no lag metrics, forecasts or findings of their own.").
-			do("To examine one:", "why", "consumer", idle[0]).
+			do("To examine one:", "why", "consumer", operand(idle[0])).
 			do("To delete such groups automatically, set or lower kafka.group-expiry on all nodes.")
 	}
 }
@@ -138,8 +138,8 @@ func examineImported(found *Findings, c *adminv1.Consumer) {
 	}
 	found.add(levelWarning, "consumer-imported", AboutConsumer(c), "Consumer %s may not have the settings or streams that its application expects.", c.Name).
 		because("An upgrade or a restore had to choose them: %s. No offset has moved.", c.ImportNote).
-		do("Check its filters, streams and settings:", "consumer", "show", c.Name).
-		do("If they are wrong, change them in its application or with tidewire apply. If they are right:", "consumer", "confirm", c.Name)
+		do("Check its filters, streams and settings:", "consumer", "show", operand(c.Name)).
+		do("If they are wrong, change them in its application or with tidewire apply. If they are right:", "consumer", "confirm", operand(c.Name))
 }
 
 // waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that trouble is then the cause.
@@ -183,7 +183,7 @@ func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv
 	if end.UnixMilli() < wire.PausedUntilResumed {
 		until = " until " + end.Format(time.DateTime) + " UTC"
 	}
-	resume := []any{"consumer", "resume", c.Name}
+	resume := []any{"consumer", "resume", operand(c.Name)}
 	if len(c.Streams) > 1 { // several consumers may have the name
 		resume = append(resume, "--stream", p.Stream)
 	}
@@ -219,7 +219,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		if len(blocked) > 0 {
 			s.explainRecord(f, c, blocked)
 		}
-		f.do("See where it is full:", "consumer", "show", c.Name)
+		f.do("See where it is full:", "consumer", "show", operand(c.Name))
 	case len(blocked) > 0 && failures.allFail(c, blocked):
 		s.explainAllFail(found, c, &failures.redelivered, blocked[0])
 	case len(blocked) > 0:
@@ -248,7 +248,7 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures *consumerFailures) {
 	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no client reads its records.", c.Name).
 		because("It has %s.", s.left(c)).
-		do("Start its application, or look in its log why it has exited. See where it has stopped:", "consumer", "show", c.Name)
+		do("Start its application, or look in its log why it has exited. See where it has stopped:", "consumer", "show", operand(c.Name))
 	for _, n := range s.Nodes {
 		if !n.Reachable && n.HeardTime != nil && (s.Now.Sub(n.HeardTime.AsTime())-s.Lag(c)).Abs() < 2*FailureStep {
 			f.because("It stopped at about the same time as node %d, so its clients may know only the address of that node.", n.Id).
@@ -266,7 +266,7 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 			f.because(pollTimeout)
 		}
 	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 && c.PausedUntil == nil {
-		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", c.Name)
+		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", operand(c.Name))
 	}
 }
 
@@ -308,7 +308,7 @@ func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked 
 	f := found.add(level, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck at offset %d of %s/%d.", c.Name, p.Oldest.Offset, p.Stream, p.Partition)
 	s.explainRecord(f, c, blocked)
 	if f.because("The queue has %s.", s.left(c)); len(blocked) > 1 {
-		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:", "consumer", "show", c.Name)
+		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:", "consumer", "show", operand(c.Name))
 	}
 }
 
@@ -321,7 +321,7 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adm
 	}
 	switch {
 	case r.Rejected:
-		f.because("The queue has stopped redelivering it, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", c.Queue.DeadLetter)
+		f.because("The queue has stopped redelivering it, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", operand(c.Queue.DeadLetter))
 		return
 	case r.Failures == 0:
 		f.because("A worker has had it for %s.", prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
@@ -338,7 +338,7 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adm
 	if c.Queue.DeadLetter == "" {
 		text = "To drop the record; the queue keeps no dead letters:"
 	}
-	s.adviseSkip(f, c, text, "consumer", "reject", c.Name, r.Offset, "--stream", p.Stream, "--partition", p.Partition)
+	s.adviseSkip(f, c, text, "consumer", "reject", operand(c.Name), r.Offset, "--stream", p.Stream, "--partition", p.Partition)
 }
 
 // mostKey is how many bytes of a key a text shows.
@@ -375,7 +375,7 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 		found.add(levelNote, "consumer-no-stream", AboutConsumer(c), "Consumer %s reads no stream.", c.Name).
 			because("It keeps its settings, and reads any new stream that captures %s from the first record.", prose.SomeNames(c.Filters)).
 			do("See the streams:", "stream", "ls").
-			do("If the consumer is not needed any more, delete it:", "consumer", "rm", c.Name)
+			do("If the consumer is not needed any more, delete it:", "consumer", "rm", operand(c.Name))
 		return
 	}
 	if s.servedHere(c) == nil {
@@ -383,15 +383,15 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {
 		found.add(levelNote, "consumer-spare", AboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
-			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", c.Name)
+			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", operand(c.Name))
 	}
 	if c.Delayed > 0 {
 		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.delayed(c, "")).
-			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", c.Name)
+			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", operand(c.Name))
 	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
 		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has processed all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
-			because("Its clients get only new records.").do("See its offsets:", "consumer", "show", c.Name).
-			do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
+			because("Its clients get only new records.").do("See its offsets:", "consumer", "show", operand(c.Name)).
+			do("To get old records again:", "consumer", "seek", operand(c.Name), "WHERE")
 	}
 }
 

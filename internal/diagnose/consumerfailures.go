@@ -152,7 +152,7 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 			f.Level = levelWarning
 		}
 		if c.Queue.GetDeadLetter() != "" { // a NATS consumer has advisories instead
-			f.do("Then publish the dead letters again:", "consumer", "redrive", c.Name)
+			f.do("Then publish the dead letters again:", "consumer", "redrive", operand(c.Name))
 		}
 	}
 }
@@ -174,7 +174,7 @@ func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms 
 		return
 	}
 	f.do("Then redeliver those that the stream still has. This also repeats the acked records since that time:",
-		"consumer", "seek", c.Name, s.Now.Add(-age).UTC().Format(time.RFC3339), "--stream", st.Name)
+		"consumer", "seek", operand(c.Name), s.Now.Add(-age).UTC().Format(time.RFC3339), "--stream", st.Name)
 	if incomplete {
 		f.do("If the worker began to fail before that time, seek to an earlier one.")
 	}
@@ -188,17 +188,17 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 			prose.Numbered(t.within(FailureWindow), "redelivery", "redeliveries"), t.period()).
 			because("Its workers fail, exit, or take longer than the ack wait of %s. They ack %s.",
 				prose.Duration(cmp.Or(c.Queue.GetAckWait().AsDuration(), consumers.DefaultAckWait)), prose.Rate(c.Speed)).lastError(t).
-			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:", "consumer", "show", c.Name)
+			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:", "consumer", "show", operand(c.Name))
 	}
 	if t := &failures.rewound; t.continues() {
 		found.add(levelWarning, "consumer-rewinding", AboutConsumer(c),
 			"The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.period()).
 			because("It gets these records again. Its client seeks at each start, "+
 				"or two clients commit under this name without joining the group.").
-			do("Remove that seek, or give each application its own group id. See its offsets:", "consumer", "show", c.Name)
+			do("Remove that seek, or give each application its own group id. See its offsets:", "consumer", "show", operand(c.Name))
 	}
 	if failures.lost.continues() || failures.rebalances.repeats(churnSteps) {
-		explainRebalances(found, &failures.rebalances).do("See its members:", "consumer", "show", c.Name)
+		explainRebalances(found, &failures.rebalances).do("See its members:", "consumer", "show", operand(c.Name))
 	}
 }
 
@@ -251,5 +251,5 @@ func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelive
 			p.Oldest.Offset, p.Stream, p.Partition).
 		lastError(redelivered).
 		do("Look in their logs for a dependency that is down, a bad release, or a missing ack. The queue then continues by itself:",
-			"consumer", "show", c.Name)
+			"consumer", "show", operand(c.Name))
 }

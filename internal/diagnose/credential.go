@@ -96,7 +96,7 @@ func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 			f.do("Renew it with `tidewire cert renew " + prose.QuoteArg(c.User) + "` where ca.key is, or with its issuer. Then give the client the new file, and reconnect it.")
 			continue
 		}
-		if f.do("Create a new token, and give it to the client:", "token", "create", c.User); left > 0 {
+		if f.do("Create a new token, and give it to the client:", "token", "create", operand(c.User)); left > 0 {
 			f.do("When no client needs the old one:", "token", "revoke", c.Token)
 		} else if !c.Pruned {
 			f.do("Or, if that client is not needed any more:", "token", "revoke", c.Token)

@@ -125,7 +125,7 @@ func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 		if d := limit.Lasts.AsDuration(); d < fullLater {
 			lasts = " for " + prose.Duration(d) + " while the other streams grow"
 		}
-		f.do(fmt.Sprintf(text, lasts), "stream", "edit", st.Name, flag, units.BytesText(int64(limit.Bytes)))
+		f.do(fmt.Sprintf(text, lasts), "stream", "edit", operand(st.Name), flag, units.BytesText(int64(limit.Bytes)))
 	}
 }
 

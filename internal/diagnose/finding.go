@@ -41,12 +41,6 @@ type Finding struct {
 	common    common        // see Findings.merged
 }
 
-// Remedy is one thing that helps against a finding.
-type Remedy struct {
-	Text    string `json:"text" doc:"what to do"`
-	Command string `json:"command,omitempty" doc:"a command that does it; words in capitals stand for values that you choose"`
-}
-
 // Findings are the results of an examination.
 type Findings []Finding
 
@@ -67,16 +61,9 @@ func (f *Finding) because(format string, args ...any) *Finding {
 	return f
 }
 
-// do adds a remedy. args are those of a tidewire command, if there is one for it.
+// do adds a remedy; see Advice.
 func (f *Finding) do(text string, args ...any) *Finding {
-	r := Remedy{Text: prose.Printable(text)}
-	if len(args) > 0 {
-		r.Command = "tidewire"
-		for _, arg := range args {
-			r.Command += " " + prose.QuoteArg(fmt.Sprint(arg))
-		}
-	}
-	f.Do = append(f.Do, r)
+	f.Do = append(f.Do, Advice(text, args...))
 	return f
 }
 
@@ -120,6 +107,31 @@ func (all Findings) Serious() Findings {
 	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool { return f.Level == levelNote })
 }
 
+// WithFewNotes returns the findings in their order, with at most so many notes. It prefers the first note of each kind.
+func (all Findings) WithFewNotes(most int) Findings {
+	var firsts, others []int
+	seen := make(map[string]bool)
+	for i, f := range all {
+		switch {
+		case f.Level != levelNote:
+		case seen[f.Kind]:
+			others = append(others, i)
+		default:
+			seen[f.Kind] = true
+			firsts = append(firsts, i)
+		}
+	}
+	notes := slices.Concat(firsts, others)
+	kept := notes[:min(len(notes), most)]
+	var few Findings
+	for i, f := range all {
+		if f.Level != levelNote || slices.Contains(kept, i) {
+			few = append(few, f)
+		}
+	}
+	return few
+}
+
 // Unsettling returns the findings about nodes and replicas for whose end cluster status --wait waits.
 func (all Findings) Unsettling() Findings {
 	return slices.DeleteFunc(all.Serious().byNode(), func(f Finding) bool { return !f.unsettles })
@@ -143,18 +155,4 @@ type Report struct {
 	State    string   `json:"state" doc:"what it does now, in a line"`
 	Findings Findings `json:"findings" doc:"what was found, the most serious first"`
 	Checked  []string `json:"checked" doc:"what the command has looked at"`
-}
-
-// AddFlags adds flags to the commands that ask a cluster. Otherwise a command that the user copies could change another cluster.
-func (all Findings) AddFlags(flags [][2]string) {
-	for i := range all {
-		for j := range all[i].Do {
-			do := &all[i].Do[j]
-			for _, flag := range flags {
-				if do.Command != "" && !strings.HasPrefix(do.Command, "tidewire explain ") && !strings.Contains(do.Command, " "+flag[0]+" ") {
-					do.Command += " " + flag[0] + " " + flag[1]
-				}
-			}
-		}
-	}
 }

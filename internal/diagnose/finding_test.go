@@ -7,9 +7,11 @@ import (
 
 func TestAddFlags(t *testing.T) {
 	var found Findings
-	f := found.add(levelNote, "", "", "").do("", "explain", "DENIED").do("", "client", "ls").do("", "health", "--server", "b").do("Wait.")
+	f := found.add(levelNote, "", "", "").do("", "explain", "DENIED").do("", "client", "ls").do("", "health", "--server", "b").do("Wait.").
+		do("", "consumer", "seek", operand("--yes"), 7, "--stream", "-a").do("", "sub", operand("a.?"), "--last", 5)
 	found.AddFlags([][2]string{{"--server", "a"}})
-	for i, want := range []string{"tidewire explain DENIED", "tidewire client ls --server a", "tidewire health --server b", ""} {
+	for i, want := range []string{"tidewire explain DENIED", "tidewire client ls --server a", "tidewire health --server b", "",
+		"tidewire consumer seek --stream -a --server a -- --yes 7", "tidewire sub 'a.?' --last 5 --server a"} {
 		if got := f.Do[i].Command; got != want {
 			t.Errorf("%q, want %q", got, want)
 		}

@@ -36,7 +36,7 @@ func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1
 			s.eachLimit(st, p, func(l limit, part float64) { parts[l] = max(parts[l], part) })
 		}
 	}
-	r, args := st.Retention, []any{"stream", "edit", st.Name}
+	r, args := st.Retention, []any{"stream", "edit", operand(st.Name)}
 	if age := r.GetMaxAge().AsDuration(); age > 0 {
 		parts[ageLimit] = max(parts[ageLimit], float64(longestDelay(c, st))/float64(age))
 	}
@@ -213,5 +213,5 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	if known && since == 0 && len(c.Members) == 0 {
 		f.do("Start its application. It learns which records are missing, and continues with the oldest remaining one.")
 	}
-	f.do("See where it has lost them. A backup may still have them:", "consumer", "show", c.Name)
+	f.do("See where it has lost them. A backup may still have them:", "consumer", "show", operand(c.Name))
 }

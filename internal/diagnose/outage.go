@@ -166,7 +166,7 @@ func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
 		} else {
 			f.because("A record needs %d of the %d replicas, but %s.", st.Replicas/2+1, st.Replicas, causes)
 		}
-		s.adviseMending(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:", "stream", "show", st.Name)
+		s.adviseMending(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:", "stream", "show", operand(st.Name))
 	}
 	if electing := s.electing(st); len(electing) > 0 {
 		f := found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing))

@@ -42,9 +42,9 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 			what = "The cluster has throttled %s in the last minute: its quota %s is %d a second."
 		}
 		f := found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
-			do("See what it uses:", "quota", "ls", r.Who).
+			do("See what it uses:", "quota", "ls", operand(r.Who)).
 			do("If it needs more, raise the quota, for example to twice as much:",
-				"quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
+				"quota", "set", operand(r.Who), "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
 		if about.Kind == "" {
 			f.Level, f.patience, f.early, f.variant = levelWarning, quotaPatience, true, r.Who+" "+r.Limit
 			if r.Now {
@@ -64,7 +64,7 @@ func (s *Snapshot) examineRateLimit(found *Findings, st *Stream) {
 	f := found.add(levelWarning, "quota-reached", st.About(), "The rate limit of stream %s throttles its publishers.", st.Name).
 		do("See which clients publish most to it:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes")
 	if f.patience, f.early = burstPatience, true; auto == 0 || own != 0 && own <= auto {
-		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:", "stream", "edit", st.Name, "--max-publish-rate", 0)
+		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:", "stream", "edit", operand(st.Name), "--max-publish-rate", 0)
 	} else {
 		f.because("The autopilot has set it to %s/s, because the stream would fill a disk.", prose.Size(auto)).
 			do("Stop the flood, or make room. To lift the autopilot's limits at once:", "autopilot", "--throttle=false")

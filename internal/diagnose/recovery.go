@@ -39,7 +39,7 @@ func (s *Snapshot) examineLosses(found *Findings, st *Stream) {
 	}
 	if count > mostNamed {
 		found.add(LevelProblem, "records-lost", st.About(), "Stream %s has %s.", st.Name, prose.Numbered(count-mostNamed, "more loss", "more losses")).
-			do("List them:", "partition", "losses", st.Name)
+			do("List them:", "partition", "losses", operand(st.Name))
 	}
 }
 
@@ -61,7 +61,7 @@ func describeLoss(found *Findings, st *Stream, number int, l Loss) *Finding {
 }
 
 func (f *Finding) adviseDismissal(stream string, partition int) {
-	f.do("A backup may have the records. When the applications have dealt with the loss:", "partition", "dismiss", stream, partition)
+	f.do("A backup may have the records. When the applications have dealt with the loss:", "partition", "dismiss", operand(stream), partition)
 }
 
 // damageShows reports whether examineDamage has a finding for the same loss.
@@ -84,7 +84,7 @@ func examineRecovered(found *Findings, st *Stream) {
 		if node := st.Groups[i].Survivor; node != 0 {
 			found.add(levelWarning, "stream-recovering", st.About(), "Stream %s, partition %d, waits until node %d has recovered it.", st.Name, i, node).
 				unsettling().because("That takes seconds if the node runs.").do("Start it if it is down. See its state:", "why", "node", node).
-				do("If that node is lost too:", "partition", "recover", st.Name, i)
+				do("If that node is lost too:", "partition", "recover", operand(st.Name), i)
 		} else if st.Groups[i].Recovering {
 			numbers = append(numbers, uint32(i))
 		}
@@ -93,7 +93,7 @@ func examineRecovered(found *Findings, st *Stream) {
 		found.add(levelWarning, "stream-recovering", st.About(), "Stream %s has only one copy of %s, because of a recovery.", st.Name, partitionNames(numbers)).
 			unsettling().because("It gets its replicas back by itself when %s can take one.", prose.Plural(st.Replicas, "node")).
 			do("Replace the nodes that are lost. See which ones:", "cluster", "status").
-			do("Or lower the number of replicas:", "stream", "edit", st.Name, "--replicas", "N")
+			do("Or lower the number of replicas:", "stream", "edit", operand(st.Name), "--replicas", "N")
 	}
 }
 
@@ -148,7 +148,7 @@ func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
 			}
 		}
 		if len(numbers) > 0 && named < mostNamed {
-			f.do(text, append([]any{"partition", "recover", st.Name}, numbers...)...)
+			f.do(text, append([]any{"partition", "recover", operand(st.Name)}, numbers...)...)
 			text, named = "Likewise:", named+1
 		}
 	}

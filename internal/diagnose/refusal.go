@@ -162,7 +162,7 @@ func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
 	who := t.who()
 	if t.Topic != "" {
 		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.", who, t.where(), t.Topic, prose.Roughly(t.Ago)).
-			because("%s", t.Words).do("To create it:", "stream", "create", t.Topic, "--subject", t.Topic)
+			because("%s", t.Words).do("To create it:", "stream", "create", operand(t.Topic), "--subject", t.Topic)
 		return
 	}
 	code := t.Reason

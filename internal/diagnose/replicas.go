@@ -43,7 +43,7 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 		f.because("Adding nodes does not add replicas to existing streams.").Level = levelWarning
 	}
 	for _, name := range names[:min(len(names), mostAdvised)] {
-		f.do("Replicate "+name+" while it is in use:", "stream", "edit", name, "--replicas", enoughReplicas)
+		f.do("Replicate "+name+" while it is in use:", "stream", "edit", operand(name), "--replicas", enoughReplicas)
 	}
 	if len(names) > mostAdvised {
 		f.do("See the others:", "stream", "ls")

@@ -84,6 +84,9 @@ func run(t *testing.T, script, reference string) string {
 			if len(f.Do) > 0 && destroys(&f, f.Do[0].Command) {
 				t.Errorf("%s: the first advice of %s destroys something: %s", lines[0], f.Kind, f.Do[0].Command)
 			}
+			if withoutZone.MatchString(f.Text()) {
+				t.Errorf("%s: a time lacks its zone: %s", lines[0], f.Text())
+			}
 			out = append(out, fmt.Sprintf("    %s, %s: %s", f.Level, f.About, f.What))
 			if f.Why != "" {
 				out = append(out, "      why: "+f.Why)
@@ -97,6 +100,9 @@ func run(t *testing.T, script, reference string) string {
 	}
 	return strings.Join(out, "\n")
 }
+
+// withoutZone matches a time of day that neither UTC nor Z follows.
+var withoutZone = regexp.MustCompile(`[ T]\d\d:\d\d(:\d\d)?([^ :Z]| [^U]|$)`)
 
 var destructive = regexp.MustCompile(`^tidewire \w+ (rm|remove|purge|seek|reject|recover|revoke) `)
 

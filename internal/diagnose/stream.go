@@ -148,7 +148,7 @@ func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 		f.because("A client last read it %s ago.", prose.Roughly(a.SinceRead.AsDuration()))
 	}
 	f.do("Start the application that should read it. If that runs, compare its filter with the subjects of the records:",
-		"sub", st.Subjects[len(st.Subjects)-1], "--last", 5, "--no-follow", "-o", "wide")
+		"sub", operand(st.Subjects[len(st.Subjects)-1]), "--last", 5, "--no-follow", "-o", "wide")
 }
 
 // examineArrivals says that no records arrive. That is often intended, so only a question about the stream or its consumers leads here.
@@ -180,13 +180,13 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 			because("It has no limit, so it grows while a consumer lags.").do("See the lag:", "consumer", "ls")
 	case len(st.limits()) == 0:
 		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s keeps all records for ever, and uses %s.", st.Name, prose.Size(a.Bytes)).
-			because("Reading or acknowledging a record does not delete it.").do(seeRetention, "stream", "show", st.Name).
-			do("To free space, set a limit, which deletes older records:", "stream", "edit", st.Name, "--max-age", "DURATION")
+			because("Reading or acknowledging a record does not delete it.").do(seeRetention, "stream", "show", operand(st.Name)).
+			do("To free space, set a limit, which deletes older records:", "stream", "edit", operand(st.Name), "--max-age", "DURATION")
 	case st.KeepsWhenFull:
 		if r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes {
 			found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s.", st.Name, prose.Size(a.Bytes)).
-				because("Its limits by size and number remove only records that newer ones have replaced.").do(seeRetention, "stream", "show", st.Name).
-				do("To remove records, which cannot be undone:", "stream", "purge", st.Name, "--subject", "FILTER")
+				because("Its limits by size and number remove only records that newer ones have replaced.").do(seeRetention, "stream", "show", operand(st.Name)).
+				do("To remove records, which cannot be undone:", "stream", "purge", operand(st.Name), "--subject", "FILTER")
 		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
 		f := found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s (%s).", st.Name, prose.Plural(a.Records, "record"), prose.Size(a.Bytes)).
@@ -194,8 +194,8 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Activity != nil }); i >= 0 {
 			f.because("So each partition can have up to %s more.", prose.Size(s.Nodes[i].Activity.SegmentBytes))
 		}
-		f.do(seeRetention, "stream", "show", st.Name).
-			do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
+		f.do(seeRetention, "stream", "show", operand(st.Name)).
+			do("To remove old records at once, which cannot be undone:", "stream", "purge", operand(st.Name), "--before", "WHERE")
 	}
 }
 

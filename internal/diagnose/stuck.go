@@ -30,13 +30,13 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	switch failures := s.failuresOf(c); {
 	case failures.replaced.continues():
 		f.because("Its members keep being replaced. %s", f.lastExit(&failures.replaced)).
-			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", c.Name)
+			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", operand(c.Name))
 		return
 	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
 		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
 			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, f.lastExit(&failures.exits)).
 			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:",
-				"consumer", "show", c.Name)
+				"consumer", "show", operand(c.Name))
 		return
 	case failures.exitsWithin(p.Idle.AsDuration()):
 		f.because("Its members keep joining and exiting without a commit there, "+
@@ -48,7 +48,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 		f.because("Its members are connected, but commit in none of its %d partitions with a backlog, so they do not commit at all, or hang. "+
 			"Each rebalance or restart delivers that backlog again.", len(stuck)).
 			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
-			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", c.Name)
+			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", operand(c.Name))
 		return
 	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c, p):
 		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, "+
@@ -70,14 +70,14 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	if len(stuck) > 1 {
 		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
 	}
-	f.do("Look at the application log, and fix or restart it. See all partitions and their members:", "consumer", "show", c.Name)
+	f.do("Look at the application log, and fix or restart it. See all partitions and their members:", "consumer", "show", operand(c.Name))
 	exits := s.failuresOf(c).exitsWithin(p.Idle.AsDuration())
 	if c.Queue != nil || len(stuck) > 1 && !exits { // no record is suspect
 		return
 	}
 	if s.adviseRead(f, c, p, offset); exits || !s.isKafka(c) { // a Kafka client does not say that it has paused
 		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:",
-			"consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
+			"consumer", "seek", operand(c.Name), offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }
 
@@ -96,7 +96,7 @@ func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.Consum
 	text, at := "Read the record:", fmt.Sprint("offset:", offset)
 	for _, filter := range c.Filters {
 		if most > 0 && slices.ContainsFunc(subjects, func(subject string) bool { return wire.Overlap(filter, subject) }) {
-			f.do(text, "sub", filter, "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at, "--until", at)
+			f.do(text, "sub", operand(filter), "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at, "--until", at)
 			text, most = "If that prints no record, try another of the consumer's filters:", most-1
 		}
 	}
@@ -115,7 +115,7 @@ func explainUnread(f *Finding, c *adminv1.Consumer) {
 	}
 	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
 		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, "+
-			"and extend any fixed list of partitions that they assign. See all partitions:", "consumer", "show", c.Name)
+			"and extend any fixed list of partitions that they assign. See all partitions:", "consumer", "show", operand(c.Name))
 }
 
 // largestTurn is how many records of one partition a member may process before it turns to the next.

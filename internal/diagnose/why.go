@@ -166,9 +166,9 @@ func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
 		names = append(names, t.Name)
 	}
 	if near := spelling.Nearest(filter, names); near != "" {
-		f.do("If you meant "+near+":", "why", near)
+		f.do("If you meant "+near+":", "why", operand(near))
 	} else if st := s.Named[spelling.Nearest(first, names)]; st != nil {
-		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", st.Name, "--add-subject", filter)
+		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", operand(st.Name), "--add-subject", filter)
 	}
 	f.do("Create a stream for it:", "stream", "create", "NAME", "--subject", filter)
 	for _, st := range s.Deleted {

@@ -53,7 +53,7 @@ func verify(own *tls.Certificate, roots *x509.CertPool, role Role) ([][]*x509.Ce
 	case err == nil:
 		return chains, nil
 	case now.After(own.Leaf.NotAfter):
-		return nil, fmt.Errorf("%w on %s: renew it with `tidewire cert renew`", ErrExpired, own.Leaf.NotAfter.UTC().Format(time.DateTime))
+		return nil, fmt.Errorf("%w on %s UTC: renew it with `tidewire cert renew`", ErrExpired, own.Leaf.NotAfter.UTC().Format(time.DateTime))
 	case now.Before(own.Leaf.NotBefore):
 		return nil, fmt.Errorf("the certificate is valid only from %s UTC: check this machine's clock", own.Leaf.NotBefore.UTC().Format(time.DateTime))
 	}

@@ -121,7 +121,7 @@ func Expired(id *auth.Identity) error {
 	if now.Before(id.Expires) {
 		return nil
 	}
-	return refusal(wire.DetailTokenExpired, "the token of %s expired on %s UTC, and this node's clock says %s: get a new token from the issuer",
+	return refusal(wire.DetailTokenExpired, "the token of %s expired on %s UTC, and this node's clock says %s UTC: get a new token from the issuer",
 		id.Name, id.Expires.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 }
 
@@ -159,7 +159,7 @@ func (s *Set) verify(token string) (v verified, err error) {
 		return v, refusal("", "the token has no expiry: the issuer %s must set the claim exp", is.Prefix)
 	case said.NotBefore.After(latest) || said.Issued.After(latest):
 		begins := slices.MaxFunc([]time.Time{said.NotBefore, said.Issued}, time.Time.Compare)
-		return v, refusal(wire.DetailTokenEarly, "the token is valid from %s UTC, but this node's clock says %s: correct the clock of the node, or of the issuer %s",
+		return v, refusal(wire.DetailTokenEarly, "the token is valid from %s UTC, but this node's clock says %s UTC: correct the clock of the node, or of the issuer %s",
 			begins.Format(time.DateTime), time.Now().UTC().Format(time.DateTime), is.Prefix)
 	}
 	id, err := is.identify(claims)

@@ -72,6 +72,10 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 	named, repairs := make(map[*timeline.Event]bool), ev.repairs()
 	for len(all) > 0 && len(notes) < mostFindings {
 		lead, others := all[0], []explained{}
+		if lead.onlyReaders() && t.Kind != diagnose.KindStream && t.Kind != diagnose.KindSubject {
+			all = all[1:]
+			continue
+		}
 		all = slices.DeleteFunc(all[1:], func(x explained) bool {
 			if lead.sharesCause(&x) {
 				others = append(others, x)
@@ -147,7 +151,9 @@ func (ev *Evidence) scopeOf(consumer string, streams ...*diagnose.Stream) *timel
 // before returns the events of a scope that came shortly before a step, the most likely cause first.
 func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeline.Event) {
 	for i := range ev.Events {
-		if e := &ev.Events[i]; x.At.Sub(e.Time) <= reach && !e.Time.After(x.Latest) && x.mayFollow(e) && scope.Has(e) {
+		e := &ev.Events[i]
+		inTime := x.At.Sub(e.Time) <= reach && !e.Time.After(x.Latest)
+		if inTime && x.mayFollow(e) && scope.Has(e) && (!cameOrLeft(e) || ev.contributes(e, &x.Step)) {
 			found = append(found, e)
 		}
 	}
@@ -274,10 +280,10 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 		}
 	}
 	f.What, f.Why = prose.Printable(f.What), prose.Printable(strings.Join(why, " "))
-	if name := prose.QuoteArg(x.Object.Name); len(x.events) == 0 && x.Object.Kind == diagnose.KindStream {
-		f.Do = append(f.Do, diagnose.Remedy{Text: "If that is not intended, see its clients:", Command: "tidewire client ls --stream " + name})
+	if len(x.events) == 0 && x.Object.Kind == diagnose.KindStream {
+		f.Do = append(f.Do, diagnose.Advice("If that is not intended, see its clients:", "client", "ls", "--stream", x.Object.Name))
 	} else {
-		f.Do = append(f.Do, diagnose.Remedy{Text: "See all that happened:", Command: "tidewire events --" + x.Object.Kind + " " + name})
+		f.Do = append(f.Do, diagnose.Advice("See all that happened:", "events", "--"+x.Object.Kind, x.Object.Name))
 	}
 	return f
 }
@@ -315,7 +321,7 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 		}
 	}
 	f.Why = strings.Join(why, " ")
-	f.Do = append(f.Do, diagnose.Remedy{Text: "See all recent changes, and how to undo them:", Command: "tidewire events --changes --since 20m -o wide"})
+	f.Do = append(f.Do, diagnose.Advice("See all recent changes, and how to undo them:", "events", "--changes", "--since", "20m", "-o", "wide"))
 	return f, true
 }
 

@@ -2,6 +2,7 @@ package steps
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -65,7 +66,7 @@ func TestExplain(t *testing.T) {
 		"a namesake": {events: []timeline.Event{{Time: second(200), Kind: timeline.ConsumerPaused, Name: "billing", Filters: []string{"logs.>"}}},
 			want: []string{fell + ". ", "recent-change"}},
 		"another node":    {events: []timeline.Event{{Time: second(200), Kind: timeline.NodeStarted, Node: 2}}, want: []string{fell + ". "}},
-		"a reader leaves": {events: []timeline.Event{left(200, orders, false)}, want: []string{"sudden-change: The processing rate", fell + ". "}},
+		"a reader leaves": {events: []timeline.Event{left(200, orders, false)}, want: []string{fell + ". "}, lacks: "left"},
 		"a change before a departure": {events: []timeline.Event{quota(195, "shop"), left(203, orders, true)},
 			want: []string{fell + ", 9s after admin"}},
 		"a change of the user before one of a node": {events: []timeline.Event{quota(198, "shop"), {Time: second(203), Kind: timeline.SettingsChanged, Node: 1}},
@@ -115,6 +116,68 @@ func TestExplain(t *testing.T) {
 	(&Evidence{Snapshot: now, Steps: h.Steps().Steps}).Explain(&r, diagnose.Target{})
 	if len(r.Findings) > 0 {
 		t.Errorf("a user who may not see the stream gets %v", r.Findings)
+	}
+}
+
+func TestClientsOfAStep(t *testing.T) {
+	now := snapshot(second(300), 100, 50)
+	orders, billing, node := streamObject(now.Streams[0]), consumerObject(now.Consumers[0]), nodeObject(now.Nodes[0])
+	step := func(o Object, m Metric, from, to float64) Step {
+		return Step{Object: o, Metric: m, From: from, To: to, At: second(205), Latest: second(210)}
+	}
+	client := func(kind timeline.Kind, publishes, reads bool, more ...timeline.Stream) timeline.Event {
+		return timeline.Event{Time: second(200), Kind: kind, SeenBy: []uint64{1}, Publishes: publishes, Reads: reads,
+			Streams: append(more, timeline.Stream{ID: 1, Name: "orders"}), Client: timeline.Client{Name: "app"}}
+	}
+	publisherCame, publisherLeft := client(timeline.ClientCame, true, false), client(timeline.ClientLeft, true, false)
+	readerCame, readerLeft := client(timeline.ClientCame, false, true), client(timeline.ClientLeft, false, true)
+	copierLeft := client(timeline.ClientLeft, true, true, timeline.Stream{ID: 2, Name: "logs"})
+	fewer, slower, moreReaders := step(orders, publishRate, 100, 10), step(billing, speed, 100, 10), step(orders, subscriptions, 1, 2)
+	for name, c := range map[string]struct {
+		steps  []Step
+		event  timeline.Event
+		target diagnose.Target
+		notes  int
+		named  bool
+	}{
+		"fewer publishes after a publisher left": {steps: []Step{fewer}, event: publisherLeft, notes: 1, named: true},
+		"fewer publishes after a publisher came": {steps: []Step{fewer}, event: publisherCame, notes: 1},
+		"it publishes to another stream":         {steps: []Step{fewer}, event: copierLeft, notes: 1},
+		"slow acks after a publisher came":       {steps: []Step{step(orders, ackLatency, .01, 1)}, event: publisherCame, notes: 1, named: true},
+		"slow acks after a reader came":          {steps: []Step{step(orders, ackLatency, .01, 1)}, event: readerCame, notes: 1},
+		"a slow disk":                            {steps: []Step{step(node, fsyncTime, .01, 1)}, event: publisherCame, notes: 1},
+		"another reader left":                    {steps: []Step{slower}, event: readerLeft, notes: 1},
+		"a member left":                          {steps: []Step{slower, step(billing, members, 2, 1)}, event: readerLeft, notes: 1, named: true},
+		"a reader came, in the cluster":          {steps: []Step{moreReaders}, event: readerCame},
+		"a reader came, beside a consumer":       {steps: []Step{moreReaders}, event: readerCame, target: diagnose.Target{Kind: "consumer", Name: "billing"}},
+		"a reader came, in its stream": {steps: []Step{moreReaders}, event: readerCame, target: diagnose.Target{Kind: "stream", Name: "orders"},
+			notes: 1, named: true},
+	} {
+		var r diagnose.Report
+		(&Evidence{Snapshot: now, Steps: c.steps, Events: []timeline.Event{c.event}}).Explain(&r, c.target)
+		if len(r.Findings) != c.notes || strings.Contains(fmt.Sprint(r.Findings), `"app"`) != c.named {
+			t.Errorf("%s: %v", name, r.Findings)
+		}
+	}
+}
+
+// TestAdviceRuns in cmd/tidewire runs the commands of this script.
+func TestAdvice(t *testing.T) {
+	now := snapshot(second(300), 100, 50)
+	ev := Evidence{Snapshot: now, Events: []timeline.Event{{Time: second(0), Kind: timeline.ClusterChanged}}}
+	for i, s := range []Step{{Object: streamObject(now.Streams[0]), Metric: publishRate}, {Object: consumerObject(now.Consumers[0]), Metric: speed},
+		{Object: nodeObject(now.Nodes[0]), Metric: connections}} {
+		s.From, s.To, s.At = 100, 10, second(100+50*i)
+		ev.Steps = append(ev.Steps, s)
+	}
+	var r diagnose.Report
+	ev.Explain(&r, diagnose.Target{})
+	got := ""
+	for _, f := range r.Findings {
+		got += fmt.Sprintf("%s\n  do:  %s\n       $ %s\n", f.What, f.Do[0].Text, f.Do[0].Command)
+	}
+	if want, err := os.ReadFile("testdata/advice.txt"); got != string(want) {
+		t.Errorf("testdata/advice.txt differs (%v) from:\n%s", err, got)
 	}
 }
 

@@ -50,12 +50,12 @@ var metrics = map[string][]metric{
 		{subscriptions, sensitivity{1, 1.3}, 0, -1, "The subscriptions of %s", count},
 	},
 	diagnose.KindConsumer: {
-		{"speed", sensitivity{1, 1.4}, rateWindow, -1, "The processing rate of %s", prose.Rate},
-		{"members", sensitivity{1, 1.3}, 0, -1, "The members of %s", count},
+		{speed, sensitivity{1, 1.4}, rateWindow, -1, "The processing rate of %s", prose.Rate},
+		{members, sensitivity{1, 1.3}, 0, -1, "The members of %s", count},
 	},
 	diagnose.KindNode: {
 		{fsyncTime, sensitivity{.005, 3}, 0, +1, "The fsync time of %s", seconds},
-		{"connections", sensitivity{10, 2}, 0, +1, "The connections of %s", count},
+		{connections, sensitivity{10, 2}, 0, +1, "The connections of %s", count},
 	},
 }
 
@@ -64,7 +64,10 @@ const (
 	ackLatency    Metric = "ack"
 	recordSize    Metric = "record-size"
 	subscriptions Metric = "subscriptions"
+	speed         Metric = "speed"
+	members       Metric = "members"
 	fsyncTime     Metric = "fsync"
+	connections   Metric = "connections"
 )
 
 // Object is a stream, a consumer or a node.

@@ -164,8 +164,11 @@ func ConnectionFlags(c *cobra.Command) (flags [][2]string) {
 	return flags
 }
 
-// mostOfKind is how many findings of one kind the text has, unless it is wide.
-const mostOfKind = 5
+// Unless it is wide, the text has at most so many findings of one kind, and a report so many notes.
+const (
+	mostOfKind = 5
+	mostNotes  = 3
+)
 
 // ShowReport prints a report as text. With all, it leaves out no findings.
 func (a *App) ShowReport(r *diagnose.Report, all bool) {
@@ -175,7 +178,14 @@ func (a *App) ShowReport(r *diagnose.Report, all bool) {
 	}
 	fmt.Fprintf(a.Out, "%s: %s\n", r.About, summary)
 	a.Paragraph("", r.State)
-	a.ShowFindings(r.Findings, all)
+	shown := r.Findings
+	if !all {
+		shown = shown.WithFewNotes(mostNotes)
+	}
+	a.ShowFindings(shown, all)
+	if more := len(r.Findings) - len(shown); more > 0 {
+		fmt.Fprintf(a.Out, "\nand %s; tidewire why with -o wide shows all\n", prose.Numbered(more, "more note", "more notes"))
+	}
 	if len(r.Findings.Serious()) == 0 || all {
 		fmt.Fprintln(a.Out)
 		label := "checked:"
@@ -224,7 +234,7 @@ func (a *App) Paragraph(label, text string) {
 	}
 	margin := ""
 	if label != "" {
-		margin = strings.Repeat(" ", LabelWidth)
+		margin = strings.Repeat(" ", max(LabelWidth, len(label)+1))
 	}
 	line := label + margin[len(label):]
 	if label == diagnose.LevelProblem+":" {

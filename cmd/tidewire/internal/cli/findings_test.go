@@ -42,6 +42,22 @@ func TestManyFindings(t *testing.T) {
 	}
 }
 
+func TestThreeNotes(t *testing.T) {
+	r := &diagnose.Report{Findings: diagnose.Findings{{Level: diagnose.LevelProblem, What: "P"}}}
+	for _, what := range []string{"A1", "A2", "A3", "A4", "B1"} {
+		note := diagnose.Note(what[:1], "cluster")
+		note.What = what
+		r.Findings = append(r.Findings, note)
+	}
+	const few = "problem: P note: A1 note: A2 note: B1 and 2 more notes; tidewire why with -o wide shows all"
+	if got := printed(func(a *App) { a.ShowReport(r, false) }); !strings.HasSuffix(strings.Join(strings.Fields(got), " "), few) {
+		t.Error(got)
+	}
+	if got := printed(func(a *App) { a.ShowReport(r, true) }); strings.Count(got, "note:") != 5 {
+		t.Error(got)
+	}
+}
+
 func TestNotesAreNotNothing(t *testing.T) {
 	r := diagnosetest.Planted("node 3 Drained=true").Why(diagnose.Target{})
 	if got := printed(func(a *App) { a.ShowReport(r, false) }); !strings.HasPrefix(got, "cluster: no problem or warning, 1 note\n") {

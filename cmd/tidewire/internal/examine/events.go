@@ -208,7 +208,7 @@ func showEvents(a *cli.App, out *eventsJSON, wide bool) {
 	}
 	day := ""
 	for _, e := range out.Events {
-		if is := e.Time.UTC().Format("2006-01-02 MST"); is != day {
+		if is := e.Time.UTC().Format(time.DateOnly); is != day {
 			day = is
 			fmt.Fprintln(a.Out, day)
 		}
@@ -216,9 +216,10 @@ func showEvents(a *cli.App, out *eventsJSON, wide bool) {
 		if wide {
 			text += " [" + e.Kind + "]"
 		}
-		a.Paragraph(e.Time.UTC().Format(time.TimeOnly), text)
+		at := e.Time.UTC().Format("15:04:05 MST")
+		a.Paragraph(at, text)
 		if wide && e.Undo != "" { // on one line, so that it can be copied
-			fmt.Fprintf(a.Out, "%*sundo: %s\n", cli.LabelWidth, "", e.Undo)
+			fmt.Fprintf(a.Out, "%*sundo: %s\n", len(at)+1, "", e.Undo)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 const whyLong = `Explain why nothing arrives, why there is no leader, why something is slow, or why disk space
 is not freed. Each finding comes with advice. If nothing is wrong, the command says what
-it has checked. It changes nothing.
+it has checked. It changes nothing. It shows at most three notes; -o wide and --json show all.
 
 NAME is a stream, a consumer, the number or address of a node, or a subject or filter. If the
 name is ambiguous, give its KIND first: stream, consumer, node or subject. Without a name, the
