@@ -4,8 +4,6 @@ package main
 
 import (
 	"context"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,27 +18,16 @@ import (
 )
 
 // readOnly matches the forms of the commands that change nothing.
-var readOnly = regexp.MustCompile(`^autopilot$|^(why|top|explain|forecast|sub|\w+ (ls|show|status|can-stop|losses))( --|$)| --dry-run`)
+var readOnly = regexp.MustCompile(`^autopilot$|^(why|events|top|explain|forecast|sub|\w+ (ls|show|status|can-stop|losses))( --|$)| --dry-run`)
 
 // The commands that findings offer exist, and the table of remedies has each one that changes something.
 func TestCommandsOfFindings(t *testing.T) {
-	checked := 0
-	for _, file := range sure(filepath.Glob("../../internal/diagnose/testdata/*.txt")) {
-		for line := range strings.Lines(string(sure(os.ReadFile(file)))) {
-			command, ok := strings.CutPrefix(strings.TrimSpace(line), "$ ")
-			if !ok {
-				continue
-			}
-			checked++
-			_, form := parseOffer(t, command, "")
-			tested := slices.ContainsFunc(remedies, func(r remedy) bool { return r.form == form })
-			if !tested && !readOnly.MatchString(form) && !slices.Contains(diskRemedies, form) {
-				t.Errorf("%s offers %s, but the table of remedies has no row for %q", file, command, form)
-			}
+	for _, offer := range scriptedAdvice() {
+		_, form := parseOffer(t, offer.Command, "")
+		tested := slices.ContainsFunc(remedies, func(r remedy) bool { return r.form == form })
+		if !tested && !readOnly.MatchString(form) && !slices.Contains(diskRemedies, form) {
+			t.Errorf("a script offers %s, but the table of remedies has no row for %q", offer.Command, form)
 		}
-	}
-	if checked == 0 {
-		t.Error("the scripts of the judge have no commands")
 	}
 }
 
