@@ -4,9 +4,13 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -85,6 +89,7 @@ var remedies = []remedy{
 		shop.run("stream", "create", "b", "--subject", "orders.b")
 		p.then = func(string) { shop.says("stream create b --subject orders.b") }
 	}},
+	{kind: "metrics-partial", form: "acl allow", secure: true, plant: (*patient).partialScraper},
 	{kind: "credential-expires", form: "token create", secure: true, slow: true, plant: func(p *patient) {
 		p.expiringToken()
 		p.then = func(token string) { p.as(token).says("stream ls") }
@@ -260,6 +265,25 @@ func (p *patient) as(token string) *shell {
 	}
 	c.env["TIDEWIRE_CERTS"], c.env["TIDEWIRE_TOKEN"] = dir, strings.TrimSpace(token)
 	return c
+}
+
+// partialScraper has the user shop ask for the metrics, and again after the remedy.
+func (p *patient) partialScraper() {
+	token := p.as(p.ok("token", "create", "shop")).env["TIDEWIRE_TOKEN"]
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(sure(os.ReadFile(filepath.Join(p.env["TIDEWIRE_CERTS"], "ca.crt"))))
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	scrape := func() {
+		request := sure(http.NewRequestWithContext(p.t.Context(), http.MethodGet, "https://"+p.configs[0].Address+"/metrics", nil))
+		request.Header.Set("Authorization", "Bearer "+token)
+		answer := sure(transport.RoundTrip(request))
+		defer answer.Body.Close()
+		if body := sure(io.ReadAll(answer.Body)); answer.StatusCode != http.StatusOK {
+			p.t.Fatalf("/metrics answers %s: %s", answer.Status, body)
+		}
+	}
+	scrape()
+	p.then = func(string) { scrape() }
 }
 
 func (p *patient) expiringToken() {
