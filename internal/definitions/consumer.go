@@ -93,6 +93,13 @@ func Subset(some, all []string) bool {
 	return !slices.ContainsFunc(some, func(f string) bool { return !slices.Contains(all, f) })
 }
 
+// Uncovered returns the filters that no single one of the others covers.
+func Uncovered(filters, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(filters), func(f string) bool {
+		return slices.ContainsFunc(others, func(other string) bool { return wire.Covers(other, f) })
+	})
+}
+
 // SameFilters reports whether two lists have the same filters, in any order.
 func SameFilters(a, b []string) bool { return Subset(a, b) && Subset(b, a) }
 

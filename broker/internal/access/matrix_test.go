@@ -351,6 +351,9 @@ var grpcMatrix = map[string][]call{
 	}), call{"to a wider filter", Admins, func(m *Matrix) proto.Message {
 		return &adminv1.UpdateConsumerRequest{Consumer: m.Consumer("orders"), Settings: &adminv1.ConsumerSettings{Filters: []string{"orders.>", "secret.>"}}}
 	}}),
+	"tidewire.admin.v1.ConsumerAdminService/CheckConsumerFilters": consumerCalls(func(name string) proto.Message {
+		return &adminv1.CheckConsumerFiltersRequest{Consumer: name, Filters: []string{"orders.new"}}
+	}),
 	"tidewire.admin.v1.ConsumerAdminService/PauseConsumer": consumerCalls(func(name string) proto.Message {
 		return &adminv1.PauseConsumerRequest{Consumer: name}
 	}),

@@ -18,6 +18,7 @@ type ConsumerChange struct {
 	PauseUntil *int64  `json:",omitempty"` // Unix ms; 0 resumes the consumer
 	Start      wire.Start
 	Check      bool     // change nothing
+	Except     []string `json:",omitempty"` // a seek does not count the records that match these filters
 	Streams    []uint64 // only in these streams
 	Partition  *uint32  // only in this partition of the streams; nil: in all
 	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
@@ -114,6 +115,7 @@ type UnfinishedRecord struct {
 type Moved struct {
 	Repeated, Skipped uint64
 	AtMost            bool // the numbers are upper limits
+	Excepted          bool `json:",omitempty"` // the node has followed ConsumerChange.Except
 }
 
 // Unfinished returns the number of records that the consumer has left, with those that its filters leave out.

@@ -228,8 +228,8 @@ func (a *Partition) passedLate(s *step, m *definitions.Move, from uint64) bool {
 	if passed[0].Empty() {
 		return false
 	}
-	before, vague := a.countMatching(s.filters, passed, new(int64(countBytes)))
-	now, _ := a.countMatching(slices.Concat(s.filters, s.to.Config.Filters), passed, new(int64(countBytes)))
+	before, vague := a.countMatching(s.filters, nil, passed, new(int64(countBytes)))
+	now, _ := a.countMatching(slices.Concat(s.filters, s.to.Config.Filters), nil, passed, new(int64(countBytes)))
 	return vague || now > before
 }
 

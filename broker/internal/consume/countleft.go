@@ -7,7 +7,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -108,12 +110,16 @@ func gapsBelow(p *replica.Partition) uint64 {
 	return 0
 }
 
-// countMatching returns how many records of the ranges a consumer with these filters would get. If the budget is used up, or if it would have to
-// read from the object store, the number is an upper limit.
-func (a *Partition) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
+// countMatching returns how many records of the ranges match filters, but not except. If the budget is used up, or if it
+// would have to read from object storage, the number is an upper limit.
+func (a *Partition) countMatching(filters, except []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
 	p := a.part
-	c := scan.Scanner{Part: p, Filters: filters, Budget: budget}
-	wantsAll, settled := env.CoversAll(p.Stream(), filters) && !p.Hides(), gapsBelow(p)
+	if except != nil && !definitions.Widens(except, filters, p.Stream().ForConsumers()) {
+		return 0, false
+	}
+	c := scan.Scanner{Part: p, Filters: filters, Except: except, Budget: budget}
+	wantsAll := env.CoversAll(p.Stream(), filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
+	settled := gapsBelow(p)
 	for _, r := range ranges {
 		if wantsAll && r.Start >= settled {
 			records += p.Span(r.Start, r.End)

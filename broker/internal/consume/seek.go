@@ -114,9 +114,9 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 		return err
 	}
 	var moreSkipped, moreRepeated bool
-	s.Moved = new(api.Moved)
-	s.Moved.Skipped, moreSkipped = a.countMatching(s.Config.Filters, skipped, budget)
-	s.Moved.Repeated, moreRepeated = a.countMatching(s.Config.Filters, repeated, budget)
+	s.Moved = &api.Moved{Excepted: c.Except != nil}
+	s.Moved.Skipped, moreSkipped = a.countMatching(s.Config.Filters, c.Except, skipped, budget)
+	s.Moved.Repeated, moreRepeated = a.countMatching(s.Config.Filters, c.Except, repeated, budget)
 	s.Moved.AtMost = moreSkipped || moreRepeated
 	return nil
 }

@@ -342,6 +342,196 @@ func (*UpdateConsumerResponse) Descriptor() ([]byte, []int) {
 	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{4}
 }
 
+type CheckConsumerFiltersRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the consumer.
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// A stream that it reads. Needed only if several consumers have the name.
+	Stream string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
+	// All filters that it would have.
+	Filters       []string `protobuf:"bytes,3,rep,name=filters,proto3" json:"filters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckConsumerFiltersRequest) Reset() {
+	*x = CheckConsumerFiltersRequest{}
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckConsumerFiltersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckConsumerFiltersRequest) ProtoMessage() {}
+
+func (x *CheckConsumerFiltersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckConsumerFiltersRequest.ProtoReflect.Descriptor instead.
+func (*CheckConsumerFiltersRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CheckConsumerFiltersRequest) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *CheckConsumerFiltersRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *CheckConsumerFiltersRequest) GetFilters() []string {
+	if x != nil {
+		return x.Filters
+	}
+	return nil
+}
+
+type CheckConsumerFiltersResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The partitions in which it would skip records.
+	Skipped []*SkippedRecords `protobuf:"bytes,1,rep,name=skipped,proto3" json:"skipped,omitempty"`
+	// The partitions that do not answer, and those of deleted streams. It may skip records there too.
+	Unanswered    []*UnansweredPartitions `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckConsumerFiltersResponse) Reset() {
+	*x = CheckConsumerFiltersResponse{}
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckConsumerFiltersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckConsumerFiltersResponse) ProtoMessage() {}
+
+func (x *CheckConsumerFiltersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckConsumerFiltersResponse.ProtoReflect.Descriptor instead.
+func (*CheckConsumerFiltersResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CheckConsumerFiltersResponse) GetSkipped() []*SkippedRecords {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *CheckConsumerFiltersResponse) GetUnanswered() []*UnansweredPartitions {
+	if x != nil {
+		return x.Unanswered
+	}
+	return nil
+}
+
+// SkippedRecords counts the unprocessed records of one partition that only removed filters match.
+type SkippedRecords struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Number of the partition.
+	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// Number of records.
+	Records uint64 `protobuf:"varint,3,opt,name=records,proto3" json:"records,omitempty"`
+	// The number is an upper limit: the node has not counted which records match the filters.
+	AtMost        bool `protobuf:"varint,4,opt,name=at_most,json=atMost,proto3" json:"at_most,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SkippedRecords) Reset() {
+	*x = SkippedRecords{}
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SkippedRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SkippedRecords) ProtoMessage() {}
+
+func (x *SkippedRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SkippedRecords.ProtoReflect.Descriptor instead.
+func (*SkippedRecords) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SkippedRecords) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *SkippedRecords) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *SkippedRecords) GetRecords() uint64 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *SkippedRecords) GetAtMost() bool {
+	if x != nil {
+		return x.AtMost
+	}
+	return false
+}
+
 type PauseConsumerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the consumer.
@@ -356,7 +546,7 @@ type PauseConsumerRequest struct {
 
 func (x *PauseConsumerRequest) Reset() {
 	*x = PauseConsumerRequest{}
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[5]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -368,7 +558,7 @@ func (x *PauseConsumerRequest) String() string {
 func (*PauseConsumerRequest) ProtoMessage() {}
 
 func (x *PauseConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[5]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -381,7 +571,7 @@ func (x *PauseConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseConsumerRequest.ProtoReflect.Descriptor instead.
 func (*PauseConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PauseConsumerRequest) GetConsumer() string {
@@ -415,7 +605,7 @@ type PauseConsumerResponse struct {
 
 func (x *PauseConsumerResponse) Reset() {
 	*x = PauseConsumerResponse{}
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[6]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +617,7 @@ func (x *PauseConsumerResponse) String() string {
 func (*PauseConsumerResponse) ProtoMessage() {}
 
 func (x *PauseConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[6]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +630,7 @@ func (x *PauseConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseConsumerResponse.ProtoReflect.Descriptor instead.
 func (*PauseConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PauseConsumerResponse) GetPausedUntil() *timestamppb.Timestamp {
@@ -462,7 +652,7 @@ type ResumeConsumerRequest struct {
 
 func (x *ResumeConsumerRequest) Reset() {
 	*x = ResumeConsumerRequest{}
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[7]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -474,7 +664,7 @@ func (x *ResumeConsumerRequest) String() string {
 func (*ResumeConsumerRequest) ProtoMessage() {}
 
 func (x *ResumeConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[7]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -487,7 +677,7 @@ func (x *ResumeConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ResumeConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ResumeConsumerRequest) GetConsumer() string {
@@ -514,7 +704,7 @@ type ResumeConsumerResponse struct {
 
 func (x *ResumeConsumerResponse) Reset() {
 	*x = ResumeConsumerResponse{}
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[8]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +716,7 @@ func (x *ResumeConsumerResponse) String() string {
 func (*ResumeConsumerResponse) ProtoMessage() {}
 
 func (x *ResumeConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumeradmin_proto_msgTypes[8]
+	mi := &file_admin_v1_consumeradmin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +729,7 @@ func (x *ResumeConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeConsumerResponse.ProtoReflect.Descriptor instead.
 func (*ResumeConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_consumeradmin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ResumeConsumerResponse) GetWasPaused() bool {
@@ -553,7 +743,7 @@ var File_admin_v1_consumeradmin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumeradmin_proto_rawDesc = "" +
 	"\n" +
-	"\x1cadmin/v1/consumeradmin.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x92\x02\n" +
+	"\x1cadmin/v1/consumeradmin.proto\x12\x11tidewire.admin.v1\x1a\x17admin/v1/consumer.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x92\x02\n" +
 	"\x10ConsumerSettings\x12\x18\n" +
 	"\afilters\x18\x01 \x03(\tR\afilters\x124\n" +
 	"\back_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
@@ -575,7 +765,21 @@ const file_admin_v1_consumeradmin_proto_rawDesc = "" +
 	"\bsettings\x18\x03 \x01(\v2#.tidewire.admin.v1.ConsumerSettingsR\bsettings\x12;\n" +
 	"\vupdate_mask\x18\x04 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
 	"updateMask\"\x18\n" +
-	"\x16UpdateConsumerResponse\"\x81\x01\n" +
+	"\x16UpdateConsumerResponse\"k\n" +
+	"\x1bCheckConsumerFiltersRequest\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x18\n" +
+	"\afilters\x18\x03 \x03(\tR\afilters\"\xa4\x01\n" +
+	"\x1cCheckConsumerFiltersResponse\x12;\n" +
+	"\askipped\x18\x01 \x03(\v2!.tidewire.admin.v1.SkippedRecordsR\askipped\x12G\n" +
+	"\n" +
+	"unanswered\x18\x02 \x03(\v2'.tidewire.admin.v1.UnansweredPartitionsR\n" +
+	"unanswered\"y\n" +
+	"\x0eSkippedRecords\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x18\n" +
+	"\arecords\x18\x03 \x01(\x04R\arecords\x12\x17\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\x81\x01\n" +
 	"\x14PauseConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x125\n" +
@@ -587,10 +791,11 @@ const file_admin_v1_consumeradmin_proto_rawDesc = "" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\"7\n" +
 	"\x16ResumeConsumerResponse\x12\x1d\n" +
 	"\n" +
-	"was_paused\x18\x01 \x01(\bR\twasPaused2\xaf\x03\n" +
+	"was_paused\x18\x01 \x01(\bR\twasPaused2\xa8\x04\n" +
 	"\x14ConsumerAdminService\x12e\n" +
 	"\x0eCreateConsumer\x12(.tidewire.admin.v1.CreateConsumerRequest\x1a).tidewire.admin.v1.CreateConsumerResponse\x12e\n" +
-	"\x0eUpdateConsumer\x12(.tidewire.admin.v1.UpdateConsumerRequest\x1a).tidewire.admin.v1.UpdateConsumerResponse\x12b\n" +
+	"\x0eUpdateConsumer\x12(.tidewire.admin.v1.UpdateConsumerRequest\x1a).tidewire.admin.v1.UpdateConsumerResponse\x12w\n" +
+	"\x14CheckConsumerFilters\x12..tidewire.admin.v1.CheckConsumerFiltersRequest\x1a/.tidewire.admin.v1.CheckConsumerFiltersResponse\x12b\n" +
 	"\rPauseConsumer\x12'.tidewire.admin.v1.PauseConsumerRequest\x1a(.tidewire.admin.v1.PauseConsumerResponse\x12e\n" +
 	"\x0eResumeConsumer\x12(.tidewire.admin.v1.ResumeConsumerRequest\x1a).tidewire.admin.v1.ResumeConsumerResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
@@ -606,44 +811,52 @@ func file_admin_v1_consumeradmin_proto_rawDescGZIP() []byte {
 	return file_admin_v1_consumeradmin_proto_rawDescData
 }
 
-var file_admin_v1_consumeradmin_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_admin_v1_consumeradmin_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_admin_v1_consumeradmin_proto_goTypes = []any{
-	(*ConsumerSettings)(nil),       // 0: tidewire.admin.v1.ConsumerSettings
-	(*CreateConsumerRequest)(nil),  // 1: tidewire.admin.v1.CreateConsumerRequest
-	(*CreateConsumerResponse)(nil), // 2: tidewire.admin.v1.CreateConsumerResponse
-	(*UpdateConsumerRequest)(nil),  // 3: tidewire.admin.v1.UpdateConsumerRequest
-	(*UpdateConsumerResponse)(nil), // 4: tidewire.admin.v1.UpdateConsumerResponse
-	(*PauseConsumerRequest)(nil),   // 5: tidewire.admin.v1.PauseConsumerRequest
-	(*PauseConsumerResponse)(nil),  // 6: tidewire.admin.v1.PauseConsumerResponse
-	(*ResumeConsumerRequest)(nil),  // 7: tidewire.admin.v1.ResumeConsumerRequest
-	(*ResumeConsumerResponse)(nil), // 8: tidewire.admin.v1.ResumeConsumerResponse
-	(*durationpb.Duration)(nil),    // 9: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 10: google.protobuf.Timestamp
-	(*fieldmaskpb.FieldMask)(nil),  // 11: google.protobuf.FieldMask
+	(*ConsumerSettings)(nil),             // 0: tidewire.admin.v1.ConsumerSettings
+	(*CreateConsumerRequest)(nil),        // 1: tidewire.admin.v1.CreateConsumerRequest
+	(*CreateConsumerResponse)(nil),       // 2: tidewire.admin.v1.CreateConsumerResponse
+	(*UpdateConsumerRequest)(nil),        // 3: tidewire.admin.v1.UpdateConsumerRequest
+	(*UpdateConsumerResponse)(nil),       // 4: tidewire.admin.v1.UpdateConsumerResponse
+	(*CheckConsumerFiltersRequest)(nil),  // 5: tidewire.admin.v1.CheckConsumerFiltersRequest
+	(*CheckConsumerFiltersResponse)(nil), // 6: tidewire.admin.v1.CheckConsumerFiltersResponse
+	(*SkippedRecords)(nil),               // 7: tidewire.admin.v1.SkippedRecords
+	(*PauseConsumerRequest)(nil),         // 8: tidewire.admin.v1.PauseConsumerRequest
+	(*PauseConsumerResponse)(nil),        // 9: tidewire.admin.v1.PauseConsumerResponse
+	(*ResumeConsumerRequest)(nil),        // 10: tidewire.admin.v1.ResumeConsumerRequest
+	(*ResumeConsumerResponse)(nil),       // 11: tidewire.admin.v1.ResumeConsumerResponse
+	(*durationpb.Duration)(nil),          // 12: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 13: google.protobuf.Timestamp
+	(*fieldmaskpb.FieldMask)(nil),        // 14: google.protobuf.FieldMask
+	(*UnansweredPartitions)(nil),         // 15: tidewire.admin.v1.UnansweredPartitions
 }
 var file_admin_v1_consumeradmin_proto_depIdxs = []int32{
-	9,  // 0: tidewire.admin.v1.ConsumerSettings.ack_wait:type_name -> google.protobuf.Duration
-	9,  // 1: tidewire.admin.v1.ConsumerSettings.backoff:type_name -> google.protobuf.Duration
-	9,  // 2: tidewire.admin.v1.ConsumerSettings.expire:type_name -> google.protobuf.Duration
+	12, // 0: tidewire.admin.v1.ConsumerSettings.ack_wait:type_name -> google.protobuf.Duration
+	12, // 1: tidewire.admin.v1.ConsumerSettings.backoff:type_name -> google.protobuf.Duration
+	12, // 2: tidewire.admin.v1.ConsumerSettings.expire:type_name -> google.protobuf.Duration
 	0,  // 3: tidewire.admin.v1.CreateConsumerRequest.settings:type_name -> tidewire.admin.v1.ConsumerSettings
-	10, // 4: tidewire.admin.v1.CreateConsumerRequest.from_time:type_name -> google.protobuf.Timestamp
+	13, // 4: tidewire.admin.v1.CreateConsumerRequest.from_time:type_name -> google.protobuf.Timestamp
 	0,  // 5: tidewire.admin.v1.UpdateConsumerRequest.settings:type_name -> tidewire.admin.v1.ConsumerSettings
-	11, // 6: tidewire.admin.v1.UpdateConsumerRequest.update_mask:type_name -> google.protobuf.FieldMask
-	9,  // 7: tidewire.admin.v1.PauseConsumerRequest.duration:type_name -> google.protobuf.Duration
-	10, // 8: tidewire.admin.v1.PauseConsumerResponse.paused_until:type_name -> google.protobuf.Timestamp
-	1,  // 9: tidewire.admin.v1.ConsumerAdminService.CreateConsumer:input_type -> tidewire.admin.v1.CreateConsumerRequest
-	3,  // 10: tidewire.admin.v1.ConsumerAdminService.UpdateConsumer:input_type -> tidewire.admin.v1.UpdateConsumerRequest
-	5,  // 11: tidewire.admin.v1.ConsumerAdminService.PauseConsumer:input_type -> tidewire.admin.v1.PauseConsumerRequest
-	7,  // 12: tidewire.admin.v1.ConsumerAdminService.ResumeConsumer:input_type -> tidewire.admin.v1.ResumeConsumerRequest
-	2,  // 13: tidewire.admin.v1.ConsumerAdminService.CreateConsumer:output_type -> tidewire.admin.v1.CreateConsumerResponse
-	4,  // 14: tidewire.admin.v1.ConsumerAdminService.UpdateConsumer:output_type -> tidewire.admin.v1.UpdateConsumerResponse
-	6,  // 15: tidewire.admin.v1.ConsumerAdminService.PauseConsumer:output_type -> tidewire.admin.v1.PauseConsumerResponse
-	8,  // 16: tidewire.admin.v1.ConsumerAdminService.ResumeConsumer:output_type -> tidewire.admin.v1.ResumeConsumerResponse
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	14, // 6: tidewire.admin.v1.UpdateConsumerRequest.update_mask:type_name -> google.protobuf.FieldMask
+	7,  // 7: tidewire.admin.v1.CheckConsumerFiltersResponse.skipped:type_name -> tidewire.admin.v1.SkippedRecords
+	15, // 8: tidewire.admin.v1.CheckConsumerFiltersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	12, // 9: tidewire.admin.v1.PauseConsumerRequest.duration:type_name -> google.protobuf.Duration
+	13, // 10: tidewire.admin.v1.PauseConsumerResponse.paused_until:type_name -> google.protobuf.Timestamp
+	1,  // 11: tidewire.admin.v1.ConsumerAdminService.CreateConsumer:input_type -> tidewire.admin.v1.CreateConsumerRequest
+	3,  // 12: tidewire.admin.v1.ConsumerAdminService.UpdateConsumer:input_type -> tidewire.admin.v1.UpdateConsumerRequest
+	5,  // 13: tidewire.admin.v1.ConsumerAdminService.CheckConsumerFilters:input_type -> tidewire.admin.v1.CheckConsumerFiltersRequest
+	8,  // 14: tidewire.admin.v1.ConsumerAdminService.PauseConsumer:input_type -> tidewire.admin.v1.PauseConsumerRequest
+	10, // 15: tidewire.admin.v1.ConsumerAdminService.ResumeConsumer:input_type -> tidewire.admin.v1.ResumeConsumerRequest
+	2,  // 16: tidewire.admin.v1.ConsumerAdminService.CreateConsumer:output_type -> tidewire.admin.v1.CreateConsumerResponse
+	4,  // 17: tidewire.admin.v1.ConsumerAdminService.UpdateConsumer:output_type -> tidewire.admin.v1.UpdateConsumerResponse
+	6,  // 18: tidewire.admin.v1.ConsumerAdminService.CheckConsumerFilters:output_type -> tidewire.admin.v1.CheckConsumerFiltersResponse
+	9,  // 19: tidewire.admin.v1.ConsumerAdminService.PauseConsumer:output_type -> tidewire.admin.v1.PauseConsumerResponse
+	11, // 20: tidewire.admin.v1.ConsumerAdminService.ResumeConsumer:output_type -> tidewire.admin.v1.ResumeConsumerResponse
+	16, // [16:21] is the sub-list for method output_type
+	11, // [11:16] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumeradmin_proto_init() }
@@ -651,13 +864,14 @@ func file_admin_v1_consumeradmin_proto_init() {
 	if File_admin_v1_consumeradmin_proto != nil {
 		return
 	}
+	file_admin_v1_consumer_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_consumeradmin_proto_rawDesc), len(file_admin_v1_consumeradmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

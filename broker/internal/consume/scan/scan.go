@@ -16,11 +16,16 @@ import (
 type Scanner struct {
 	Part    *replica.Partition
 	Filters []string
-	Budget  *int64 // how many more bytes it may read
-	Bytes   uint64 // size of the records that were counted
+	Except  []string // it leaves out the records that match these
+	Budget  *int64   // how many more bytes it may read
+	Bytes   uint64   // size of the records that were counted
 
 	closed  bool // the partition is, so it tries no further range
 	builder deliver.Builder
+}
+
+func (c *Scanner) matches(subject []byte) bool {
+	return env.Matches(c.Filters, subject) && !env.Matches(c.Except, subject)
 }
 
 // Count returns the number of matching records in r, and where it had to stop.
@@ -103,7 +108,7 @@ func (c *Scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 		rest = rest[len(b.Bytes):]
 		from, to := max(baseOffset, r.Start), min(baseOffset+uint64(b.Span), r.End)
 		switch {
-		case from >= to, !b.Mixed() && !env.Matches(c.Filters, b.Subject):
+		case from >= to, !b.Mixed() && !c.matches(b.Subject):
 		case !b.Mixed() && !b.Filtered():
 			n += to - from
 			c.Bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
@@ -115,7 +120,7 @@ func (c *Scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 			it := b.Iterate(raw)
 			for rec := (wire.Record{}); it.Next(&rec); {
 				at := baseOffset + uint64(rec.OffsetDelta)
-				if at >= from && at < to && (!b.Mixed() || env.Matches(c.Filters, rec.Subject)) {
+				if at >= from && at < to && (!b.Mixed() || c.matches(rec.Subject)) {
 					n++
 					c.Bytes += uint64(len(b.Bytes)) / uint64(b.Count)
 				}
@@ -150,7 +155,7 @@ func (c *Scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subje
 		if err != nil {
 			return false
 		}
-		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || env.Matches(c.Filters, b.Subject)) {
+		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || c.matches(b.Subject)) {
 			raw, err := c.builder.Open(&b)
 			if err != nil {
 				return false
@@ -161,7 +166,7 @@ func (c *Scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subje
 				if b.Mixed() {
 					subject = rec.Subject
 				}
-				if at >= r.Start && at < r.End && env.Matches(c.Filters, subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
+				if at >= r.Start && at < r.End && c.matches(subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
 					return false
 				}
 			}

@@ -48,7 +48,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern standby clusters":                  "SaveConsumers MirrorConsumers ReportMirrors SettleStream",
 			"it concerns the data format":                    "UpgradeCluster",
 			"they concern losses":                            "RecoverPartition ListLosses DismissLosses",
-			"they configure consumers, and return no record": "CreateConsumer UpdateConsumer PauseConsumer ResumeConsumer",
+			"they configure consumers, and return no record": "CreateConsumer UpdateConsumer CheckConsumerFilters PauseConsumer ResumeConsumer",
 			"they concern quotas":                            "ListQuotas SetQuota RemoveQuota",
 			"they concern clients":                           "ListClients GetClient DisconnectClients",
 			"no other door has them":                         "UndeleteStream RejectRecord CheckQueue",

@@ -1,0 +1,43 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/internal/api"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// CheckConsumerFilters implements adminv1.ConsumerAdminServiceServer. The records that other filters would skip are those
+// that a seek to the end would skip, except for those that the filters match.
+func (s *Server) CheckConsumerFilters(ctx context.Context, r *adminv1.CheckConsumerFiltersRequest) (*adminv1.CheckConsumerFiltersResponse, error) {
+	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
+	if err != nil {
+		return nil, err
+	}
+	config, err := configOf(n.config().Kind, &adminv1.ConsumerSettings{Filters: r.Filters})
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.streamsFor(ctx, &wire.Consume{Consumer: r.Consumer, Config: config}); err != nil {
+		return nil, err
+	}
+	catalog := s.node.State()
+	seek := api.ConsumerChange{Name: r.Consumer, Start: wire.Start{From: wire.FromNext}, Check: true, Except: config.Filters}
+	moved, err := n.change(ctx, all, seek)
+	if err != nil {
+		return nil, err
+	}
+	silent := append(n.notAmong(moved, catalog, ""), n.deleted(catalog)...)
+	out := &adminv1.CheckConsumerFiltersResponse{Unanswered: unanswered(silent, s.sees(ctx))}
+	for i := range moved {
+		counts := seekOf(&moved[i])
+		if counts.Skipped == 0 {
+			continue
+		}
+		exact := !counts.AtMost && moved[i].Moved.Excepted
+		out.Skipped = append(out.Skipped,
+			&adminv1.SkippedRecords{Stream: counts.Stream, Partition: counts.Partition, Records: counts.Skipped, AtMost: !exact})
+	}
+	return out, nil
+}
