@@ -30,9 +30,42 @@ func (d Delivery) Nak(delay time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Delay: wholeMs(delay)})
 }
 
+// Fail is Nak(0) with a reason, which `tidewire consumer show` and a dead letter have.
+func (d Delivery) Fail(reason string) {
+	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Reason: reason})
+}
+
 // Extend tells the queue that the application needs more time: until d from now, or for another AckWait if d is 0.
 func (d Delivery) Extend(more time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeExtend, Delay: wholeMs(more)})
+}
+
+// KeepAlive extends the record again and again, until the application calls stop. It is for work whose duration is not
+// known. If the process ends or loses its connection, another worker gets the record as usual.
+func (d Delivery) KeepAlive() (stop func()) {
+	if d.session == nil {
+		return func() {}
+	}
+	q := d.session.p.kind.(*queuePart).q
+	var timer *time.Timer // guarded by member.mu; nil after stop
+	q.m.mu.Lock()
+	defer q.m.mu.Unlock()
+	timer = time.AfterFunc(q.ackWait/4, func() {
+		d.Extend(0)
+		q.m.mu.Lock()
+		defer q.m.mu.Unlock()
+		if timer != nil && q.m.err == nil {
+			timer.Reset(q.ackWait / 4)
+		}
+	})
+	return func() {
+		q.m.mu.Lock()
+		defer q.m.mu.Unlock()
+		if timer != nil {
+			timer.Stop()
+			timer = nil
+		}
+	}
 }
 
 // Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its headers. A queue

@@ -68,6 +68,7 @@ const (
 	KeyChanged       ID = 6092
 	ClientRequest    ID = 6095
 	NoRouteToLeader  ID = 6096
+	CommandFailed    ID = 6110
 )
 
 var commandEntries = []Entry{
@@ -83,6 +84,9 @@ var commandEntries = []Entry{
 	{OutputFailed, "output not written",
 		"The command could not write to standard output. The disk is full, or the process that reads the output has exited.",
 		"Free space, or find out why the reading process exited. Then run the command again."},
+	{CommandFailed, "command of --exec failed",
+		"`tidewire sub --exec` has stopped at a record, because its command failed or could not run. The record is neither committed nor acked.",
+		"Correct the command, and run `tidewire sub` again. With --as or --queue, the record is redelivered."},
 	{NotStored, "record not stored",
 		"The record could not be published, for the reason that the message gives.",
 		"Correct that and publish the record again. If it may already be stored, check first with `tidewire sub`."},

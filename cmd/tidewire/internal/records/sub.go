@@ -1,6 +1,7 @@
 package records
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -57,6 +59,17 @@ acks it after printing it. With either flag, --from applies only to partitions i
 consumer is new, and you can give several filters. All members must give the same start,
 and the same filters in any order. See tidewire consumer --help.
 
+In a pipe, a record counts as printed when the other process has read it. A queue writes
+the next job only then. If that process dies, the jobs that it has not read stay in the queue.
+
+--exec COMMAND runs COMMAND with sh for each record, one at a time, and acks or commits the
+record if it exits with 0. Otherwise a queue redelivers the job, and any other read ends.
+So does a queue if sh cannot run COMMAND (exit code 126 or 127). --count counts successes.
+COMMAND gets the value on stdin, or what --format or --json would print, and these variables:
+  TIDEWIRE_RECORD_SUBJECT  TIDEWIRE_RECORD_KEY        TIDEWIRE_RECORD_TIME
+  TIDEWIRE_RECORD_STREAM   TIDEWIRE_RECORD_PARTITION  TIDEWIRE_RECORD_OFFSET
+  TIDEWIRE_RECORD_DELIVERIES, in a queue; 1 at the first attempt
+
 Exit codes:
   0    the command has read all that you asked for, or you ended an endless read with Ctrl-C
   1    reading failed, or the stream or some records are missing; stderr says which
@@ -73,6 +86,7 @@ const subExample = `  tidewire sub orders.new
   tidewire sub 'orders.>' --as billing
   tidewire sub orders.new 'refunds.>' --as audit
   tidewire sub 'jobs.>' --queue workers --count 1
+  tidewire sub 'jobs.>' --queue workers --exec './resize "$TIDEWIRE_RECORD_KEY"'
   tidewire sub '>' --format '%t %s %o %v\n' --from next
   tidewire sub 'orders.>' --from 2h --until 1h
   tidewire sub '>' --partition orders/3 --from 4711 --until 4711 --json
@@ -90,6 +104,7 @@ type sub struct {
 	quiet    bool
 	as       string // of a consumer
 	queue    string
+	exec     string
 
 	partition partitionFlag
 	untilText string
@@ -121,6 +136,7 @@ func SubCommand(a *cli.App) *cobra.Command {
 	f.StringVar(&v.format, "format", defaultFormat, "what to print of each record")
 	f.StringVar(&v.as, "as", "", "read as a member of the consumer group `NAME`, and commit the offsets")
 	f.StringVar(&v.queue, "queue", "", "share the records with all others that read the queue `NAME`")
+	f.StringVar(&v.exec, "exec", "", "run `COMMAND` for each record, with the value on stdin, instead of printing it")
 	a.ProgressFlags(c)
 	v.CompleteSubjects(c, false)
 	a.CompleteFlag(c, "from", cobra.FixedCompletions([]string{"first", "last", "next"}, cobra.ShellCompDirectiveNoFileComp))
@@ -147,6 +163,12 @@ func (v *sub) run(c *cobra.Command, filters []string) error {
 	}
 	if v.view.Wide() && !c.Flags().Changed("format") {
 		v.format = wideFormat
+	}
+	if c.Flags().Changed("exec") && strings.TrimSpace(v.exec) == "" {
+		return cli.Usage(c, errors.New("--exec needs a command: an empty one would ack every record"))
+	}
+	if v.exec != "" && !c.Flags().Changed("format") && !v.view.Wide() {
+		v.format = "%v"
 	}
 	line, err := parseFormat(v.format)
 	if err != nil {
@@ -215,7 +237,7 @@ func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, star
 		return &problem.Error{ID: explain.ReadingStopped, What: fmt.Sprintf("cannot read %s", filter), Err: err}
 	}
 	defer s.Close()
-	return v.read(ctx, filter, concat(before, v.until.subscribed(ctx, s)), write)
+	return v.read(ctx, filter, concat(before, v.until.subscribed(ctx, s)), v.sink(write))
 }
 
 // concat yields the records of first, which may be nil, and then those of second.
@@ -308,17 +330,15 @@ func captures(st *client.Stream, filter string) bool {
 	return !st.Deleted && slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, filter) })
 }
 
-// read prints records until there are enough or no more, or ctx ends.
-func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
-	v.App.ExactIfPiped()
-	out := cli.NewOutput(v.App.Out)
-	out.Direct = v.as != "" || v.queue != "" // a record counts as processed only when it is written
+// read passes records to out until there are enough or no more, or ctx ends. It closes out.
+func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Record, error], out sink) error {
 	began := time.Now()
 	var records, bytes uint64
 	var failed error
 	damaged, plain := false, wire.ValidSubject(filter) == nil
 	var read atomic.Uint64
-	if v.count > 0 && !(v.App.Terminal && v.App.Width > 0) { // a terminal shows the records themselves
+	showsRecords := v.App.Terminal && v.App.Width > 0
+	if v.count > 0 && !showsRecords && v.exec == "" { // a command's output would break the bar
 		bar := v.App.Progress("read", int64(v.count), func() (int64, string) {
 			n := read.Load()
 			return int64(n), fmt.Sprintf("%s, %s", prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
@@ -344,8 +364,11 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 			break
 		}
 		r = v.shortened(r)
-		if out.Append(func(b []byte) []byte { return write(b, &r) }) != nil {
-			break // close says why
+		if failed = out.put(ctx, &r); failed == errRedelivered {
+			failed = nil
+			continue
+		} else if failed != nil {
+			break
 		}
 		bytes += uint64(len(r.Value))
 		records++
@@ -353,8 +376,10 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 			break
 		}
 	}
-	if err := out.Close(); failed == nil && err != nil {
-		failed = &problem.Error{ID: explain.OutputFailed, What: "writing the records failed", Err: err}
+	failed = cmp.Or(failed, out.close(ctx))
+	cutShort := failed == errInterrupted
+	if cutShort {
+		failed = nil
 	}
 	if !v.quiet && (ctx.Err() != nil || v.App.Terminal) {
 		took := time.Since(began)
@@ -372,7 +397,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		return stopped(passed, filter)
 	case damaged:
 		return problem.Silent(problem.ExitError)
-	case ctx.Err() != nil && (records < v.count || bounded):
+	case ctx.Err() != nil && (records < v.count || bounded || cutShort && v.count > 0):
 		return problem.Silent(problem.ExitInterrupted)
 	case bounded && records < v.count:
 		return &problem.Error{ID: explain.TooFew, What: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}

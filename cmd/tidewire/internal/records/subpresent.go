@@ -64,7 +64,7 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	}
 	if v.noFollow {
 		v.noteRestoring(ctx, streams)
-		return v.read(ctx, filter, records, write)
+		return v.read(ctx, filter, records, v.sink(write))
 	}
 	if v.onePartition() {
 		st, p := &streams[0], streams[0].Partitions[0]
@@ -74,7 +74,7 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		defer v.WatchLeaders(cl.Unreachable)()
 		pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter}
 		pages.seek(p.HighWatermark)
-		return v.read(ctx, filter, concat(records, v.until.polled(ctx, pages)), write)
+		return v.read(ctx, filter, concat(records, v.until.polled(ctx, pages)), v.sink(write))
 	}
 	var ends []client.Position // of what is present
 	for i := range streams {

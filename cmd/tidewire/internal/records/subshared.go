@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"os"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -46,24 +49,14 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	old := v.existing(ctx, cl, filters)
 	asking, cancel := v.Request(ctx)
 	defer cancel()
-	named, more := strings.Join(filters, " and "), client.MoreFilters(filters[1:]...)
+	named := strings.Join(filters, " and ")
 	err := v.checkSharedOffset(asking, cl, filters)
 	if err == nil {
 		err = checkFilters(old, filters)
 	}
-	var records iter.Seq2[client.Record, error]
-	var leave func() error
-	var changed string
-	if err == nil && v.queue != "" {
-		var q *client.Queue
-		if q, err = cl.Queue(asking, v.queue, filters[0], more, start, client.AsStored()); err == nil {
-			records, leave, changed = v.worked(ctx, q), q.Close, q.Changed()
-		}
-	} else if err == nil {
-		var of *client.Consumer
-		if of, err = cl.Consumer(asking, v.as, filters[0], more, start, client.AsStored()); err == nil {
-			records, leave, changed = v.consumed(ctx, of), of.Close, of.Changed()
-		}
+	var joined member
+	if err == nil {
+		joined, err = v.join(asking, cl, filters, start)
 	}
 	if _, worded := errors.AsType[*problem.Error](err); worded {
 		return err
@@ -71,18 +64,47 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	if err != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: v.Blamed(err)}
 	}
-	if changed != "" { // only at an older node
+	if changed := joined.Changed(); changed != "" { // only at an older node
 		fmt.Fprintln(v.App.Err, "note:", changed)
 	}
 	v.notePause(old)
 	for _, filter := range filters {
 		v.sayIfNone(asking, cl, filter)
 	}
-	err = v.read(ctx, named, records, write)
-	if left := leave(); err == nil && left != nil {
+	// With this, a write to a closed pipe fails and does not end the process, which still has to commit and leave.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+	out, piped := v.directSink(write)
+	records, out := joined.serve(ctx, out, piped)
+	err = v.read(ctx, named, records, out)
+	if left := joined.Close(); err == nil && left != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may be redelivered", Err: v.WithTrouble(left)}
 	}
 	return err
+}
+
+// member is a member of a consumer group or a queue.
+type member interface {
+	// serve returns the records, and a sink that passes them to out. It commits or acks those that out has taken, and that
+	// have left the pipe.
+	serve(ctx context.Context, out sink, piped *pipe) (iter.Seq2[client.Record, error], sink)
+	Changed() string
+	Close() error
+}
+
+func (v *sub) join(ctx context.Context, cl *client.Client, filters []string, start client.Start) (member, error) {
+	more := client.MoreFilters(filters[1:]...)
+	if v.as != "" {
+		c, err := cl.Consumer(ctx, v.as, filters[0], more, start, client.AsStored(), client.ManualCommit())
+		return &groupMember{Consumer: c}, err
+	}
+	options := []client.QueueOption{more, start, client.AsStored()}
+	if v.exec != "" { // a prefetched job would wait for the command while other workers are idle
+		options = append(options, client.OnDemand())
+	}
+	q, err := cl.Queue(ctx, v.queue, filters[0], options...)
+	return &queueWorker{Queue: q, app: v.App}, err
 }
 
 // checkSharedOffset is checkOffset for the streams of all filters, if --from is an offset.
@@ -148,41 +170,3 @@ func checkFilters(old *adminv1.Consumer, filters []string) error {
 }
 
 var kindNames = map[string]string{"positions": "consumer group", "queue": "queue"}
-
-// written reports whether everything was written to the output so far.
-func (v *sub) written() bool {
-	out, ok := v.App.Out.(*cli.SafeOutput)
-	return !ok || out.Failed() == nil
-}
-
-// worked yields the records of a queue, and acknowledges each after it was written.
-func (v *sub) worked(ctx context.Context, q *client.Queue) iter.Seq2[client.Record, error] {
-	return func(yield func(client.Record, error) bool) {
-		for d, err := range q.All(ctx) {
-			more := yield(d.Record, err)
-			if err == nil && v.written() {
-				d.Ack()
-			}
-			if !more {
-				return
-			}
-		}
-	}
-}
-
-// consumed yields the records of a consumer. Asking for the next record commits one; the last one needs a call.
-func (v *sub) consumed(ctx context.Context, c *client.Consumer) iter.Seq2[client.Record, error] {
-	return func(yield func(client.Record, error) bool) {
-		for r, err := range c.All(ctx) {
-			if yield(r, err) {
-				continue
-			}
-			if err == nil && v.written() {
-				asking, cancel := v.Request(context.WithoutCancel(ctx))
-				defer cancel()
-				_ = c.CommitAll(asking) // Close says whether it is stored
-			}
-			return
-		}
-	}
-}
