@@ -49,8 +49,9 @@ type Consumer struct {
 
 // Consumer joins the consumer group with this name, and creates it if there is none. It reads the records whose subject
 // matches filter. A new consumer begins with the oldest record that is still stored, or at the given Start. Otherwise
-// reading continues where the members of the consumer were. The filter belongs to the consumer. It can only change
-// while no other application uses the consumer, and Consumer.Changed tells of that.
+// reading continues where the members of the consumer were. The filters belong to the consumer. A member can add
+// filters, and Consumer.Changed tells of that, but it removes none. The first member may leave out only those filters
+// whose records are in streams that it does not read. `tidewire consumer edit` removes a filter.
 //
 // Only this call declares the consumer. If it is removed or gets another filter while the member is disconnected, the
 // iteration ends with ErrFenced or ErrConsumerExists. If it has expired, the member creates it again and skips nothing.
@@ -70,8 +71,8 @@ type Consumer struct {
 //		}
 //	}
 //
-// Errors: ErrBadName, ErrConsumerExists if the name belongs to a queue or if an application uses the consumer with
-// another filter, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and the error of ctx.
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a queue or if the filters do not fit those of
+// the consumer, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and the error of ctx.
 func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...ConsumerOption) (*Consumer, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession}
 	for _, o := range opts {

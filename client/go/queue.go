@@ -80,15 +80,15 @@ type queuePart struct {
 //
 // AckWait, MaxDeliveries, Backoff, DeadLetter and ExpireAfter change the stored settings of the queue, for all workers,
 // and Queue.Changed tells of that. The queue keeps the settings that a worker leaves out. An option with a zero value
-// restores the default, but if all given values are zero, nothing changes. The filter can only change while no other
-// worker uses the queue. Only this call changes the queue: a reconnect does not, see Client.Consumer.
+// restores the default, but if all given values are zero, nothing changes. A worker can add filters, but
+// removes none. Only this call changes the queue: a reconnect does not. See Client.Consumer for both.
 //
 //	q, err := c.Queue(ctx, "workers", "jobs.>")
 //	defer q.Close()
 //	err = q.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
 //
-// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue or if an application uses
-// the queue with another filter, ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue or if the filters do not
+// fit those of the queue, ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and
 // the error of ctx.
 func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOption) (*Queue, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession, maxInFlight: defaultMaxInFlight}
@@ -142,7 +142,7 @@ func (q *Queue) Each(ctx context.Context, f func(Delivery) error) error {
 			return err
 		}
 		if err := f(d); err != nil {
-			d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Reason: err.Error()})
+			d.Fail(err.Error())
 		} else {
 			d.Ack()
 		}

@@ -149,8 +149,9 @@ var wireEntries = []Entry{
 		"Clients join again by themselves, unless the consumer was removed. If the error remains, look for two clients with the same member name."},
 	{Wire(65), "the consumer has another kind",
 		"A consumer has this name, and the request does not fit it. It has another kind, its members have other filters or lack a permission, " +
-			"or it would read one stream together with another consumer of that name.",
-		"Choose another name, or see the consumer and its members with `tidewire consumer show NAME`."},
+			"it has a filter whose records the member would skip, or it would read one stream together with another consumer of that name.",
+		"Choose another name, or see the consumer and its members with `tidewire consumer show NAME`. " +
+			"`tidewire consumer edit NAME` changes its filters."},
 	{Wire(66), "nowhere to put dead letters",
 		"A queue has a dead-letter subject, and no stream captures it. The queue would have to keep records that fail too often.",
 		"Create the stream first, for example with `tidewire stream create dead --subject 'dead.>'`, or choose another subject."},

@@ -111,10 +111,10 @@ func TestJoinTellsWhatItChanges(t *testing.T) {
 		options []client.QueueOption
 		changed string
 	}{
-		{"jobs.>", []client.QueueOption{client.AckWait(time.Minute), client.DeadLetter("dead.jobs")}, ""},
-		{"jobs.>", nil, ""},
-		{"jobs.a", nil, `joining changes consumer "workers": the filter from ["jobs.>"] to ["jobs.a"]`},
+		{"jobs.a", []client.QueueOption{client.AckWait(time.Minute), client.DeadLetter("dead.jobs")}, ""},
+		{"jobs.a", nil, ""},
 		{"jobs.a", []client.QueueOption{client.AckWait(5 * time.Minute), client.DeadLetter("")}, `joining changes consumer "workers": AckWait from 1m0s to 5m0s, DeadLetter from "dead.jobs" to ""`},
+		{"jobs.a", []client.QueueOption{client.MoreFilters("jobs.é")}, `joining changes consumer "workers": the filter from ["jobs.a"] to ["jobs.a" "jobs.é"]`},
 	} {
 		if changed, err := s.join(team, "workers", step.filter, step.options...); err != nil || changed != step.changed {
 			t.Fatalf("the change is %q, %v; want %q", changed, err, step.changed)
@@ -126,8 +126,8 @@ func TestJoinTellsWhatItChanges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = call.Send(&logv1.ConsumeStreamRequest{Queue: "workers", Filter: "jobs.é"}) // Header has the error
-	if header, err := call.Header(); err != nil || !strings.Contains(fmt.Sprint(header["tidewire-consumer-changed"]), `the filter from ["jobs.a"]`) {
+	_ = call.Send(&logv1.ConsumeStreamRequest{Queue: "workers", Filter: "jobs.>"}) // Header has the error
+	if header, err := call.Header(); err != nil || !strings.Contains(fmt.Sprint(header["tidewire-consumer-changed"]), `the filter from ["jobs.a" `) {
 		t.Errorf("gRPC gets the header %v, %v", header, err)
 	}
 }

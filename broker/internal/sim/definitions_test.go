@@ -200,11 +200,12 @@ func TestRollingDeployAddsAFilter(t *testing.T) {
 	_, err := b.tryJoin("a.z")
 	b.is(err, client.ErrConsumerExists)
 
-	// Without members, an old instance does remove the filter. Stream b keeps its offset for the filter's return.
+	// Without members, an old instance would skip the records of a.y.
 	b.is(old.Close(), nil)
-	b.drains("a.x", "")
-	b.hasFilters("a.x")
-	b.lags(0)
+	_, err = b.tryJoin("a.x")
+	b.is(err, client.ErrConsumerExists)
+	b.hasFilters("*.y a.x")
+	b.lags(1)
 	b.drains("a.x *.y", "b.y3", client.FromNext())
 
 	b.whileDown(func() {
@@ -212,6 +213,35 @@ func TestRollingDeployAddsAFilter(t *testing.T) {
 		b.is(b.update("a.x *.y"), nil)
 	})
 	b.drains("a.x *.y", "b.y1 b.y3")
+}
+
+func TestJoinRemovesNoFilter(t *testing.T) {
+	b := newBilling(newCluster(t, 3))
+	b.drains("a.x b.x", "")
+	b.put("a.x1 a.y1 b.x1")
+	for _, filters := range []string{"a.y", "a.y b.x", "a.x b.y"} {
+		_, err := b.tryJoin(filters)
+		b.is(err, client.ErrConsumerExists)
+	}
+	b.hasFilters("a.x b.x")
+
+	// The records of b.x wait in their stream, also while it is down, and while a member adds a filter.
+	b.drains("a.x", "a.x1")
+	b.whileDown(func() { b.drains("a.x a.y", "") })
+	b.hasFilters("a.x a.y b.x")
+	b.lags(1)
+	b.drains("b.x", "b.x1", client.FromNext())
+
+	// A wider filter takes the place of those that it covers.
+	b.put("a.y2 b.x2")
+	b.drains("a.*", "a.y2")
+	b.hasFilters("a.* b.x")
+
+	// Only a member that reads a stream brings it back.
+	b.leaveB()
+	b.drains("a.*", "")
+	b.lags(0)
+	b.drains("a.* b.x", "b.x1 b.x2")
 }
 
 func TestWorkerKeepsItsJobWhenAFilterIsAdded(t *testing.T) {

@@ -55,6 +55,21 @@ func (f filterSet) includes(other filterSet) bool {
 	return !slices.ContainsFunc(other, func(filter string) bool { return !slices.Contains(f, filter) })
 }
 
+// afterJoin returns the filters of a consumer after a member has joined with own. Only a wider filter replaces one.
+func (f filterSet) afterJoin(own filterSet) filterSet {
+	if f.includes(own) {
+		return f
+	}
+	all := slices.Clone(own)
+	for _, filter := range f {
+		if !slices.ContainsFunc(own, func(wider string) bool { return wire.Covers(wider, filter) }) {
+			all = append(all, filter)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
 // definition is what an operator sees of a consumer, apart from its progress. It is zero if there is no consumer.
 type definition struct {
 	filters filterSet
@@ -72,7 +87,7 @@ func (d definition) exists() bool { return len(d.filters) > 0 }
 type change struct {
 	definition
 	start        *modelStart   // of a creation, a join or a seek
-	byJoin       bool          // it keeps the offsets in the streams that it leaves
+	byJoin       bool          // a member has made it
 	clockError   time.Duration // 0 if the change needs no clock
 	began, ended time.Time
 	heard        time.Time // until then, a part of the cluster may follow an earlier change
@@ -149,7 +164,7 @@ func (m *model) owes(r *modelRecord, n int, by time.Time) truth {
 			owed = min(owed, maybe) // all filters share one offset
 		}
 		switch s := c.start; {
-		case !c.exists(), read && !reads && !c.byJoin:
+		case !c.exists(), read && !reads:
 			owed, hasOffsets = yes, false
 			continue
 		case !reads, s == nil, s.only != nil && s.only != r.stream:

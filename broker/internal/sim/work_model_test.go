@@ -78,7 +78,7 @@ func (t *team) step() {
 	steps := []func(){t.addStream, t.addStream, t.addPartition, t.deleteStream}
 	if t.now().exists() {
 		steps = append(steps, t.addMember, t.addMember, t.addMember, t.removeMember, t.removeMember, t.changeSettings,
-			t.addFilter, t.addFilter, t.replaceFilters, t.seek, t.seek, t.seek, t.switchPause, t.expire, t.deleteConsumer)
+			t.addFilter, t.addFilter, t.replaceFilters, t.rollBack, t.seek, t.seek, t.seek, t.switchPause, t.expire, t.deleteConsumer)
 	} else {
 		steps = append(steps, slices.Repeat([]func(){t.createConsumer}, 8)...)
 	}

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -107,7 +108,7 @@ func (t *team) createConsumer() {
 		return
 	}
 	if waits || t.choosesJoin(d.filters) { // the admin API needs a stream
-		t.changeByJoin(d)
+		t.changeByJoin(d, d.filters)
 		return
 	}
 	request := &adminv1.CreateConsumerRequest{Consumer: t.name, Kind: "positions", Settings: d.message(), FromNext: pick(true, false)}
@@ -121,14 +122,15 @@ func (t *team) createConsumer() {
 	t.change(d, start, func() { t.call(adminv1.ConsumerAdminService_CreateConsumer_FullMethodName, request) })
 }
 
-func (t *team) changeByJoin(d definition) {
+// changeByJoin lets a member with these filters make the definition d.
+func (t *team) changeByJoin(d definition, filters filterSet) {
 	start, option := &modelStart{from: wire.FromFirst}, client.FromFirst()
 	if pick(true, false) {
 		start.from, option = wire.FromNext, client.FromNext()
 	}
 	t.change(d, start, func() {
 		t.now().byJoin = true
-		t.joinWith(d.filters, option)
+		t.joinWith(filters, option)
 	})
 }
 
@@ -166,13 +168,46 @@ func (t *team) replaceFilters() {
 }
 
 func (t *team) setFilters(filters filterSet) {
-	switch d := (definition{filters, t.now().modelSettings}); {
+	d := t.now().definition
+	kept := d.filters.afterJoin(filters)
+	switch {
 	case !t.sharesStream(filters):
-	case t.choosesJoin(filters):
-		t.changeByJoin(d)
+	case t.canWait(kept, filters) && t.choosesJoin(filters):
+		d.filters = kept
+		t.changeByJoin(d, filters)
 	default:
+		d.filters = filters
 		t.update(d, "filters")
 	}
+}
+
+// canWait reports whether the records of all, which a member with the filters own does not ask for, are in other streams.
+func (t *team) canWait(all, own filterSet) bool {
+	return !slices.ContainsFunc(t.reached(own), func(s *modelStream) bool {
+		return slices.ContainsFunc([]string{"x", "y", "z"}, func(last string) bool {
+			subject := strings.TrimSuffix(s.subjects, "*") + last
+			return all.overlaps(subject) && !own.overlaps(subject)
+		})
+	})
+}
+
+// rollBack checks that a first member with fewer filters changes nothing. It may be refused only if the records of the
+// others cannot wait.
+func (t *team) rollBack() {
+	all := t.now().filters
+	fewer := filterSet{pick(all...)}
+	if up, _, _ := t.leaderships(fewer); up == 0 {
+		return
+	}
+	t.removeMembers()
+	t.repeat(func() error {
+		err := t.tryJoin(fewer, client.FromNext())
+		if errors.Is(err, client.ErrConsumerExists) && !t.canWait(all, fewer) {
+			t.counts["refused rollbacks"]++
+			return nil
+		}
+		return err
+	})
 }
 
 // sharesStream reports whether filters reach a stream of the consumer. Otherwise they mean another one with its name.

@@ -69,8 +69,8 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	if err := x.merge(); err != nil {
 		return nil, err
 	}
-	if x.isOlderInstance(ctx) {
-		x.next.Config.Filters = x.old[0].Config.Filters
+	if err := x.keepFilters(ctx); err != nil {
+		return nil, err
 	}
 	var has *wire.ConsumerConfig
 	if len(x.old) > 0 {
@@ -204,29 +204,6 @@ func (x *declaration) merge() error {
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
 }
 
-// isOlderInstance reports whether a join lacks filters of a consumer that may have members. It then removes none: in a
-// rolling deploy that adds a filter, old instances can restart.
-func (x *declaration) isOlderInstance(ctx context.Context) bool {
-	if x.who.Intent != scope.ToJoin || len(x.old) != 1 {
-		return false
-	}
-	c := x.old[0]
-	if slices.Equal(x.q.Config.Filters, c.Config.Filters) || !definitions.Subset(x.q.Config.Filters, c.Config.Filters) {
-		return false
-	}
-	if x.isWaiting() { // the others may wait too, so no leader knows them
-		return true
-	}
-	for a := range x.consumers.Led { // spares an older client a survey for each partition
-		if v := a.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
-			return true
-		}
-	}
-	streams := streamsOf(x.state, c)
-	s := x.survey(ctx, streams, question{Name: c.Name, Details: true})
-	return len(s.members) > 0 || !s.complete(streams...) || slices.ContainsFunc(s.in(streams...), func(r *report) bool { return r.Rejoining })
-}
-
 // fitPartitions checks the change against what the partitions have, and adds its moves.
 func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 	var added, left, widened []*cluster.Stream
@@ -257,9 +234,7 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 	if err := x.checkMembers(s); err != nil {
 		return err
 	}
-	if x.who.Intent == scope.ToUpdate { // after a join, the offsets wait for their filter to return
-		addMove(x.next, definitions.Drop, left, wire.Start{})
-	}
+	addMove(x.next, definitions.Drop, left, wire.Start{})
 	if err := s.addMove(x.next, definitions.Widen, widened, x.pinned(wire.Start{From: wire.FromNext})); err != nil {
 		return err
 	}
@@ -270,13 +245,16 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 }
 
 // checkMembers returns an error if the change would take a filter from a member, or give it one that it may not read.
+// Beside members, a join must have more of the consumer's filters or fewer, but not others.
 func (x *declaration) checkMembers(s *survey) error {
 	filters := x.next.Config.Filters
-	removes := slices.ContainsFunc(x.old, func(c *definitions.Consumer) bool { return !definitions.Subset(c.Config.Filters, filters) })
+	hasOthers := slices.ContainsFunc(x.old, func(c *definitions.Consumer) bool {
+		return !definitions.Subset(c.Config.Filters, x.q.Config.Filters) && !definitions.Subset(x.q.Config.Filters, c.Config.Filters)
+	})
 	for _, name := range slices.Sorted(maps.Keys(s.members)) {
 		switch m := s.members[name]; {
 		case name == x.q.Member: // the client replaces it
-		case !definitions.Subset(m.Filters, filters), removes && x.who.Intent == scope.ToJoin:
+		case !definitions.Subset(m.Filters, filters), hasOthers && x.who.Intent == scope.ToJoin:
 			return refuse.InUse(x.q, name, m.Filters)
 		case m.Denied:
 			return refuse.Exists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
@@ -322,6 +300,8 @@ func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
 		case v.OfDoor:
 			return refuse.OfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
+			return refuse.OtherFilters(x.q, v.Config.Filters)
+		case definitions.Widens(x.q.Config.Filters, v.Config.Filters, st.ForConsumers()): // it would skip the other records
 			return refuse.OtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)

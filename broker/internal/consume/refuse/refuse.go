@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -42,6 +43,27 @@ func OtherFilters(q *wire.Consume, has []string) error {
 		q.Consumer, has, q.Config.Filters)
 }
 
+// LeavesOut refuses a member that lacks filters whose records are in a stream that it reads. withStream says that the
+// name alone does not identify the consumer.
+func LeavesOut(q *wire.Consume, lacking []string, stream string, withStream bool) error {
+	command := "tidewire consumer edit " + prose.QuoteArg(q.Consumer)
+	if withStream {
+		command += " --stream " + prose.QuoteArg(stream)
+	}
+	for _, f := range q.Config.Filters {
+		command += " --filter " + prose.QuoteArg(f)
+	}
+	return Exists(q.Consumer, "consumer %q also reads %q in stream %q, and a member with only %q would skip those records: "+
+		"pass all its filters, choose another name, or change them with `%s`",
+		q.Consumer, lacking, stream, q.Config.Filters, command)
+}
+
+// TooManyFilters refuses a member whose filters do not fit beside those that the consumer keeps.
+func TooManyFilters(name string, count int) error {
+	return Exists(name, "consumer %q would have %d filters, limit %d: remove some with `tidewire consumer edit`",
+		name, count, wire.MaxStreamSubjects)
+}
+
 // InUse refuses filters that do not fit those of a member.
 func InUse(q *wire.Consume, member string, filters []string) error {
 	return Exists(q.Consumer, "client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name",
@@ -50,7 +72,8 @@ func InUse(q *wire.Consume, member string, filters []string) error {
 
 // WouldChange refuses to create a consumer that exists with other settings.
 func WouldChange(name, changes string) error {
-	return Exists(name, "consumer %q exists, and this would change %s: update it, or choose another name", name, changes)
+	return Exists(name, "consumer %q exists, and this would change %s: "+
+		"choose another name, or change it with `tidewire consumer edit`", name, changes)
 }
 
 // Kafka refuses to update a Kafka group.

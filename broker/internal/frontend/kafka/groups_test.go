@@ -224,13 +224,17 @@ func TestGroupsOnOneNode(t *testing.T) {
 	t.Run("native clients", func(t *testing.T) {
 		g, native := dialGroup(t, n, "shared"), ConnectConsumer(t, n)
 		g.is(g.commit("orders", 0, 8, ""), nil)
-		corr := native.Consume(native.StreamOf("orders"), 0, "shared", "m", Positions("orders.eu"))
+		narrow := wire.Consume{Stream: orders.ID, Consumer: "shared", Member: "m", Config: Positions("orders.eu")}
+		native.Send(narrow.AppendTo(nil, native.Next()))
+		native.Refused(wire.CodeConsumerExists) // it would skip the group's other records
+		corr := native.Consume(native.StreamOf("orders"), 0, "shared", "m", Positions(orders.Subjects...))
 		native.Owns(corr, wire.OwnershipGranted, 8)
 		g.is(g.commit("orders", 0, 9, ""), kerr.GroupAuthorizationFailed)
 		said(t, "Tidewire's own clients use the consumer shared. Choose another group.id.")
 		g.is(g.delete(), kerr.GroupIDNotFound)
 		_ = native.Conn.Close()
 		Eventually(t, "the native member has gone", func() bool { return !slices.Contains(show(t, "shared").Members, "m") })
+		PutConsumer(t, n, orders.ID, "shared", Positions("orders.eu"))
 		g.is(g.fetch("orders", 0).ErrorCode, kerr.GroupAuthorizationFailed) // its consumer reads only a part of the stream
 		g.is(g.commit("orders", 0, 9, ""), kerr.GroupAuthorizationFailed)
 		PutConsumer(t, n, orders.ID, "whole", Positions(orders.Subjects...))

@@ -213,19 +213,10 @@ func hidesDeleted(ctx context.Context, cn *cli.Connection, what, name string) (w
 
 // consumerRisks says what new settings of a consumer can lose.
 func consumerRisks(s *applyplan.Step) string {
-	old, c := s.OldConsumer, &s.Consumer
-	var risks []string
-	if old == nil {
+	if s.OldConsumer == nil {
 		return ""
 	}
-	if was := old.Expire.AsDuration(); c.Expire > 0 && (was == 0 || c.Expire < was) {
-		risks = append(risks, fmt.Sprintf("The cluster deletes it and its committed offsets if no client uses it for %s.", prose.Duration(c.Expire)))
-	}
-	was := uint64(old.Queue.GetMaxDeliveries())
-	if c.DeadLetter == "" && (old.Queue.GetDeadLetter() != "" || c.MaxDeliveries > 0 && (was == 0 || c.MaxDeliveries < was)) {
-		risks = append(risks, "It has no dead_letter, so it drops the records that are rejected or fail too often.")
-	}
-	return strings.Join(risks, "\n")
+	return strings.Join(impact.ConsumerDangers(s.OldConsumer, settingsOf(&s.Consumer)), "\n")
 }
 
 // mayUse returns an error if the user lacks a right that the consumer needs before or after the step.

@@ -46,13 +46,18 @@ func putConsumer(ctx context.Context, cn *cli.Connection, what string, s *applyp
 	})
 }
 
-func defineConsumer(ctx context.Context, api adminv1.ConsumerAdminServiceClient, s *applyplan.Step) error {
-	c := &s.Consumer
+func settingsOf(c *applyplan.Consumer) *adminv1.ConsumerSettings {
 	settings := &adminv1.ConsumerSettings{Filters: c.Filters, AckWait: durationpb.New(c.AckWait),
 		MaxDeliveries: uint32(c.MaxDeliveries), DeadLetter: c.DeadLetter, Expire: durationpb.New(c.Expire)}
 	for _, delay := range c.Backoff {
 		settings.Backoff = append(settings.Backoff, durationpb.New(delay))
 	}
+	return settings
+}
+
+func defineConsumer(ctx context.Context, api adminv1.ConsumerAdminServiceClient, s *applyplan.Step) error {
+	c := &s.Consumer
+	settings := settingsOf(c)
 	if s.Action == applyplan.Change {
 		_, err := api.UpdateConsumer(ctx, &adminv1.UpdateConsumerRequest{Consumer: c.Name, Stream: s.Reads, Settings: settings, UpdateMask: maskOf(s)})
 		return err

@@ -374,8 +374,16 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 				"and a consumer that no NATS or Kafka client has created", d.Key, d.From, d.To)
 		case addsFilters:
 			step.Mask = append(step.Mask, "filters")
-		case d.Key == "kind", d.Key == "filter": // without a filter, it would skip the records that it has not processed
-			p.refuse(step.Thing, "cannot change %s from %s to %s: choose another name, or remove it with `tidewire consumer rm %s`", d.Key, d.From, d.To, c.Name)
+		case d.Key == "filter":
+			command := "tidewire consumer edit " + prose.QuoteArg(c.Name)
+			for _, f := range c.Filters {
+				command += " --filter " + prose.QuoteArg(f)
+			}
+			p.refuse(step.Thing, "cannot change filter from %s to %s, which can skip records: choose another name, or first run `%s`",
+				d.From, d.To, command)
+		case d.Key == "kind":
+			p.refuse(step.Thing, "cannot change kind from %s to %s: choose another name, or remove it with `tidewire consumer rm %s`",
+				d.From, d.To, c.Name)
 		}
 	}
 	if old.SettingsDiffer {

@@ -58,13 +58,14 @@ var selectors = map[string][]string{
 	"client disconnect": {"user"},
 	"client ls":         {"node", "stream", "user"},
 	"cluster transfer":  {"from"},
+	"consumer edit":     {"stream"},
 	"consumer redrive":  {"reason", "subject"},
 	"consumer reject":   {"partition", "stream"},
 	"consumer seek":     {"partition", "stream"},
 	"pub":               {"partition"},
 	"stream purge":      {"id", "key", "partition", "subject"},
 	"stream undelete":   {"id"},
-	"sub":               {"as", "partition", "queue"},
+	"sub":               {"as", "exec", "partition", "queue"},
 }
 
 // RefuseRepeats makes the selectors refuse a second value.

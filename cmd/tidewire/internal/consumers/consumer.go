@@ -23,21 +23,21 @@ const consumerLong = `A consumer is a named reader whose progress the cluster st
   group  sub --as NAME: each partition is assigned to one member, which commits offsets
   queue  sub --queue NAME: each record goes to one worker, which acks it
 
-The first member creates a consumer; so does tidewire apply. Go applications join with
-Client.Consumer and Client.Queue.`
+The first member creates a consumer; so do tidewire consumer create and tidewire apply. Go
+applications join with Client.Consumer and Client.Queue.`
 
 // Command returns `tidewire consumer`.
 func Command(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "consumer",
 		Aliases: []string{"consumers"},
-		Short:   "List, seek, pause and remove consumer groups and work queues",
+		Short:   "Create, change, seek, pause and remove consumer groups and work queues",
 		Long:    consumerLong,
 		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
 	}
-	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerSeekCommand(a), consumerPauseCommand(a),
-		consumerResumeCommand(a), consumerRejectCommand(a), consumerRedriveCommand(a), consumerConfirmCommand(a),
-		consumerRmCommand(a))
+	c.AddCommand(consumerLsCommand(a), consumerShowCommand(a), consumerCreateCommand(a), consumerEditCommand(a),
+		consumerSeekCommand(a), consumerPauseCommand(a), consumerResumeCommand(a), consumerRejectCommand(a),
+		consumerRedriveCommand(a), consumerConfirmCommand(a), consumerRmCommand(a))
 	return c
 }
 

@@ -160,16 +160,20 @@ func seeksOf(r *adminv1.SeekConsumerResponse) []seekJSON {
 
 // unansweredText returns a line with the partitions that follow a seek later, or "".
 func unansweredText(r *adminv1.SeekConsumerResponse) string {
-	var names []string
-	for _, u := range r.Unanswered {
-		for _, p := range u.Partitions {
-			names = append(names, fmt.Sprintf("%s/%d", u.Stream, p))
-		}
-	}
+	names := partitionNames(r.Unanswered)
 	if len(names) == 0 {
 		return ""
 	}
 	return "these partitions do not answer or are deleted, and follow the seek when they return: " + prose.SomeNames(names) + "\n"
+}
+
+func partitionNames(all []*adminv1.UnansweredPartitions) (names []string) {
+	for _, u := range all {
+		for _, p := range u.Partitions {
+			names = append(names, fmt.Sprintf("%s/%d", u.Stream, p))
+		}
+	}
+	return names
 }
 
 // seekText says what moving a consumer repeats and skips. changes is false if that is surely nothing.

@@ -1,0 +1,101 @@
+package define
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// All filters of a consumer share one offset in a partition, so removing a filter skips its unprocessed records. Only an
+// update may do that. A join adds filters, and the consumer keeps those that the member leaves out.
+
+// keepFilters adds the filters that a join leaves out to x.next. Their records wait for another member in the streams
+// that this one does not read. They cannot wait in a stream that it reads, so then the member must be an older instance.
+func (x *declaration) keepFilters(ctx context.Context) error {
+	if x.who.Intent != scope.ToJoin || len(x.old) == 0 {
+		return nil
+	}
+	own := x.q.Config.Filters
+	all := x.filtersAfterJoin()
+	if len(all) > wire.MaxStreamSubjects {
+		return refuse.TooManyFilters(x.q.Consumer, len(all))
+	}
+	x.next.Config.Filters = all
+	x.next.Without = x.stillWithout()
+
+	reads := streamsOf(x.state, &definitions.Consumer{Config: x.q.Config})
+	mixed := where(reads, func(st *cluster.Stream) bool { return definitions.Widens(own, all, st.ForConsumers()) })
+	if len(mixed) == 0 {
+		return nil
+	}
+	onlyFewer := len(x.old) == 1 && definitions.Subset(own, x.old[0].Config.Filters)
+	if onlyFewer && x.hasLocalMember(x.old[0]) { // spares an older client a survey for each partition
+		return nil
+	}
+	streams := streamsOf(x.state, x.old...)
+	s := x.survey(ctx, streams, question{Name: x.q.Consumer, Details: true})
+	if onlyFewer && s.mayHaveMembers(streams) { // in a rolling deploy that adds a filter, old instances can restart
+		return nil
+	}
+	if err := x.checkMembers(s); err != nil {
+		return err
+	}
+	hasNamesakes := len(x.state.Consumers.Named(x.q.Consumer)) > 1
+	return refuse.LeavesOut(x.q, definitions.Uncovered(all, own), mixed[0].Name, hasNamesakes)
+}
+
+// filtersAfterJoin returns the filters of the member and of the consumers that it joins. A new filter replaces those
+// that it covers, which skips nothing.
+func (x *declaration) filtersAfterJoin() []string {
+	own := x.q.Config.Filters
+	if has := x.old[0].Config.Filters; len(x.old) == 1 && definitions.Subset(own, has) {
+		return has
+	}
+	var kept []string
+	for _, c := range x.old {
+		kept = append(kept, definitions.Uncovered(c.Config.Filters, own)...)
+	}
+	if len(kept) == 0 {
+		return own
+	}
+	return slices.Compact(slices.Sorted(slices.Values(append(kept, own...))))
+}
+
+// stillWithout returns the streams that the consumer has left, and that only a filter reaches which the member leaves
+// out. They may belong to another consumer with its name.
+func (x *declaration) stillWithout() (ids []uint64) {
+	read := streamsOf(x.state, x.old...)
+	for _, c := range x.old {
+		for _, id := range c.Without {
+			st := x.state.Streams[id]
+			if st == nil || slices.Contains(read, st) || slices.Contains(ids, id) {
+				continue
+			}
+			if scope.Reaches(x.next.Config.Filters, st) && !scope.Reaches(x.q.Config.Filters, st) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	return ids
+}
+
+// hasLocalMember reports whether the consumer has a member in a partition that this node leads.
+func (d *Definer) hasLocalMember(c *definitions.Consumer) bool {
+	for a := range d.consumers.Led {
+		if v := a.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayHaveMembers reports whether the consumer has members in the streams, or a leader cannot tell.
+func (s *survey) mayHaveMembers(streams []*cluster.Stream) bool {
+	rejoining := slices.ContainsFunc(s.in(streams...), func(r *report) bool { return r.Rejoining })
+	return len(s.members) > 0 || rejoining || !s.complete(streams...)
+}
