@@ -66,7 +66,7 @@ var rooms = map[string][]string{
 	"internal/diagnose":     {"internal/units", "cluster", "consumers", "proto/admin/v1", "proto/wire", "internal/catchup", "internal/problem", "internal/kafkatopic", "internal/timeline"},
 	"internal/timeline":     {"proto/creds", "proto/wire"},
 
-	"internal/streamsettings": {"proto/admin/v1", "proto/wire"},
+	"internal/streamsettings": {"internal/units", "proto/admin/v1", "proto/wire"},
 }
 
 // leaves are rooms that import only the standard library. Every room may import them.

@@ -551,3 +551,13 @@ func TestSlowMembers(t *testing.T) {
 		t.Errorf("%d records", len(got))
 	}
 }
+
+func TestJoinRemovesNoFilterBeforeTheUpgrade(t *testing.T) {
+	n := StartNode(t, OldDir(t))
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Subjects: []string{"orders.*"}})
+	ConnectConsumer(t, n).Consume(wire.StreamInfo{ID: st.ID}, 0, "billing", "m", Positions("orders.new", "orders.paid"))
+	fewer := &wire.Consume{Stream: st.ID, Consumer: "billing", Member: "m", Config: Positions("orders.new"), Credit: 1 << 20}
+	if code := ConnectConsumer(t, n).Ask(fewer); code != wire.CodeConsumerExists {
+		t.Errorf("a join with fewer filters gets %v", code)
+	}
+}

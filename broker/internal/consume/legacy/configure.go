@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -134,6 +135,8 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 		err = refuse.InUse(q, other.Name, other.Filters)
 	case p.exists && p.changes != "" && c.OfDoor: // the door would go on with the settings in its note
 		err = refuse.OfNATS(q.Consumer, p.changes)
+	case p.exists && who.Intent == scope.ToJoin && definitions.Widens(q.Config.Filters, has.Filters, st.ForConsumers()):
+		err = refuse.LeavesOut(q, definitions.Uncovered(has.Filters, q.Config.Filters), st.Name, true)
 	case !p.ready():
 		err = settings.CheckDeadLetters(d.Catalog.State(), q, who.ByRules, has, &p.config)
 	}
