@@ -231,11 +231,12 @@ func TestGroupsOnOneNode(t *testing.T) {
 		native.Owns(corr, wire.OwnershipGranted, 8)
 		g.is(g.commit("orders", 0, 9, ""), kerr.GroupAuthorizationFailed)
 		said(t, "Tidewire's own clients use the consumer shared. Choose another group.id.")
-		g.is(g.delete(), kerr.GroupIDNotFound)
+		g.is(g.delete(), kerr.GroupAuthorizationFailed)
 		_ = native.Conn.Close()
 		Eventually(t, "the native member has gone", func() bool { return !slices.Contains(show(t, "shared").Members, "m") })
 		PutConsumer(t, n, orders.ID, "shared", Positions("orders.eu"))
 		g.is(g.fetch("orders", 0).ErrorCode, kerr.GroupAuthorizationFailed) // its consumer reads only a part of the stream
+		g.is(g.delete(), kerr.GroupIDNotFound)
 		g.is(g.commit("orders", 0, 9, ""), kerr.GroupAuthorizationFailed)
 		PutConsumer(t, n, orders.ID, "whole", Positions(orders.Subjects...))
 		g = dialGroup(t, n, "whole")
