@@ -64,6 +64,9 @@ func (b *budget) limitFor(n, records int64) int64 {
 // allows reports whether a partition may have n more bytes, if there is room. The last eighth of the limit is for
 // partitions that are not stalled and hold little. So the records of a stream that is down or slow hold up no others.
 func (b *budget) allows(p *producer, n, limit int64) bool {
+	if !p.withinRate(n) {
+		return false
+	}
 	if b.ample(n, limit) {
 		return true
 	}

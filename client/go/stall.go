@@ -106,6 +106,7 @@ func (p *producer) watchStall(s *stall) {
 	for {
 		select {
 		case <-tick.C:
+			p.c.budget.wake() // see outageAfter
 			p.endCrowdedCalls()
 			p.dropOverdue()
 		case <-s.over:

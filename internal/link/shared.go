@@ -16,6 +16,8 @@ type Shared struct {
 	Dropped func(stream uint64, records int, why string)
 	// LockedOut is called when no node accepts the client any more. It must not block, and may be nil.
 	LockedOut func()
+	// RateLimit returns the rate limit of a stream in bytes a second, or 0. It must not block, and may be nil.
+	RateLimit func(stream uint64) uint64
 }
 
 type sharedKey struct{}

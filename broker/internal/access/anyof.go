@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 // AnyOf returns a function that reports whether one of these principals may do something with all of the subjects. It audits nothing. Only one
@@ -28,4 +29,13 @@ func (a *Rules) AnyPublishes(names, filters []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {
 		return slices.ContainsFunc(filters, func(filter string) bool { return a.policy.HasSome(name, auth.RightPublish, filter) })
 	})
+}
+
+// PublishesTo reports whether a client may publish to some subject of a stream. A Config.Authorizer is not asked.
+func (gd *Guard) PublishesTo(id *auth.Identity, st *cluster.Stream) bool {
+	if !gd.ByRules() || gd.Decide(new(Answers), id, auth.Publish, st.Name, st.Subjects) == nil {
+		return true
+	}
+	rules := gd.Rules()
+	return rules != nil && rules.AnyPublishes([]string{id.Principal()}, st.Subjects)
 }

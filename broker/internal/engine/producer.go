@@ -27,8 +27,8 @@ type Producer struct {
 	gate   gate
 	client string // whose share of the memory for publishes the batches use
 
-	scattered  bool            // Scatter has succeeded
-	limited    bool            // the stream had a rate limit at the last Admit
+	scattered  bool // Scatter has succeeded
+	rate       rating
 	admittedIn *cluster.Stream // as it was at the last Admit
 
 	window   time.Duration // the duplicate_window of windowOf
@@ -112,7 +112,7 @@ func (p *Producer) Expect(size wire.Size) error {
 	if err := cmp.Or(p.part.CheckLeads(), st.RecordLimit.Check(st.Name, size)); err != nil {
 		return err
 	}
-	return p.throttle(st, p.engine.Catalog.State().RateLimit(st))
+	return p.throttle(st, p.engine.Catalog.State().RateLimit(st), 0)
 }
 
 // Admit decides whether a batch may be stored, and sets all of into but its Owner. It reads the records once, and does not block. into is
@@ -213,7 +213,18 @@ func expectExpiry(part *replica.Partition, raw []byte) error {
 func (p *Producer) Append(batch *Batch, encoded []byte) error {
 	p.part.Appending.RLock()
 	defer p.part.Appending.RUnlock()
-	return p.appendLocked(batch, encoded, p.part.Stream())
+	st := p.part.Stream()
+	if err := p.payRate(st, len(encoded)); err != nil {
+		return err
+	}
+	if err := p.appendLocked(batch, encoded, st); err != nil {
+		p.chargeRate(-len(encoded))
+		return err
+	}
+	if len(encoded) > wire.MaxBatch {
+		p.rate.prepaid = 0
+	}
+	return nil
 }
 
 // appendLocked is Append for a caller that holds Partition.Appending. It has got st under that lock, so drain misses no batch.
@@ -227,9 +238,6 @@ func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *cluster.Stream
 	switch {
 	case err == nil:
 		p.engine.disk.Space.CountWrite(int64(len(encoded))) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both
-		if p.limited {
-			p.engine.rates.Charge(st.ID, len(encoded), time.Now())
-		}
 	case keyed && errors.Is(err, raft.ErrUndecided):
 		p.engine.replicas.LearnKeys(p.part)
 	}

@@ -27,6 +27,7 @@ func newPublication() *Publication { return &Publication{done: make(chan error, 
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.patient = true
 	all, before := make([]*Publication, len(batches)), p.part.Stream()
+	unsent, waits := 0, false
 	for i, encoded := range batches {
 		pub := newPublication()
 		b, err := wire.ParsePublish(encoded)
@@ -40,9 +41,15 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 			pub.Keys = &raft.Keys{Records: slices.Clone(pub.Keys.Records)}
 		}
 		pub.Owner, all[i] = pub, pub
+		unsent += len(encoded)
+		waits = waits || p.rate.waits
 	}
+	p.rate.waits = waits
 	if p.Kafka && !p.scattered && replica.MayScatter(p.part.Stream()) {
 		return nil, ErrNotScattered
+	}
+	if err := p.payRate(before, unsent); err != nil {
+		return nil, err
 	}
 	p.admittedIn = before // of the first batch
 	defer Flush(p.part)
@@ -59,8 +66,10 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 		}
 		if err := p.appendLocked(&pub.Batch, batches[i], st); err != nil {
 			pub.memory.Release()
+			p.chargeRate(-unsent)
 			return all[:i], err
 		}
+		unsent -= len(batches[i])
 	}
 	return all, nil
 }

@@ -15,32 +15,81 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// admitRate holds a client's batch to the rate limit of its stream. The batches of all protocols pass here. Those of
-// the node itself, such as dead letters, do not count, and restores and mirrors have no Producer.
+// rating is what a Producer knows of the rate limit of its stream.
+type rating struct {
+	limit   uint64 // at the last Admit; 0: that batch does not count
+	waits   bool   // that batch has to wait for the limit
+	prepaid int    // bytes that PayLarge has charged for a batch that has yet to arrive
+}
+
+// admitRate holds a client's batch to the rate limit of its stream. The batches of all protocols pass here, and then
+// payRate. Those of the node itself, such as dead letters, do not count, and restores and mirrors have no Producer.
 //
 // A batch above the rate is refused with a time to try again. So it waits in its client, and takes neither memory of
 // the node nor the connection's room for other streams.
 func (p *Producer) admitRate(st *cluster.Stream, b *wire.Batch, raw []byte) error {
-	limit := p.engine.Catalog.State().RateLimit(st)
-	if p.limited = limit != 0 && p.gate.caller != nil; !p.limited {
-		return nil
+	r := &p.rate
+	r.limit = p.engine.Catalog.State().RateLimit(st)
+	r.waits = false
+	if p.gate.caller == nil || b.Large() && r.prepaid > 0 {
+		r.limit = 0
 	}
-	if b.Large() && !p.Kafka { // it has waited in Expect, before its upload
+	if r.limit == 0 {
 		return nil
 	}
 	if st.KeepLatest > 0 && first(b.Iterate(raw), func(r *wire.Record) bool { return !latest.Deletes(r) }) < 0 {
 		return nil // tombstones free space
 	}
-	return p.throttle(st, limit)
+	r.waits = true
+	return p.throttle(st, r.limit, 0)
 }
 
-// throttle returns an error if the publishers of a stream have to wait. limit may be 0.
-func (p *Producer) throttle(st *cluster.Stream, limit uint64) error {
+// payRate charges the batches that Admit has accepted. It refuses them if others have used up the rate since.
+func (p *Producer) payRate(st *cluster.Stream, bytes int) error {
+	if p.rate.waits {
+		return p.throttle(st, p.rate.limit, bytes)
+	}
+	p.chargeRate(bytes)
+	return nil
+}
+
+// chargeRate counts bytes of admitted batches without a wait. A negative number gives them back.
+func (p *Producer) chargeRate(bytes int) {
+	if p.rate.limit != 0 {
+		p.engine.rates.Charge(p.part.Stream().ID, bytes, time.Now())
+	}
+}
+
+// PayLarge charges a large batch before its upload, unless it has to wait. Otherwise any number of uploads could begin
+// at once. A client that may not publish to the stream is not charged, because it could hold up the others that way.
+func (p *Producer) PayLarge(bytes int) error {
+	st := p.engine.LatestOf(p.part)
+	limit := p.engine.Catalog.State().RateLimit(st)
+	if limit == 0 || !p.engine.guard.PublishesTo(&p.gate.caller.id, st) {
+		return nil
+	}
+	err := p.throttle(st, limit, bytes)
+	if err == nil {
+		p.rate.prepaid = bytes
+	}
+	return err
+}
+
+// RefundLarge undoes PayLarge, unless the log has taken the batch.
+func (p *Producer) RefundLarge() {
+	if p.rate.prepaid > 0 {
+		p.engine.rates.Charge(p.part.Stream().ID, -p.rate.prepaid, time.Now())
+		p.rate.prepaid = 0
+	}
+}
+
+// throttle returns an error if the publishers of a stream have to wait, and otherwise charges so many bytes. limit may be 0.
+func (p *Producer) throttle(st *cluster.Stream, limit uint64, bytes int) error {
 	if limit == 0 {
 		return nil
 	}
 	en := p.engine
-	delay := en.rates.Delay(st.ID, limit, len(en.Catalog.State().Nodes), time.Now())
+	delay := en.rates.Take(st.ID, limit, len(en.Catalog.State().Nodes), bytes, time.Now())
 	if delay == 0 {
 		return nil
 	}

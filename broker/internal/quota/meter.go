@@ -71,10 +71,30 @@ func (m *Meter) Delay(f Flow) (delay time.Duration) {
 	for _, t := range m.Tabs() {
 		delay = max(delay, t.delay(f, time.Now()))
 	}
-	if delay > 0 { // by chance, so that the same client does not come first each time
-		delay = min(delay, longestDelay) + rand.N(time.Millisecond)
+	return askAgain(delay)
+}
+
+// Take is Delay and, if that is 0, Charge in one step. So of several clients that come at once, only one can exceed a rate.
+// It does not wait for a rate of which it takes nothing.
+func (m *Meter) Take(f Flow, records, bytes int) time.Duration {
+	tabs := m.Tabs()
+	for i, t := range tabs {
+		if delay := t.take(f, float64(records), float64(bytes), time.Now()); delay > 0 {
+			for _, charged := range tabs[:i] {
+				charged.charge(f, -float64(records), -float64(bytes), time.Now())
+			}
+			return askAgain(delay)
+		}
 	}
-	return delay
+	return 0
+}
+
+// askAgain adds a random part to a delay, so that the same client does not come first each time.
+func askAgain(delay time.Duration) time.Duration {
+	if delay == 0 {
+		return 0
+	}
+	return min(delay, longestDelay) + rand.N(time.Millisecond)
 }
 
 // longestDelay is after how long a client asks again at the latest. The node's share of a rate may have grown by then.
@@ -82,7 +102,20 @@ const longestDelay = 20 * time.Millisecond
 
 // Await waits until Delay is 0. It calls waiting, unless that is nil, before each pause.
 func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
-	if waiting == nil && m.Delay(f) > 0 { // thousands may wait, and only the first asks again
+	return m.retry(ctx, f, waiting, func() time.Duration { return m.Delay(f) })
+}
+
+// Pay is Await for Take. After an error, it has charged nothing.
+func (m *Meter) Pay(ctx context.Context, f Flow, records, bytes int, waiting func()) error {
+	return m.retry(ctx, f, waiting, func() time.Duration { return m.Take(f, records, bytes) })
+}
+
+// retry calls try until that returns no delay.
+func (m *Meter) retry(ctx context.Context, f Flow, waiting func(), try func() time.Duration) error {
+	if try() == 0 {
+		return nil
+	}
+	if waiting == nil { // thousands may wait, and only the first asks again
 		select {
 		case m.turns[f] <- struct{}{}:
 			defer func() { <-m.turns[f] }()
@@ -90,7 +123,7 @@ func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
 			return ctx.Err()
 		}
 	}
-	for delay := m.Delay(f); delay > 0; delay = m.Delay(f) {
+	for delay := try(); delay > 0; delay = try() {
 		if waiting != nil {
 			waiting()
 		}

@@ -28,6 +28,11 @@ const shortestRetry = 10 * time.Millisecond
 // Delay returns 0 if a stream takes a batch of any size now, and otherwise when the client shall try again. Until the
 // next Share, the node has an equal share of a new limit.
 func (s *Streams) Delay(stream, limit uint64, nodes int, now time.Time) time.Duration {
+	return s.Take(stream, limit, nodes, 0, now)
+}
+
+// Take is Delay and, if that is 0, Charge in one step. So of several batches that come at once, only one can exceed the rate.
+func (s *Streams) Take(stream, limit uint64, nodes, bytes int, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	share := s.shares[stream]
@@ -41,10 +46,11 @@ func (s *Streams) Delay(stream, limit uint64, nodes int, now time.Time) time.Dur
 	if delay := share.delay(now); delay > 0 { // the jitter gives each client the same chance to come first
 		return delay + shortestRetry + rand.N(shortestRetry)
 	}
+	share.take(float64(bytes), now)
 	return 0
 }
 
-// Charge counts a batch that Delay has allowed.
+// Charge counts bytes without a wait. A negative number gives back what the node has not stored after all.
 func (s *Streams) Charge(stream uint64, bytes int, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

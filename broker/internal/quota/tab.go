@@ -72,21 +72,45 @@ func (t *Tab) set(terms *Terms, nodes int) {
 	}
 }
 
-func (t *Tab) delay(f Flow, now time.Time) (delay time.Duration) {
+func (t *Tab) delay(f Flow, now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.delayLocked(f, true, true, now)
+}
+
+// delayLocked looks at the limits for records, at those for bytes, or at both.
+func (t *Tab) delayLocked(f Flow, records, bytes bool, now time.Time) (delay time.Duration) {
 	limits := &t.Terms().Limits
-	bytes, records := f.limits()
-	for _, l := range [...]auth.Limit{bytes, records} {
-		if limits[l] > 0 {
-			if d := t.buckets[l].delay(now); d > 0 {
-				t.hitLocked(l, now)
-				delay = max(delay, d)
-			}
+	await := func(l auth.Limit) {
+		if limits[l] == 0 {
+			return
+		}
+		if d := t.buckets[l].delay(now); d > 0 {
+			t.hitLocked(l, now)
+			delay = max(delay, d)
 		}
 	}
+	ofBytes, ofRecords := f.limits()
+	if records {
+		await(ofRecords)
+	}
+	if !bytes {
+		return delay
+	}
+	await(ofBytes)
 	if f == Store && t.room <= 0 && t.stored < limits[auth.StoredBytes] { // the next settlement tells whether there is room
 		return longestDelay
+	}
+	return delay
+}
+
+// take charges the amounts, unless it returns a delay.
+func (t *Tab) take(f Flow, records, bytes float64, now time.Time) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delay := t.delayLocked(f, records > 0, bytes > 0, now)
+	if delay == 0 {
+		t.chargeLocked(f, records, bytes, now)
 	}
 	return delay
 }
@@ -94,6 +118,10 @@ func (t *Tab) delay(f Flow, now time.Time) (delay time.Duration) {
 func (t *Tab) charge(f Flow, records, bytes float64, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.chargeLocked(f, records, bytes, now)
+}
+
+func (t *Tab) chargeLocked(f Flow, records, bytes float64, now time.Time) {
 	ofBytes, ofRecords := f.limits()
 	t.buckets[ofBytes].take(bytes, now)
 	t.buckets[ofRecords].take(records, now)

@@ -271,3 +271,110 @@ func throttleFlood(t *testing.T, nodes int) {
 	}
 	first.wantEvents(`changed the cluster: throttle from none to yes`, `the autopilot acted on stream flood \(flood\)`, `flood \(flood-over\)`)
 }
+
+// Eight connections upload a large record each, at the same time. The first one uses up the rate for minutes.
+func TestRatesHoldForParallelUploads(t *testing.T) {
+	const rate, clients = 10 << 10, 8
+	value := make([]byte, 2<<20)
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.MemoryLimit = 4<<20, 1<<30 }
+	w.boot(1)
+	m, c := w.machines[0], w.connect()
+	for name, connect := range map[string]func(stream string) (publish func(context.Context)){
+		"native": func(stream string) func(context.Context) {
+			own := w.connect()
+			return func(ctx context.Context) { _, _ = own.Publish(ctx, client.Message{Subject: stream, Value: value}) }
+		},
+		"kafka": func(topic string) func(context.Context) {
+			own := w.defaultKafka(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(4<<20))
+			return func(ctx context.Context) { own.Produce(ctx, &kgo.Record{Topic: topic, Value: value}, nil) }
+		},
+		"grpc": func(subject string) func(context.Context) {
+			own := w.logServiceAt(m)
+			return func(ctx context.Context) {
+				_, _ = own.Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: subject, Value: value}})
+			}
+		},
+	} {
+		w.create(&adminv1.Stream{Name: name, Partitions: 1, MaxPublishRate: rate, MaxRecordBytes: 4 << 20})
+		ctx, cancel := context.WithTimeout(w.ctx, 8*time.Second)
+		var all []func(context.Context)
+		for range clients {
+			all = append(all, connect(name))
+		}
+		for _, publish := range all {
+			go publish(ctx)
+		}
+		<-ctx.Done()
+		cancel()
+		w.awaitRecords(c, name, 1)
+	}
+}
+
+// The NATS, gRPC and HTTP clients of a node share one Go client. A record does not wait there for the backlog of another.
+func TestBacklogDelaysNoOtherPublisher(t *testing.T) {
+	const count = 512 // for two minutes
+	w := newWorld(t)
+	w.configure = func(_ *machine, c *env.Config) { c.SegmentBytes, c.MemoryLimit = 4<<20, 128<<20 }
+	w.boot(1)
+	m, c := w.machines[0], w.connect()
+	check := func(stream string, flood func(), publish func() error) {
+		w.create(&adminv1.Stream{Name: stream, MaxPublishRate: 64 << 10})
+		go flood()
+		for range 3 {
+			time.Sleep(2 * time.Second)
+			began := time.Now()
+			if w.ok(publish(), "a small record"); time.Since(began) > 2*time.Second {
+				w.fail("turn", "%s: a small record has waited for %v", stream, time.Since(began))
+			}
+		}
+	}
+
+	bulk, other := w.connectNATS(m.ip.String()+natsPort).Conn(), w.connectNATS(m.ip.String()+natsPort)
+	bulk.Opts.MaxPingsOut = 100 // its pings wait behind its messages
+	check("nats", func() {
+		for i := range count {
+			w.ok(bulk.Publish("nats", floodValue(i)), "a NATS publish")
+		}
+	}, func() error {
+		_, err := other.Publish(w.ctx, "nats", make([]byte, 2*floodRecord))
+		return err
+	})
+
+	service := w.logServiceAt(m)
+	check("grpc", func() {
+		call := must(service.ProduceStream(w.ctx))
+		for i := range count {
+			w.ok(call.Send(&logv1.ProduceStreamRequest{Messages: []*logv1.Message{{Subject: "grpc", Value: floodValue(i)}}}), "a gRPC publish")
+		}
+	}, func() error {
+		_, err := service.Produce(w.ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "grpc"}})
+		return err
+	})
+
+	time.Sleep(2 * time.Minute)
+	w.awaitRecords(c, "nats", count+3)
+	w.awaitRecords(c, "grpc", count+3)
+}
+
+// The messages that wait for their turn are stored in order, even long after their connection has ended.
+func TestNATSBacklogOutlastsItsConnection(t *testing.T) {
+	const count = 32
+	w := newWorld(t)
+	w.boot(1)
+	w.create(&adminv1.Stream{Name: "nats", MaxPublishRate: 4 << 10})
+	conn := w.connectNATS(w.machines[0].ip.String() + natsPort).Conn()
+	for i := range count {
+		w.ok(conn.Publish("nats", floodValue(i)), "a NATS publish")
+	}
+	w.ok(conn.Flush(), "a flush")
+	conn.Close()
+	time.Sleep(2 * time.Minute)
+	c := w.connect()
+	w.awaitRecords(c, "nats", count)
+	for i, r := range must(c.Fetch(w.ctx, "nats", 0, client.FromFirst())).Records {
+		if !slices.Equal(r.Value, floodValue(i)) {
+			t.Fatalf("offset %d has message %.8s", i, r.Value)
+		}
+	}
+}

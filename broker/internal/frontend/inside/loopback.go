@@ -129,10 +129,18 @@ func (lb *Loopback) relay(c net.Conn, theirs *peer.Claim) {
 // NewPool returns a Pool whose clients connect through the Loopback.
 func (lb *Loopback) NewPool(name string) *Pool {
 	_, standard := lb.Config().Authorizer.(auth.AllowClients)
-	return &Pool{State: &lb.Memory.State, PerHost: !standard, Shared: link.Shared{Dropped: lb.countDropped},
+	return &Pool{State: &lb.Memory.State, PerHost: !standard, Shared: link.Shared{Dropped: lb.countDropped, RateLimit: lb.rateLimit},
 		Connect: func(ctx context.Context, id auth.Identity, use Use) (*client.Client, error) {
 			return Connect(ctx, lb.Address, name, lb.DialAs(id, use), lb.Memory)
 		}}
+}
+
+func (lb *Loopback) rateLimit(stream uint64) uint64 {
+	state := lb.Catalog.State()
+	if st := state.Streams[stream]; st != nil {
+		return state.RateLimit(st)
+	}
+	return 0
 }
 
 func (lb *Loopback) countDropped(stream uint64, records int, why string) {

@@ -184,7 +184,15 @@ func (c *Client) connect(id auth.Identity) {
 	}
 }
 
-// Release ends the use that Acquire began.
+// Retain begins a further use of a client that the caller has acquired.
+func (c *Client) Retain() {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	c.callers++
+	c.wakeLocked()
+}
+
+// Release ends the use that Acquire or Retain began.
 func (c *Client) Release() {
 	p := c.pool
 	p.mu.Lock()

@@ -132,8 +132,14 @@ var errUnfinished = refused(kerr.RequestTimedOut, "The request ended before this
 // readBatch reads a batch of so many bytes, and sends it on its way.
 func (p *producing) readBatch(topic string, number int32, size int) (s storing) {
 	f := p.frame
-	if s.err = p.refusal; s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
-		s.err = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
+	s.err = p.refusal
+	if s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
+		s.err = errQuotaLate
+	}
+	if s.err == nil && f.has(size) {
+		var refund func()
+		refund, s.err = p.prepay(0, size)
+		defer refund()
 	}
 	var room int
 	defer p.held.EndLarge(0)
@@ -162,13 +168,22 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 	return s
 }
 
+var errQuotaLate = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
+
+// prepay waits for the client's quotas, and charges an estimate. So the batches of other connections cannot pass while
+// this one arrives. The caller calls refund when publish has charged what the log has taken.
+func (p *producing) prepay(records, bytes int) (refund func(), err error) {
+	meter := p.meter
+	if meter.Pay(p.ctx, quota.Store, records, bytes, nil) != nil {
+		return func() {}, errQuotaLate
+	}
+	return func() { meter.Charge(quota.Store, -records, -bytes) }, nil
+}
+
 // store hands a batch to the log.
 func (p *producing) store(s *storing, topic string, number int32, packed []byte, room int) error {
 	if p.door.Stalled.Load() { // the node cannot learn that it was deposed
 		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
-	}
-	if issuers.Expired(&p.id) != nil { // the batch has waited for a quota, or has arrived slowly. Clients renew, and retry
-		return refused(kerr.RequestTimedOut, "The token has expired during the request. Nothing of this batch was stored.")
 	}
 	st, err := p.stream(topic)
 	if err != nil {
@@ -177,6 +192,14 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 	batch, err := parseBatch(packed, p.resp.Version)
 	if err != nil {
 		return err
+	}
+	refund, err := p.prepay(batch.count, 0)
+	if err != nil {
+		return err
+	}
+	defer refund()
+	if issuers.Expired(&p.id) != nil { // the batch has waited for a quota, or has arrived slowly. Clients renew, and retry
+		return refused(kerr.RequestTimedOut, "The token has expired during the request. Nothing of this batch was stored.")
 	}
 	defer func() { p.client.Published(batch.count, len(packed)) }() // convert counts the records of a message set
 	err = p.surely(func() (err error) {

@@ -28,8 +28,15 @@ type metering struct {
 type slowed struct {
 	producer *producer
 	frame    wire.Frame
+	amount   amount
 	left     func() // gives its room back
 }
+
+// amount is what a batch costs of the publish rates.
+type amount struct{ records, bytes int }
+
+// refund gives back the charge for a batch that the node does not store.
+func (s *session) refund(a amount) { s.meter.Charge(quota.Store, -a.records, -a.bytes) }
 
 // errSlowDown refuses a batch that has no room to wait.
 var errSlowDown = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
@@ -45,9 +52,10 @@ func (s *session) tellRates(first bool) {
 	}
 }
 
-// slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now.
-func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64) bool {
-	if len(s.slowed) == 0 && s.meter.Delay(quota.Store) == 0 {
+// slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now,
+// and has then charged it. A large batch is charged at its ANNOUNCE, so that others cannot pass during its upload.
+func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64, a amount) bool {
+	if len(s.slowed) == 0 && s.meter.Take(quota.Store, a.records, a.bytes) == 0 {
 		return false
 	}
 	size := int64(len(f.Body))
@@ -70,7 +78,7 @@ func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64) bool {
 	f.Body = bytes.Clone(f.Body)
 	s.inFlight += size
 	p.waiting++
-	if s.slowed = append(s.slowed, slowed{p, f, left}); len(s.slowed) == 1 {
+	if s.slowed = append(s.slowed, slowed{p, f, a, left}); len(s.slowed) == 1 {
 		s.serveSlowedAfter(s.meter.Delay(quota.Store))
 	}
 	return true
@@ -103,8 +111,15 @@ func (s *session) serveSlowed() {
 		w := s.slowed[0]
 		p := w.producer
 		open := s.state < stateClosing && s.conversations[p.corr] == conversation(p)
-		if open && s.state != stateDraining {
-			if delay := s.meter.Delay(quota.Store); delay > 0 || s.loop.over() {
+		switch {
+		case !open:
+		case s.state == stateDraining:
+			s.meter.Charge(quota.Store, w.amount.records, w.amount.bytes) // its refusal refunds that
+		case s.loop.over():
+			s.serveSlowedAfter(0)
+			return
+		default:
+			if delay := s.meter.Take(quota.Store, w.amount.records, w.amount.bytes); delay > 0 {
 				s.serveSlowedAfter(delay)
 				return
 			}

@@ -56,7 +56,7 @@ func (p *producer) done(pub *publication) {
 	p.waiting--
 	p.count(pub)
 	if pub.Err != nil {
-		s.meter.Charge(quota.Store, -int(pub.Count), -int(pub.bytes))
+		s.refund(amount{int(pub.Count), int(pub.bytes)})
 	}
 	if s.state != stateClosed && s.conversations[p.corr] == conversation(p) {
 		if pub.Err != nil {
@@ -78,7 +78,7 @@ func (p *producer) count(pub *publication) {
 	code := wire.Code(0)
 	if pub.Err == nil {
 		p.session.loop.count.Acknowledged(pub.Count, pub.bytes)
-	} else {
+	} else if !engine.Throttled(pub.Err) {
 		code = p.session.server.CodeOf(pub.Err)
 		p.session.loop.count.RefusedBatch(code, pub.bytes)
 	}
@@ -197,9 +197,12 @@ func (s *session) publish(f wire.Frame) error {
 	}
 	s.client.Published(int(b.Count), len(f.Body))
 	s.tellRates(false)
-	if size := int64(len(f.Body)); uploaded { // its ANNOUNCE has waited for the rate
-		p.store(&b, conditions, size, p.takeUpload(), p.open())
-	} else if !s.slowDown(p, f, b.Sequence) {
+	if size := int64(len(f.Body)); uploaded { // its ANNOUNCE has paid
+		u := p.takeUpload()
+		s.meter.Charge(quota.Store, int(b.Count)-1, len(f.Body)-int(u.BodyBytes))
+		p.store(&b, conditions, size, u, p.open())
+		p.RefundLarge() // unless the log has taken it
+	} else if !s.slowDown(p, f, b.Sequence, amount{int(b.Count), len(f.Body)}) {
 		p.store(&b, conditions, size, nil, p.takes(size))
 	}
 	return nil
@@ -214,7 +217,8 @@ func (p *producer) refuseBatch(sequence uint64, size int64, err error) {
 	p.refuse(sequence, err)
 }
 
-// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine. u may be nil.
+// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine. The caller has charged
+// the quotas. u may be nil.
 func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64, u *upload, refusal error) {
 	s := p.session
 	pub := s.server.publications.Get().(*publication)
@@ -228,10 +232,10 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 		pub.memory.Release()
 		*pub = publication{}
 		s.server.publications.Put(pub)
+		s.refund(amount{int(b.Count), int(size)})
 		p.refuseBatch(b.Sequence, size, refusal)
 		return
 	}
-	s.meter.Charge(quota.Store, int(b.Count), int(size))
 	s.costly = b.Compressed() || b.Mixed() || conditions != nil
 	pub.Owner, pub.producer, pub.bytes = pub, p, size
 	if s.server.Tracer.Sample() {

@@ -35,18 +35,21 @@ func (s *session) announce(f wire.Frame) error {
 	if err := a.Decode(f.Body); err != nil {
 		return err
 	}
-	if p := s.producerOf(f); p != nil && !s.slowDown(p, f, a.Sequence) {
+	if p := s.producerOf(f); p != nil && !s.slowDown(p, f, a.Sequence, amountOf(a)) {
 		p.expect(a, p.takes(0))
 	}
 	return nil
 }
 
-// expect has a large batch wait for memory, unless there is a refusal for it.
+func amountOf(a wire.Announce) amount { return amount{1, int(a.BodyBytes)} }
+
+// expect has a large batch wait for memory, unless there is a refusal for it. The caller has charged the quotas.
 func (p *producer) expect(a wire.Announce, refusal error) {
 	if refusal == nil && p.upload != nil {
 		refusal = &wire.Error{Code: wire.CodeState, Message: "ANNOUNCE before the batch of the last one"}
 	}
 	if err := cmp.Or(refusal, p.mayUpload(a)); err != nil {
+		p.session.refund(amountOf(a))
 		p.refuseBatch(a.Sequence, int64(a.BodyBytes), err)
 		return
 	}
@@ -80,7 +83,11 @@ func (u *upload) allow(buffer *engine.LargeBuffer) {
 	if p.upload != u || s.state >= stateClosing {
 		return
 	}
-	if err := cmp.Or(p.open(), p.mayUpload(u.Announce)); err != nil {
+	err := cmp.Or(p.open(), p.mayUpload(u.Announce))
+	if err == nil {
+		err = p.PayLarge(int(u.BodyBytes))
+	}
+	if err != nil {
 		p.dropUpload()
 		p.refuseBatch(u.Sequence, int64(u.BodyBytes), err)
 		return
@@ -103,9 +110,13 @@ func (p *producer) takeUpload() *upload {
 
 // dropUpload gives up the producer's upload, if it has one. The client may still send the batch.
 func (p *producer) dropUpload() {
-	if p.upload != nil {
-		p.takeUpload().memory.Release()
+	if p.upload == nil {
+		return
 	}
+	u := p.takeUpload()
+	u.memory.Release()
+	p.session.refund(amountOf(u.Announce))
+	p.RefundLarge()
 }
 
 // beginUpload takes the header of a PUBLISH that was allowed, or whose producer has ended. It takes no other frame.

@@ -78,7 +78,7 @@ func (s *Server) forgetBacklogs() {
 // than the cluster stores. After a wait in vain it refuses that stream's messages at once, until there is room again.
 // Only the reading goroutine calls it.
 func (c *conn) takeTransit(t *target, bytes int64) error {
-	err := c.tryTransit(t.backlog, bytes)
+	err := c.tryTransit(t, bytes)
 	if err != nil && !c.crowded[t.backlog] {
 		for began, from := time.Now(), time.Now(); err != nil && time.Since(from) < leaderTime && c.server.ctx.Err() == nil; {
 			if c.server.throttles(t, time.Since(began)) { // so leaderTime begins when the limit rises or ends
@@ -86,7 +86,7 @@ func (c *conn) takeTransit(t *target, bytes int64) error {
 			}
 			c.notSilent()
 			time.Sleep(time.Millisecond)
-			err = c.tryTransit(t.backlog, bytes)
+			err = c.tryTransit(t, bytes)
 		}
 	}
 	switch {
@@ -102,15 +102,25 @@ func (c *conn) takeTransit(t *target, bytes int64) error {
 
 // throttles reports whether the backlog of a stream needs longer than waited because of its current rate limit.
 func (s *Server) throttles(t *target, waited time.Duration) bool {
-	catalog := s.node.Catalog()
-	limit := catalog.RateLimit(cmp.Or(catalog.Streams[t.stream.ID], t.stream))
+	limit := s.rateLimit(t)
 	return limit > 0 && waited.Seconds() < float64(t.backlog.bytes.Load())/float64(limit)
 }
 
+// rateLimit returns the current rate limit of a stream, or 0.
+func (s *Server) rateLimit(t *target) uint64 {
+	catalog := s.node.Catalog()
+	return catalog.RateLimit(cmp.Or(catalog.Streams[t.stream.ID], t.stream))
+}
+
 // tryTransit lets a stream hold at most what it leaves free. Its leader may be slow, or gone without the node knowing yet.
-func (c *conn) tryTransit(to *backlog, bytes int64) error {
-	if held, budget := to.bytes.Load(), &c.server.memory.Transit; held > 0 && held+bytes > budget.Free()-bytes {
-		return budget.Full()
+// At a rate limit, a connection that holds little may go up to twice that. So the backlog of another one leaves it room.
+func (c *conn) tryTransit(t *target, bytes int64) error {
+	to, budget := t.backlog, &c.server.memory.Transit
+	if held, most := to.bytes.Load(), budget.Free()-bytes; held > 0 && held+bytes > most {
+		modest := c.transit.Held() <= budget.Limit()/64 && held+bytes <= 2*most
+		if !modest || c.server.rateLimit(t) == 0 {
+			return budget.Full()
+		}
 	}
 	err := c.transit.Take(bytes)
 	if err == nil {

@@ -34,8 +34,10 @@ func (c *conn) countConnection() (err error) {
 
 // charge waits until the client is below its rates, and counts a message. Meanwhile the node reads nothing from the client.
 func (c *conn) charge(f quota.Flow, o *protocol.Operation) error {
-	err := c.meter.Await(c.server.ctx, f, c.notSilent)
-	c.meter.Charge(f, 1, chargedBytes(o))
+	err := c.meter.Pay(c.server.ctx, f, 1, chargedBytes(o), c.notSilent)
+	if err != nil { // the caller refunds a refused message
+		c.meter.Charge(f, 1, chargedBytes(o))
+	}
 	if expired := issuers.Expired(&c.identity); expired != nil {
 		c.recheck() // the client learns that first
 		return expired

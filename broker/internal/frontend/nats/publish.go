@@ -31,6 +31,7 @@ import (
 type publishing struct {
 	naming    sync.Mutex     // guards publishes
 	publishes *inside.Client // nil while the connection does not need it
+	queues    queues
 	batches   batches.Collector
 	upload    large.Upload
 	from      shared.Publisher
@@ -114,7 +115,7 @@ type publication struct {
 	passed    bool   // plain subscribers have got it, or shall not get it unless it is stored
 	delivered bool   // it counts for the publish rates even if it is not stored
 	charged   int    // bytes
-	publisher *client.Client
+	publisher *inside.Client
 	stream    *stream        // nil: the node does not look at the stream for this message
 	batch     *batches.Batch // the message commits it, and stands for all its messages; nil: it is alone
 	admitted  []func()       // end the count of each message in the room of the stream
@@ -311,18 +312,22 @@ func (p *publication) publishIf(condition client.Condition, done func(client.Ack
 			p.publishIf(condition, done)
 		}
 	}
-	var err error
-	switch ctx := p.conn.storing; {
+	if !p.conn.enqueue(queued{p, condition, answered, done}) {
+		if err := p.handOver(p.conn.storing, condition, answered); err != nil {
+			done(client.Ack{}, err)
+		}
+	}
+}
+
+// handOver gives the message or its batch to the native client, which calls answered unless there is an error.
+func (p *publication) handOver(ctx context.Context, condition client.Condition, answered func(client.Ack, error)) error {
+	switch {
 	case p.batch != nil:
-		err = p.publisher.PublishAllAsync(ctx, p.batch.Messages, condition, answered)
+		return p.publisher.PublishAllAsync(ctx, p.batch.Messages, condition, answered)
 	case condition == (client.Condition{}):
-		err = p.publisher.PublishAsync(ctx, p.Message, answered)
-	default:
-		err = p.publisher.PublishIf(ctx, p.Message, condition, answered)
+		return p.publisher.PublishAsync(ctx, p.Message, answered)
 	}
-	if err != nil {
-		done(client.Ack{}, err)
-	}
+	return p.publisher.PublishIf(ctx, p.Message, condition, answered)
 }
 
 // streamLives reports whether the stream for which the message was meant still has its name.
@@ -400,7 +405,7 @@ func (p *publication) refuse(err error) {
 }
 
 // publisher returns the native client that publishes for this connection. The caller counts in waiting or in calls.
-func (c *conn) publisher() (*client.Client, error) {
+func (c *conn) publisher() (*inside.Client, error) {
 	c.naming.Lock()
 	defer c.naming.Unlock()
 	if c.publishes == nil {
@@ -412,7 +417,7 @@ func (c *conn) publisher() (*client.Client, error) {
 		}
 		c.publishes = p
 	}
-	return c.publishes.Client, nil
+	return c.publishes, nil
 }
 
 // releaseIdlePublisher gives the native client back to its pool, which ends it if it stays unused. The next message may

@@ -59,6 +59,7 @@ type Server struct {
 	mesh       mesh
 	tails      *tails.Set
 	publishers *inside.Pool
+	queueing   sync.WaitGroup // the goroutines of conn.serveQueue, which end with publishers
 
 	mu      sync.Mutex // guards the fields below
 	conns   map[*conn]struct{}
@@ -290,6 +291,7 @@ func (s *Server) watch() {
 
 // Close disconnects all clients. What they have published is answered before, if that does not take longer than ctx.
 func (s *Server) Close(ctx context.Context) {
+	defer s.queueing.Wait()
 	defer s.publishers.Close()
 	s.mu.Lock()
 	s.ended = true

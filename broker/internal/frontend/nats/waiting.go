@@ -1,0 +1,78 @@
+package nats
+
+import (
+	"context"
+	"sync"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// The native client takes the messages for a stream with a rate limit slowly, and from each connection in turn. The
+// reading goroutine must not wait for that, because pings and messages for other streams follow. So such messages wait
+// in a queue of their connection, from which a goroutine passes them on. They count in the transit budget meanwhile.
+
+// queues has the messages of one connection that wait for the native client.
+type queues struct {
+	mu       sync.Mutex
+	byStream map[string][]queued // by name; a goroutine serves each entry, even an empty one
+}
+
+type queued struct {
+	*publication
+	condition client.Condition
+	answered  func(client.Ack, error) // for the native client
+	refused   func(client.Ack, error) // if that does not take the message
+}
+
+// enqueue has a message wait if its stream has a rate limit, or if earlier messages wait. It reports whether it has.
+func (c *conn) enqueue(m queued) bool {
+	q, name := &c.queues, m.target.stream.Name
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	waiting, served := q.byStream[name]
+	if !served && c.server.rateLimit(m.target) == 0 {
+		return false
+	}
+	if q.byStream == nil {
+		q.byStream = make(map[string][]queued)
+	}
+	m.keep()
+	q.byStream[name] = append(waiting, m)
+	if !served {
+		m.publisher.Retain() // the messages may outlast the connection
+		c.server.queueing.Go(func() {
+			defer m.publisher.Release()
+			c.serveQueue(name)
+		})
+	}
+	return true
+}
+
+// serveQueue passes on the messages for a stream until none is left.
+func (c *conn) serveQueue(stream string) {
+	ctx := context.WithoutCancel(c.storing) // a node that stops still stores what it has read, for a moment
+	for m, found := c.queues.next(stream); found; m, found = c.queues.next(stream) {
+		var err error = client.ErrUnknownStream
+		if c.server.node.Catalog().StreamOf(m.Subject) != nil { // otherwise the native client searches for seconds each time
+			err = m.handOver(ctx, m.condition, m.answered)
+		}
+		if err != nil {
+			m.refused(client.Ack{}, err)
+		}
+	}
+}
+
+// next takes the oldest message for a stream. If there is none, it removes the queue.
+func (q *queues) next(stream string) (m queued, found bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	waiting := q.byStream[stream]
+	if len(waiting) == 0 {
+		delete(q.byStream, stream)
+		return m, false
+	}
+	m = waiting[0]
+	waiting[0] = queued{}
+	q.byStream[stream] = waiting[1:]
+	return m, true
+}
