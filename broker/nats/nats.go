@@ -96,7 +96,7 @@ func SavedSettings(st *cluster.Stream) string { return jsapi.SavedSettings(st) }
 
 // Monitor returns the page /jsz for a client, as JSON. It leaves out the figures that have not come when ctx ends.
 func (s Server) Monitor(ctx context.Context, id auth.Identity) ([]byte, error) {
-	return nats.MonitorPage(ctx, s.server, id, &url.URL{Path: "/jsz", RawQuery: "acc"}, "")
+	return nats.MonitorPage(ctx, s.server, id, &url.URL{Path: "/jsz", RawQuery: "acc=$G&consumers=true&config=true"}, "")
 }
 
 // RestoredNotes returns the notes of a stream that has the settings which SavedSettings has returned.

@@ -210,12 +210,22 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	promhttp.HandlerFor(shown, options).ServeHTTP(w, r)
 }
 
+// statusError is an error of a page that knows its status.
+type statusError interface {
+	error
+	HTTPStatus() int
+}
+
 // natsPage serves a page of nats-server. An error is plain text: its readers ignore the status, and would take any JSON for an answer.
 func natsPage(get func(net.Conn, *http.Request) ([]byte, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		b, err := get(connOf(r), r)
 		if err != nil {
-			refuse(w, http.StatusServiceUnavailable, err.Error())
+			status := http.StatusServiceUnavailable
+			if e, has := errors.AsType[statusError](err); has {
+				status = e.HTTPStatus()
+			}
+			refuse(w, status, err.Error())
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")

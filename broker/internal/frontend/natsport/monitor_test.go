@@ -62,9 +62,50 @@ func TestNATSMonitorHasNoFalseFigures(t *testing.T) {
 	leader := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Catalog.Leads() })]
 	at := slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[0].Nodes[0] })
 	other := nodes[(at+1)%3]
-	h.has(pageOf(t, other, "/jsz"), `"max_storage":-1`, fmt.Sprintf(`"leader":"tidewire-%d"},"streams":1`, leader.Identity.Node), `"storage":38,`)
+	h.has(pageOf(t, other, "/jsz?accounts=true"), `"max_storage":-1`, fmt.Sprintf(`"leader":"tidewire-%d"},"streams":1`, leader.Identity.Node), `"storage":38}`)
+	for _, n := range nodes {
+		if led := pageOf(t, n, "/jsz?streams=1&stream-leader-only=1"); strings.Contains(led, `"name":"s"`) != (n == nodes[at]) {
+			t.Errorf("node %d leads %s", n.Identity.Node, led)
+		}
+		status := map[bool]int{true: http.StatusOK, false: http.StatusBadRequest}[n == leader]
+		AwaitHTTP(t, n, "/jsz?leader-only=true", status, "leader")
+	}
 
 	StopNode(t, nodes[at])
-	AwaitHTTP(t, other, "/jsz?acc=%24G", http.StatusOK, `"stream_detail":[{"name":"s"}]`)
-	h.has(pageOf(t, other, "/jsz"), `"streams":1,`, `"stream_detail":[]`)
+	AwaitHTTP(t, other, "/jsz?acc=%24G&consumers=true", http.StatusOK, `"stream_detail":[{"name":"s"}]`)
+	h.has(pageOf(t, other, "/jsz?streams=true"), `"streams":1,"missing":["s"],"account_details":[{"name":"$G","id":"$G"}]`)
+	AwaitHTTP(t, other, "/jsz", http.StatusServiceUnavailable, "the leader of s does not answer")
+}
+
+// Each query has the parts that nats-server gives it, and the same totals.
+func TestJszFilters(t *testing.T) {
+	n := StartCluster(t, 1, ServeNATS)[0]
+	h := holderAt(t, n)
+	h.create(n, `"num_replicas":1`)
+	h.do("$JS.API.CONSUMER.CREATE.s.c", `{"stream_name":"s","config":{"durable_name":"c","ack_policy":"explicit"}}`)
+	parts := map[string]string{"account": `"account_details"`, "stream": `"stream_detail"`, "consumer": `"consumer_detail"`,
+		"stream-config": `"max_msgs"`, "consumer-config": `"ack_policy"`}
+	for query, want := range map[string]string{
+		"":                           "",
+		"config=true":                "",
+		"accounts=true":              "account",
+		"accounts=true&offset=1":     "",
+		"acc=%24G&offset=1":          "account",
+		"acc=other&consumers=true":   "",
+		"acc=other&accounts=true":    "account",
+		"streams=true&consumers=0":   "account stream",
+		"streams=true&config=true":   "account stream stream-config",
+		"consumers=true":             "account stream consumer",
+		"consumers=true&config=true": "account stream consumer stream-config consumer-config",
+	} {
+		page := pageOf(t, n, "/jsz?"+query)
+		h.has(page, `"streams":1,"consumers":1,"messages":0,`, `"total":1`)
+		for name, field := range parts {
+			if strings.Contains(page, field) != slices.Contains(strings.Fields(want), name) {
+				t.Errorf("%s: want the parts %q, and %s differs: %s", query, want, name, page)
+			}
+		}
+	}
+	AwaitHTTP(t, n, "/jsz?streams=maybe", http.StatusBadRequest, "true or false")
+	AwaitHTTP(t, n, "/jsz?limit=all", http.StatusBadRequest, "whole number")
 }

@@ -9,13 +9,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
+	"net/url"
 	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // account is what nats-server calls the only account of a server that has configured none.
@@ -24,13 +25,19 @@ const account = "$G"
 // page names no size of the cluster. So KEDA takes the answer of any node, and does not look for the leader itself.
 type page struct {
 	header
-	Config    limits           `json:"config"`
-	Cluster   *jsapi.Cluster   `json:"meta_cluster,omitempty"`
-	Streams   int              `json:"streams"`
-	Consumers int              `json:"consumers"`
-	Messages  uint64           `json:"messages"`
-	Bytes     uint64           `json:"bytes"`
-	Accounts  [1]accountDetail `json:"account_details"`
+	Config        limits          `json:"config"`
+	Cluster       *jsapi.Cluster  `json:"meta_cluster,omitempty"`
+	Streams       int             `json:"streams"`
+	*streamTotals                 // nil if streams are Missing
+	Missing       []string        `json:"missing,omitempty"` // the streams without figures, as in the lists of JetStream
+	Accounts      []accountDetail `json:"account_details,omitempty"`
+	Total         int             `json:"total"` // of accounts
+}
+
+type streamTotals struct {
+	Consumers int    `json:"consumers"`
+	Messages  uint64 `json:"messages"`
+	Bytes     uint64 `json:"bytes"`
 }
 
 // limits are -1, as in jsapi.AccountOf: all streams together have none. The exporter would take a missing field for 0.
@@ -42,8 +49,8 @@ type limits struct {
 type accountDetail struct {
 	Name    string          `json:"name"`
 	ID      string          `json:"id"`
-	Storage uint64          `json:"storage"`
-	Streams []*streamDetail `json:"stream_detail"`
+	Storage *uint64         `json:"storage,omitempty"`
+	Streams []*streamDetail `json:"stream_detail,omitempty"`
 }
 
 // streamDetail has only a name if the leader of the stream has not answered.
@@ -53,34 +60,109 @@ type streamDetail struct {
 	Cluster   json.RawMessage    `json:"cluster,omitempty"`
 	Config    json.RawMessage    `json:"config,omitempty"`
 	State     *jsapi.StreamState `json:"state,omitempty"`
-	Consumers []json.RawMessage  `json:"consumer_detail,omitempty"`
+	Consumers []consumerDetail   `json:"consumer_detail,omitempty"`
+
+	listed bool // Consumers has all that the client may see
 }
+
+func (s *streamDetail) complete() bool { return s.State != nil && s.listed }
+
+type consumerDetail map[string]json.RawMessage
 
 // list is an answer with names of streams, or with consumers.
 type list struct {
 	jsapi.Page
 	Error     *jsapi.Error
 	Streams   []string
-	Consumers []json.RawMessage
+	Consumers []consumerDetail
 }
 
-// jsz returns /jsz. It asks the API of JetStream as any client does, so the leader of each stream gives the figures. It leaves out those
-// that have not come when ctx ends.
+// jsz returns /jsz. It has the totals only if all streams have answered before ctx ends. Without them and without the
+// streams, the page is of no use, and the exporter would report zeros. So that is an error.
+func (s *Server) jsz(ctx context.Context, query url.Values) (*page, error) {
+	f, err := parseFilters(query)
+	if err != nil {
+		return nil, err
+	}
+	p := &page{header: s.header(), Config: limits{-1, -1}, Total: 1}
+	if s.Info.Cluster != "" {
+		p.Cluster = &jsapi.Cluster{Name: s.Info.Cluster, Leader: s.CatalogLeader}
+	}
+	if f.leaderOnly && p.Cluster != nil && s.CatalogLeader != s.Info.ServerName {
+		return nil, badRequest("leader-only is set, and this node does not lead the catalog")
+	}
+	streams, err := s.describeStreams(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var sum streamTotals
+	for _, one := range streams {
+		if !one.complete() {
+			p.Missing = append(p.Missing, one.Name)
+			continue
+		}
+		sum.Consumers += len(one.Consumers)
+		sum.Messages += one.State.Messages
+		sum.Bytes += one.State.Bytes
+	}
+	p.Streams = len(streams)
+	detail := accountDetail{Name: account, ID: account}
+	switch {
+	case len(p.Missing) == 0:
+		p.streamTotals, detail.Storage = &sum, &sum.Bytes
+	case !f.streams || !f.showsAccount():
+		return nil, fmt.Errorf("the totals are not known, because the leader of %s does not answer: add ?streams=true for the other streams",
+			prose.SomeNames(p.Missing))
+	}
+	if f.streams {
+		detail.Streams = s.shown(streams, &f)
+	}
+	if f.showsAccount() {
+		p.Accounts = []accountDetail{detail}
+	}
+	return p, nil
+}
+
+// shown returns the streams with what the filters ask for.
 //
 // KEDA names an account. It gets the name of a stream without figures, and reports an error for the consumers of that stream alone. The
 // exporter would report such a stream as empty, so it does not get it.
-func (s *Server) jsz(ctx context.Context, namesAccount bool) (*page, error) {
+func (s *Server) shown(streams []*streamDetail, f *filters) (all []*streamDetail) {
+	for _, one := range streams {
+		if !one.complete() {
+			if f.account != "" && !f.streamLeaderOnly {
+				all = append(all, &streamDetail{Name: one.Name})
+			}
+			continue
+		}
+		var led jsapi.Cluster
+		_ = json.Unmarshal(one.Cluster, &led) // a single node may name none
+		if f.streamLeaderOnly && led.Leader != "" && led.Leader != s.Info.ServerName {
+			continue
+		}
+		if !f.consumers {
+			one.Consumers = nil
+		}
+		if !f.config {
+			one.Config = nil
+			for _, consumer := range one.Consumers {
+				delete(consumer, "config")
+			}
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// describeStreams asks the API of JetStream as any client does, so the leader of each stream gives the figures. It leaves
+// out those that have not come when ctx ends.
+func (s *Server) describeStreams(ctx context.Context) (streams []*streamDetail, err error) {
 	socket := s.Connect()
 	c := &asker{socket: socket, in: bufio.NewReaderSize(socket, 4*protocol.MaxLine), inbox: "_INBOX." + rand.Text() + "."}
 	defer c.writing.Wait()
 	defer socket.Close()
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
-	p := &page{header: s.header(), Config: limits{-1, -1}}
-	if s.Info.Cluster != "" {
-		p.Cluster = &jsapi.Cluster{Name: s.Info.Cluster, Leader: s.CatalogLeader}
-	}
-	streams := []*streamDetail{}
-	failure := errors.New("the node has not listed its streams in time")
+	err = errors.New("the node has not listed its streams in time")
 	c.list("STREAM.NAMES", 0, func(l *list, last bool) {
 		for _, name := range l.Streams {
 			one := &streamDetail{Name: name}
@@ -89,24 +171,13 @@ func (s *Server) jsz(ctx context.Context, namesAccount bool) (*page, error) {
 			}
 		}
 		if l.Error != nil {
-			failure = l.Error
+			err = l.Error
 		} else if last {
-			failure = nil
+			err = nil
 		}
 	})
-	if c.run(); failure != nil {
-		return nil, failure
-	}
-	for _, one := range streams {
-		if p.Consumers += len(one.Consumers); one.State != nil {
-			p.Messages, p.Bytes = p.Messages+one.State.Messages, p.Bytes+one.State.Bytes
-		}
-	}
-	if p.Streams = len(streams); !namesAccount {
-		streams = slices.DeleteFunc(streams, func(one *streamDetail) bool { return one.State == nil })
-	}
-	p.Accounts[0] = accountDetail{account, account, p.Bytes, streams}
-	return p, nil
+	c.run()
+	return streams, err
 }
 
 // asker sends requests to JetStream, many at a time.
@@ -123,7 +194,10 @@ type asker struct {
 // describe asks for a stream and its consumers.
 func (c *asker) describe(s *streamDetail) {
 	c.ask("STREAM.INFO."+s.Name, "", func(answer []byte) { _ = json.Unmarshal(answer, s) }) // an error has none of these fields
-	c.list("CONSUMER.LIST."+s.Name, 0, func(l *list, _ bool) { s.Consumers = append(s.Consumers, l.Consumers...) })
+	c.list("CONSUMER.LIST."+s.Name, 0, func(l *list, last bool) {
+		s.Consumers = append(s.Consumers, l.Consumers...)
+		s.listed = last && l.Error == nil
+	})
 }
 
 // list asks for the parts of a list from an offset on, and calls take for each.

@@ -28,7 +28,7 @@ type Server struct {
 func (s *Server) Page(ctx context.Context, u *url.URL) ([]byte, error) {
 	switch u.Path {
 	case "/jsz":
-		p, err := s.jsz(ctx, u.Query().Has("acc"))
+		p, err := s.jsz(ctx, u.Query())
 		if err != nil {
 			return nil, err
 		}
