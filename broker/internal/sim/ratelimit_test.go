@@ -4,8 +4,10 @@ package sim
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -15,10 +17,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -324,7 +330,7 @@ func TestBacklogDelaysNoOtherPublisher(t *testing.T) {
 		for range 3 {
 			time.Sleep(2 * time.Second)
 			began := time.Now()
-			if w.ok(publish(), "a small record"); time.Since(began) > 2*time.Second {
+			if w.ok(publish(), "a small record"); time.Since(began) > 4*time.Second { // JetStream clients wait for 5
 				w.fail("turn", "%s: a small record has waited for %v", stream, time.Since(began))
 			}
 		}
@@ -376,5 +382,52 @@ func TestNATSBacklogOutlastsItsConnection(t *testing.T) {
 		if !slices.Equal(r.Value, floodValue(i)) {
 			t.Fatalf("offset %d has message %.8s", i, r.Value)
 		}
+	}
+}
+
+// The same holds for the rate of a quota, whatever the streams are.
+func TestQuotaHoldsForParallelUploads(t *testing.T) {
+	const clients = 4
+	value := make([]byte, 2<<20)
+	w, authority := newWorld(t), must(ca.Init(t.TempDir()))
+	w.configure = func(m *machine, c *env.Config) {
+		c.SegmentBytes, c.MemoryLimit = 4<<20, 1<<30
+		c.Certs, c.Secret = t.TempDir(), ""
+		w.ok(authority.WriteNode(c.Certs, "node", []string{m.ip.String()}), "a certificate")
+	}
+	w.boot(1)
+	m, c := w.machines[0], w.connect(client.WithCertificates(authority.Dir()))
+	operator := m.node().Engine.As(auth.Identity{Name: "admin", Method: "certificate"})
+	for name, publish := range map[string]func(ctx context.Context, stream, certs string){
+		"native": func(ctx context.Context, stream, certs string) {
+			_, _ = w.connect(client.WithCertificates(certs)).Publish(ctx, client.Message{Subject: stream, Value: value})
+		},
+		"kafka": func(ctx context.Context, topic, certs string) {
+			h, config := w.newHost(), must(creds.Open(certs, creds.Client)).ClientConfig(m.ip.String(), "")
+			config.NextProtos = nil
+			dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+				conn, err := h.Dial(ctx, address, 10*time.Second)
+				if err != nil {
+					return nil, err
+				}
+				return tls.Client(conn, config), nil
+			}
+			must(kgo.NewClient(kgo.SeedBrokers(m.address()), kgo.Dialer(dial), kgo.ProducerBatchCompression(kgo.NoCompression()),
+				kgo.ProducerBatchMaxBytes(4<<20))).Produce(ctx, &kgo.Record{Topic: topic, Value: value}, nil)
+		},
+	} {
+		catalog, own := m.node().Catalog, t.TempDir()
+		must(operator.CreateStream(w.ctx, cluster.StreamSpec{Name: name, RecordLimit: 4 << 20}, false))
+		w.ok(authority.WriteClient(own, name), "a certificate")
+		must(catalog.AddRules(w.ctx, []auth.Rule{{Effect: auth.Allow, Who: name, Rights: []auth.Right{auth.RightPublish}, Subject: ">"}}))
+		w.ok(catalog.SetQuota(w.ctx, auth.Quota{Who: name, Limits: auth.Amounts{auth.PublishBytes: 10 << 10}}), "a quota")
+		w.until("the quota", func() bool { return len(m.node().Usage.Meter(name).Tabs()) > 0 })
+		ctx, cancel := context.WithTimeout(w.ctx, 8*time.Second)
+		for range clients {
+			go publish(ctx, name, own)
+		}
+		<-ctx.Done()
+		cancel()
+		w.awaitRecords(c, name, 1)
 	}
 }
