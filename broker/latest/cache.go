@@ -10,9 +10,8 @@ import (
 // Cache keeps records in memory that Get has read, for all Keepers of a node. A record at an offset never changes, so nothing in the cache
 // is ever wrong.
 type Cache struct {
-	limit int64
-
 	mu    sync.Mutex // guards the fields below
+	limit int64
 	runs  map[cached]*wire.Run
 	bytes int64
 }
@@ -42,16 +41,28 @@ func (c *Cache) get(key cached) *wire.Run {
 
 // put adds a record. If there is no room, others go, whichever the map returns first.
 func (c *Cache) put(key cached, r *wire.Run) {
-	if c == nil || sizeOf(r) > c.limit/16 {
+	if c == nil {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.runs[key] != nil {
+	if c.runs[key] != nil || sizeOf(r) > c.limit/16 {
 		return
 	}
 	c.runs[key] = r
 	c.bytes += sizeOf(r)
+	c.trimLocked()
+}
+
+// SetLimit changes the size of the cache.
+func (c *Cache) SetLimit(limit int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit = limit
+	c.trimLocked()
+}
+
+func (c *Cache) trimLocked() {
 	for other, old := range c.runs {
 		if c.bytes <= c.limit {
 			return

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/cgroup"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -281,7 +282,10 @@ func (c Config) WithDefaults() Config {
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}
-	def(&c.MemoryLimit, int64(float64(sys.AvailableMemory())*memoryShare))
+	if c.MemoryLimit == 0 {
+		available, _ := sys.AvailableMemory(cgroup.Own) // a running node looks again
+		c.MemoryLimit = DefaultMemoryLimit(available)
+	}
 	if c.MaxConnections == 0 {
 		c.MaxConnections = min(sys.OpenFileLimit()*7/10, int(min(c.MemoryLimit/connectionShare/connectionBytes(c.secure()), 1<<20)))
 	}
@@ -431,8 +435,8 @@ func (c Config) Validate() error {
 	if c.PublishMemory < 2*wire.MaxBatch {
 		bad("PublishMemory", "publish memory %d is below %d, two batches", c.PublishMemory, 2*wire.MaxBatch)
 	}
-	if c.MemoryLimit < 32<<20 {
-		bad("MemoryLimit", "memory limit %d is below %d: give the process more", c.MemoryLimit, 32<<20)
+	if c.MemoryLimit < LeastMemory {
+		bad("MemoryLimit", "memory limit %d is below %d: give the process more", c.MemoryLimit, LeastMemory)
 	}
 	if sum, most := c.buffers(), float64(c.MemoryLimit)*largestBuffers; sum > most {
 		bad(MemoryShares, "memory shares: publish %d, hot %d, outbound %d and inbound %d bytes are together more than %.0f, three quarters of the memory limit %d: "+

@@ -14,7 +14,7 @@ func TestMemorySharesFit(t *testing.T) {
 			t.Errorf("%d: %v", limit, err)
 		}
 		m := memory.New(limit)
-		sum := c.PublishMemory + c.HotMemory + c.OutboundMemory + c.InboundMemory + m.Total
+		sum := c.PublishMemory + c.HotMemory + c.OutboundMemory + c.InboundMemory + m.Total()
 		if sum > limit*7/8 {
 			t.Errorf("limit %d: %d promised", limit, sum)
 		}

@@ -41,6 +41,12 @@ const (
 // same limit, and the heap grows between two collections.
 const memoryShare = 0.75
 
+// LeastMemory is the lowest MemoryLimit.
+const LeastMemory = 32 << 20
+
+// DefaultMemoryLimit returns the MemoryLimit of a node whose process may use so many bytes.
+func DefaultMemoryLimit(available int64) int64 { return int64(float64(available) * memoryShare) }
+
 // MaxPartitions is how many partitions a node with these settings has memory for.
 func MaxPartitions(c *Config) int { return int(c.MemoryLimit / partitionCost) }
 

@@ -136,7 +136,7 @@ func (a *Account) change(bytes int64, n need) error {
 }
 
 func (a *Account) changeLocked(bytes int64, n need) (err error) {
-	if n == needed && a.owner != "" && a.held+bytes > a.budget.limit/64 {
+	if n == needed && a.owner != "" && a.held+bytes > a.budget.Limit()/64 {
 		n = shared
 	}
 	switch b := a.budget; {
@@ -147,12 +147,12 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	case n == forced, bytes < 0, a.held+bytes <= freeBytes:
 		b.Add(bytes)
 	case n == spare:
-		err = b.takeUpTo(bytes, b.limit/4)
+		err = b.takeUpTo(bytes, b.Limit()/4)
 	case a.peer:
-		err = b.takeUpTo(bytes, 2*b.limit)
+		err = b.takeUpTo(bytes, 2*b.Limit())
 	case a.exceedsShareLocked(bytes, n):
 		err = b.Full()
-	case a.held+bytes <= b.limit/64, n == shared:
+	case a.held+bytes <= b.Limit()/64, n == shared:
 		err = b.Take(bytes)
 	default:
 		err = b.takeUpTo(bytes, b.Largest())

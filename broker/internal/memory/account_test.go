@@ -21,7 +21,7 @@ func TestWhoIsRefused(t *testing.T) {
 		"spare bytes":    {func(b *Budget) bool { return b.Open().TakeSpare(small) }, limit/4 - small},
 		"another node":   {func(b *Budget) bool { return b.OpenForPeer().Take(small) == nil }, 2*limit - small},
 	} {
-		b := &Budget{limit: limit}
+		b := budgetOf(limit)
 		if b.Add(c.most + 1); c.take(b) || b.Used() != c.most+1 {
 			t.Errorf("%s: there is room beside %d bytes", name, c.most+1)
 		}
@@ -42,7 +42,7 @@ func TestFreeBytes(t *testing.T) {
 }
 
 func TestCloseGivesAllBack(t *testing.T) {
-	b := &Budget{limit: 1 << 20}
+	b := budgetOf(1 << 20)
 	whole := b.Open()
 	var parts sync.WaitGroup
 	for range 8 {
@@ -60,4 +60,10 @@ func TestCloseGivesAllBack(t *testing.T) {
 	if b.Used() != 0 {
 		t.Errorf("%d bytes are still counted", b.Used())
 	}
+}
+
+func budgetOf(limit int64) *Budget {
+	b := new(Budget)
+	b.limit.Store(limit)
+	return b
 }

@@ -30,7 +30,7 @@ type Memory struct {
 	// has an index, but after a failover this node may lead them all.
 	BucketSubjects atomic.Int64
 
-	Total int64
+	total atomic.Int64
 	// Connections returns how many bytes the connections need. The node sets it before it serves.
 	Connections func() int64
 }
@@ -41,29 +41,46 @@ const leastTransit = 8 << 20
 // New returns the budgets of a node that may use limit bytes.
 func New(limit int64) *Memory {
 	m := &Memory{
-		Total:        limit / 12 * 7,
 		Connections:  func() int64 { return 0 },
-		State:        Budget{name: "state", purpose: "subscriptions, consumers and calls", limit: limit / 3},
-		Transit:      Budget{name: "transit", purpose: "messages in transit", limit: max(limit/12, leastTransit)},
-		Prefetch:     Budget{name: "prefetch", purpose: "records that wait for readers", limit: max(limit/8, leastTransit)},
-		Index:        Budget{name: "index", purpose: "the subjects of streams", limit: limit / 4},
-		Keys:         Budget{name: "keys", purpose: "the keys of KV buckets", limit: limit / 4},
-		LargeIn:      Line{Budget: Budget{name: "large_in", purpose: "large records of producers", limit: limit / 8}},
-		LargeOut:     Line{Budget: Budget{name: "large_out", purpose: "large records for readers", limit: limit / 8}},
-		LargeTransit: Line{Budget: Budget{name: "large_transit", purpose: "large records in transit", limit: limit / 6}},
-		LargeCopy:    Line{Budget: Budget{name: "large_copy", purpose: "copies of large records", limit: limit / 48}},
+		State:        Budget{name: "state", purpose: "subscriptions, consumers and calls"},
+		Transit:      Budget{name: "transit", purpose: "messages in transit"},
+		Prefetch:     Budget{name: "prefetch", purpose: "records that wait for readers"},
+		Index:        Budget{name: "index", purpose: "the subjects of streams"},
+		Keys:         Budget{name: "keys", purpose: "the keys of KV buckets"},
+		LargeIn:      Line{Budget: Budget{name: "large_in", purpose: "large records of producers"}},
+		LargeOut:     Line{Budget: Budget{name: "large_out", purpose: "large records for readers"}},
+		LargeTransit: Line{Budget: Budget{name: "large_transit", purpose: "large records in transit"}},
+		LargeCopy:    Line{Budget: Budget{name: "large_copy", purpose: "copies of large records"}},
 	}
 	for _, b := range m.Budgets() {
 		b.of = m
 	}
+	m.Resize(limit)
 	return m
 }
 
+// Resize divides another limit. Holders keep their bytes. A budget that is exceeded gives out no more until they leave.
+func (m *Memory) Resize(limit int64) {
+	m.total.Store(limit / 12 * 7)
+	m.State.limit.Store(limit / 3)
+	m.Transit.limit.Store(max(limit/12, leastTransit))
+	m.Prefetch.limit.Store(max(limit/8, leastTransit))
+	m.Index.limit.Store(limit / 4)
+	m.Keys.limit.Store(limit / 4)
+	m.LargeIn.resize(limit / 8)
+	m.LargeOut.resize(limit / 8)
+	m.LargeTransit.resize(limit / 6)
+	m.LargeCopy.resize(limit / 48)
+}
+
+// Total is how many bytes the budgets and the connections may take together.
+func (m *Memory) Total() int64 { return m.total.Load() }
+
 // Free is how much of Total is left.
 func (m *Memory) Free() int64 {
-	free := m.Total - m.Connections()
+	free := m.Total() - m.Connections()
 	for _, b := range m.Budgets() {
-		free -= min(b.Used(), b.limit)
+		free -= min(b.Used(), b.Limit())
 	}
 	return free
 }
@@ -78,7 +95,7 @@ func (m *Memory) Budgets() []*Budget {
 type Budget struct {
 	of            *Memory // nil: it shares no total
 	name, purpose string
-	limit         int64
+	limit         atomic.Int64
 	used          atomic.Int64
 	owners        owners
 }
@@ -87,30 +104,30 @@ type Budget struct {
 func (b *Budget) Name() string { return b.name }
 
 // Limit is the size of the budget in bytes.
-func (b *Budget) Limit() int64 { return b.limit }
+func (b *Budget) Limit() int64 { return b.limit.Load() }
 
 // Largest is how many bytes one account can take, if it is alone.
-func (b *Budget) Largest() int64 { return b.limit / 4 * 3 }
+func (b *Budget) Largest() int64 { return b.Limit() / 4 * 3 }
 
 // HasRoomToWait reports whether holders may keep their bytes while they wait for a partition that takes no records.
 // All such partitions together get half of Largest, so the requests for other partitions still find room.
-func (b *Budget) HasRoomToWait() bool { return b.limit-b.Free() <= b.Largest()/2 }
+func (b *Budget) HasRoomToWait() bool { return b.Limit()-b.Free() <= b.Largest()/2 }
 
 // PartitionMayTake reports whether the calls that wait for one partition, and hold some bytes, may keep more. Beyond a
 // 64th of the budget, they get twice what is left of Largest. That is half of the budget at most.
 func (b *Budget) PartitionMayTake(held, more int64) bool {
-	return held == 0 || more == 0 || held+more <= max(b.limit/64, 2*(b.Largest()-b.Used()))
+	return held == 0 || more == 0 || held+more <= max(b.Limit()/64, 2*(b.Largest()-b.Used()))
 }
 
 // LeavesRoom reports whether calls that hold so many bytes for a moment leave enough of Largest for a few others.
-func (b *Budget) LeavesRoom(held int64) bool { return held <= b.Largest()-b.limit/16 }
+func (b *Budget) LeavesRoom(held int64) bool { return held <= b.Largest()-b.Limit()/16 }
 
 // Used is how many bytes are taken.
 func (b *Budget) Used() int64 { return b.used.Load() }
 
 // Free is how many bytes are left, of the budget and of the total.
 func (b *Budget) Free() int64 {
-	free := b.limit - b.Used()
+	free := b.Limit() - b.Used()
 	if b.of != nil {
 		free = min(free, b.of.Free())
 	}
@@ -121,12 +138,12 @@ func (b *Budget) Free() int64 {
 func (b *Budget) Add(bytes int64) { b.used.Add(bytes) }
 
 // Take counts bytes if there is room for them. Taking 0 bytes tells whether the budget is exceeded. Error: *FullError.
-func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.limit) }
+func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.Limit()) }
 
 func (b *Budget) takeUpTo(bytes, most int64) error {
 	for {
 		used := b.used.Load()
-		if b.limit-b.Free()+bytes > most {
+		if b.Limit()-b.Free()+bytes > most {
 			return b.Full()
 		}
 		if b.used.CompareAndSwap(used, used+bytes) {
@@ -137,7 +154,7 @@ func (b *Budget) takeUpTo(bytes, most int64) error {
 
 // Full returns the error for a holder that finds no room.
 func (b *Budget) Full() *FullError {
-	return &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.limit}
+	return &FullError{Budget: b.name, Purpose: b.purpose, Limit: b.Limit()}
 }
 
 // FullError says that there is no room.

@@ -23,7 +23,7 @@ type credit struct {
 // Errors: *FullError, when ctx ends; TOO_LARGE if the node has too little memory even for this alone.
 func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
 	line := &a.budget.of.LargeTransit
-	if most := 2 * line.limit; int64(bytes) > most {
+	if most := 2 * line.Limit(); int64(bytes) > most {
 		return tooLarge(most)
 	}
 	a.mu.Lock()

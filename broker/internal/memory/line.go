@@ -11,8 +11,9 @@ import (
 type Line struct {
 	Budget
 
-	mu      sync.Mutex // guards waiting, the state of the reservations, and the changes of Budget
+	mu      sync.Mutex // guards waiting, halves, the state of the reservations, and the changes of Budget
 	waiting []*Reservation
+	halves  []*Line
 }
 
 // Reservation is a place in a Line, and then its memory.
@@ -25,7 +26,23 @@ type Reservation struct {
 
 // Half returns a new line with half the size of l. Its bytes count nowhere else.
 func (l *Line) Half() *Line {
-	return &Line{name: l.name, purpose: l.purpose, limit: l.limit / 2}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	half := &Line{name: l.name, purpose: l.purpose}
+	half.limit.Store(l.Limit() / 2)
+	l.halves = append(l.halves, half)
+	return half
+}
+
+// resize changes the limit of the line and of its halves, and serves the callers that fit then.
+func (l *Line) resize(limit int64) {
+	l.mu.Lock()
+	l.limit.Store(limit)
+	halves := l.halves
+	l.grantAndUnlock()
+	for _, half := range halves {
+		half.resize(limit / 2)
+	}
 }
 
 // Reserve calls granted when the bytes are the caller's, which may be before it returns. Any goroutine may make that

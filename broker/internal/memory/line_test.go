@@ -89,3 +89,20 @@ func TestLargeBytesLeaveTransitAlone(t *testing.T) {
 	a.Close()
 	want(0, 0)
 }
+
+func TestResizeServesTheLine(t *testing.T) {
+	m := New(64 << 20)
+	half, granted := m.LargeIn.Half(), 0
+	for _, line := range []*Line{&m.LargeIn, half} {
+		for range 2 {
+			line.Reserve(6<<20, func() { granted++ })
+		}
+	}
+	if granted != 2 {
+		t.Fatalf("%d reservations fit, want one in each line", granted)
+	}
+	m.Resize(256 << 20)
+	if granted != 4 {
+		t.Errorf("%d reservations fit after the resize, want all", granted)
+	}
+}

@@ -68,10 +68,10 @@ func (a *Account) exceedsShareLocked(bytes int64, n need) bool {
 	} else if a.owner == "" {
 		return false
 	}
-	used := b.limit - b.Free() + bytes
+	used := b.Limit() - b.Free() + bytes
 	if used <= b.Largest() {
 		return false
 	}
 	held := b.owners.of(a.owner) + bytes
-	return held > b.limit/64 && held > times*(b.limit-used)
+	return held > b.Limit()/64 && held > times*(b.Limit()-used)
 }

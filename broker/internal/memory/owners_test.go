@@ -17,7 +17,7 @@ func TestNoClientTakesAll(t *testing.T) {
 		"Take":      {(*Account).Take, []int{896, 112, 16}},
 		"TakeShare": {(*Account).TakeShare, []int{768, 192, 48}},
 	} {
-		b := &Budget{limit: 1024 * piece}
+		b := budgetOf(1024 * piece)
 		var all []*Account
 		for client, want := range c.want {
 			before := len(all)
@@ -38,7 +38,7 @@ func TestNoClientTakesAll(t *testing.T) {
 }
 
 func TestLargeRequestBesideAGreedyClient(t *testing.T) {
-	b := &Budget{limit: 64 << 20}
+	b := budgetOf(64 << 20)
 	for _, c := range []struct {
 		client string
 		mib    int64
@@ -51,7 +51,7 @@ func TestLargeRequestBesideAGreedyClient(t *testing.T) {
 }
 
 func TestRequestThatNeverFits(t *testing.T) {
-	b := &Budget{limit: 64 << 20}
+	b := budgetOf(64 << 20)
 	if err := b.Open().TakeForRequest(49 << 20); !errors.Is(err, &wire.Error{Code: wire.CodeTooLarge}) {
 		t.Errorf("at an idle node: got %v, want TOO_LARGE", err)
 	}

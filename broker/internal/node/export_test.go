@@ -1,3 +1,6 @@
 package node
 
 var ReloadableFields = reloadable
+
+// StartIn is Start in other cgroups than those of the process.
+var StartIn = start

@@ -52,6 +52,9 @@ func Reloadable(field string) bool { return reloadable[field] }
 func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error) {
 	n.cfgMu.Lock()
 	defer n.cfgMu.Unlock()
+	if n.followsMemory && cfg.MemoryLimit == 0 {
+		cfg.MemoryLimit = n.Config().MemoryLimit
+	}
 	whole := cfg.WithDefaults()
 	if err := whole.Validate(); err != nil {
 		return nil, nil, err
@@ -72,6 +75,7 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 		}
 		given.Field(i).Set(holds.Field(i)) // the old value stays, and so do the defaults that follow from it, such as shares of the memory
 	}
+	chosen := cfg
 	cfg = cfg.WithDefaults()
 	for i := range holds.NumField() {
 		name := holds.Type().Field(i).Name
@@ -83,11 +87,16 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 	if err := next.Validate(); err != nil { // new values may not go with old ones that need a restart
 		return nil, restart, err
 	}
+	n.chosen = chosen
+	n.replaceConfigLocked(next)
+	n.Guard.RefreshCerts()
+	env.Signal(n.Jobs.Reconfigured)
+	return changed, restart, nil
+}
+
+func (n *Node) replaceConfigLocked(next env.Config) {
 	n.Configure(next)
 	n.Disk.Budget.SetLimit(next.PublishMemory)
 	n.Disk.Hot.SetLimit(next.HotMemory)
 	n.Replicas.MoveRate.SetRate(next.MoveRate)
-	n.Guard.RefreshCerts()
-	env.Signal(n.Jobs.Reconfigured)
-	return changed, restart, nil
 }

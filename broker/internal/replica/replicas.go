@@ -40,7 +40,7 @@ type Replicas struct {
 func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, gd *access.Guard) *Replicas {
 	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps, guard: gd}
 	rs.Partitions.init()
-	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(min(latestMemory, rs.Config().MemoryLimit/16))
+	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(rs.cacheBytes())
 	rs.Sealed, rs.damageFound = make(chan *Partition, mostSealed), make(chan struct{}, 1)
 	rs.SweepSoon, rs.EndSoon = make(chan struct{}, 1), make(chan struct{}, 1)
 
@@ -57,3 +57,8 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, gd *access.Guard) *Rep
 
 	return rs
 }
+
+func (rs *Replicas) cacheBytes() int64 { return min(latestMemory, rs.Config().MemoryLimit/16) }
+
+// ResizeCache gives the cache of the newest values its share of the present MemoryLimit.
+func (rs *Replicas) ResizeCache() { rs.latestCache.SetLimit(rs.cacheBytes()) }

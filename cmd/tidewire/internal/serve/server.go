@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/localcluster"
+	"github.com/tidewire/tidewire/internal/cgroup"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -159,7 +160,7 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 		}
 		v.app.Exit(cli.NodeExitCode(err))
 	}
-	addThread(v.app.Getenv)
+	defer keepThreads(v.app.Getenv, cgroup.Own, runtime.GOMAXPROCS)()
 	source := config.NewSource(options, cfg, level, log.Named("config"))
 	cfg.Config.Config.Settings = source.Admin()
 	n, err := v.start(c.Context(), cfg.Config.Config, signals, log)
@@ -323,14 +324,4 @@ func (v *server) refusedAdvice(err error) string {
 			"its logs do not match its votes (stable.db, catalog.db)"
 	}
 	return verify + replace + "On a standalone node, restore from a copy, as `tidewire explain " + broker.ErrorID(err).String() + "` says"
-}
-
-var cores = runtime.GOMAXPROCS(0) // those that the cgroup allows
-
-// addThread lets the node run Go code on one thread more than there are cores, unless the environment sets GOMAXPROCS. A goroutine in fdatasync
-// keeps its thread until the runtime notices, and the event loops must go on meanwhile. More threads only compete for the cores.
-func addThread(getenv func(string) string) {
-	if getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(cores + 1)
-	}
 }
