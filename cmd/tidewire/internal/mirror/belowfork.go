@@ -40,11 +40,13 @@ func newBelowFork(ctx context.Context, h *holding, old, theirs history) (b *belo
 	if b.removed, err = h.from.removals(ctx, h.source); err != nil {
 		return nil, atSource(err)
 	}
-	if b.lost, err = h.from.losses(ctx, h.source); err != nil {
+	if b.lost, err = h.from.losses(ctx, h.source); err != nil && !tooOld(err) { // the source of a plain mirror may be old
 		return nil, atSource(err)
 	}
-	b.changed, err = h.from.lastLimitChange(ctx, h.source)
-	return b, atSource(err)
+	if b.changed, err = h.from.lastLimitChange(ctx, h.source); err != nil && !tooOld(err) {
+		return nil, atSource(err)
+	}
+	return b, nil
 }
 
 // losses returns the offsets whose records a stream has lost to corruption or in a recovery, by partition.
