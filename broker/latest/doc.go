@@ -12,7 +12,7 @@
 // A record with a key, an empty value and the header Tidewire-Deleted deletes its key. It stays for a grace time, so that readers and
 // replicas that were away learn of the deletion. Then it goes after the key's older records. It must not go before them: after a
 // restart, the newest of them would be the value of the key again. So Pass removes a deletion only if no earlier segment has records that
-// are still to be removed, and no reader is on its way to it (NoteRead).
+// are still to be removed, and no reader is on its way to it (NoteRead). DroppedSince tells which readers came too late.
 //
 // # Compaction lag
 //

@@ -40,6 +40,10 @@ type Config struct {
 	Now func() int64
 	// ClockDoubt reports whether the clock may be wrong. No tombstone is removed for its age then. Default: never.
 	ClockDoubt func() bool
+	// Clock gives the times of DroppedSince. Default: time.Now.
+	Clock func() time.Time
+	// Created is when the stream was created, in Unix milliseconds. Default: long ago.
+	Created int64
 	// Removed reports whether the record at an offset waits for Erase. Such a record does not take the place of an older one, so the caller
 	// removes the records that it has replaced too. Default: none does.
 	Removed func(storage.Offset) bool
@@ -93,6 +97,9 @@ func (c Config) withDefaults() Config {
 	if c.ClockDoubt == nil {
 		c.ClockDoubt = func() bool { return false }
 	}
+	if c.Clock == nil {
+		c.Clock = time.Now
+	}
 	if c.Room == nil {
 		c.Room = func(int64) bool { return true }
 	}
@@ -144,6 +151,7 @@ type Keeper struct {
 	current   atomic.Pointer[progress] // for Newest
 	allowance allowance
 	scans     scans
+	drops     drops
 
 	passing sync.Mutex      // held during a Pass; taken before mu; guards the fields below
 	damaged map[uint64]bool // segments that cannot be rewritten, by ID

@@ -17,6 +17,12 @@ type Listing struct {
 	KeysOnly bool   // without values
 	MaxBytes int    // the result ends with the batch that reaches this size
 	Largest  int    // as storage.Reader.Largest. List fails with a *storage.LargeError only if it has not advanced
+
+	Allows func(subject []byte) bool // selects among the subjects that Filter matches; nil: all
+}
+
+func (l *Listing) wants(subject []byte) bool {
+	return wire.Match(l.Filter, subject) && (l.Allows == nil || l.Allows(subject))
 }
 
 // lister reads records for List.
@@ -87,7 +93,7 @@ func (l *lister) entry(e storage.Entry) (full bool, err error) {
 			return true, nil
 		}
 		rest = rest[len(b.Bytes):]
-		if b.Mixed() || wire.Match(l.Filter, b.Subject) {
+		if b.Mixed() || l.wants(b.Subject) {
 			if err := l.batch(&b, base, e); err != nil {
 				return false, err
 			}
@@ -107,11 +113,8 @@ func (l *lister) batch(b *wire.Batch, base storage.Offset, e storage.Entry) erro
 		l.raw = raw[:0]
 	}
 	out, err := wire.AppendKeys(nil, b, raw, func(rec *wire.Record) (keep, value bool) {
-		subject, at := b.Subject, base+storage.Offset(rec.OffsetDelta)
-		if b.Mixed() {
-			subject = rec.Subject
-		}
-		keep = at >= l.from && at < l.high && wire.Match(l.Filter, subject) && l.dir.newestBelow(digestOf(KeyOf(rec)), at, l.high) &&
+		at := base + storage.Offset(rec.OffsetDelta)
+		keep = at >= l.from && at < l.high && (!b.Mixed() || l.wants(rec.Subject)) && l.dir.newestBelow(digestOf(KeyOf(rec)), at, l.high) &&
 			(l.now == 0 || !rec.Expired(l.part.StoredAt(at, e.Time, l.now), l.now))
 		return keep, !l.KeysOnly || marked(rec) // without its value, a marked record would delete the key
 	})

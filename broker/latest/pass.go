@@ -80,6 +80,7 @@ func (k *Keeper) Pass() (Result, error) {
 
 // pass rewrites segments. If erase is not nil, it removes all records that erase names, and all that need not stay before them.
 func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
+	k.estimateDrops() // before this Keeper makes gaps, which it knows exactly
 	dir, err := k.advance()
 	if err != nil {
 		return done, err
@@ -294,6 +295,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 			return part{}, err
 		}
 	}
+	began := k.cfg.Clock()
 	drops := false
 	// An erasure leaves tombstones to the next Pass. So does a repair, which may wait for other replicas.
 	mayDrop := erase == nil && lost == nil && !k.scans.hold(over, time.Now())
@@ -329,6 +331,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 		case expires:
 			if drops && before != nil && !before[key] && !k.held.keys[key] {
 				gone = append(gone, deletion{key, o})
+				k.drops.note(drop{began, o + 1}) // before a reader can pass the gap
 				return false
 			}
 			after.expired++

@@ -28,9 +28,14 @@ type scan struct {
 	read    time.Time
 }
 
-// NoteRead says that a reader has got the records [from, to). Later tombstones stay while it continues.
+// NoteRead says that a reader has got the records [from, to). Later tombstones stay while it continues. It may
+// read the disk.
 func (k *Keeper) NoteRead(from, to uint64) {
-	k.scans.move(storage.Offset(from), storage.Offset(to), k.part.Log().Bounds().Settled, time.Now())
+	settled := k.part.Log().Bounds().Settled
+	k.scans.move(storage.Offset(from), storage.Offset(to), settled, time.Now())
+	if storage.Offset(from) < settled {
+		k.estimateDrops()
+	}
 }
 
 func (s *scans) move(from, to, settled storage.Offset, now time.Time) {

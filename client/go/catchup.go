@@ -22,8 +22,16 @@ import (
 // the rest of the partition a second time, to make sure that there are no more matches. If it finds lost records there,
 // it yields ErrDataLoss before it ends, which All or another CatchUp may repeat.
 func (s *Subscription) CatchUp(ctx context.Context) iter.Seq2[Record, error] {
+	return s.catchUp(ctx, func(string, uint32) bool { return true })
+}
+
+// partitionChoice selects partitions by the name of their stream and their number.
+type partitionChoice func(stream string, partition uint32) bool
+
+// catchUp is CatchUp, but waits only for the chosen partitions.
+func (s *Subscription) catchUp(ctx context.Context, chosen partitionChoice) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		left, err := s.backlog(ctx)
+		left, err := s.backlog(ctx, chosen)
 		if err != nil {
 			yield(Record{}, s.checkBeyondEnd(ctx, err))
 			return
@@ -47,9 +55,9 @@ type backlog struct {
 }
 
 // backlog asks the leaders where all partitions end.
-func (s *Subscription) backlog(ctx context.Context) (*backlog, error) {
+func (s *Subscription) backlog(ctx context.Context, chosen partitionChoice) (*backlog, error) {
 	for attempt := 0; ; attempt++ {
-		left, err := s.backlogNow(ctx)
+		left, err := s.backlogNow(ctx, chosen)
 		if err == nil {
 			return left, nil
 		}
@@ -59,7 +67,7 @@ func (s *Subscription) backlog(ctx context.Context) (*backlog, error) {
 	}
 }
 
-func (s *Subscription) backlogNow(ctx context.Context) (*backlog, error) {
+func (s *Subscription) backlogNow(ctx context.Context, chosen partitionChoice) (*backlog, error) {
 	left := &backlog{s: s, ends: make(map[partitionKey]uint64), yielded: make(map[Error]bool)}
 	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
 	if errors.Is(err, ErrUnknownStream) {
@@ -74,6 +82,9 @@ func (s *Subscription) backlogNow(ctx context.Context) (*backlog, error) {
 			continue
 		}
 		for n, p := range info.Partitions {
+			if !chosen(info.Name, uint32(n)) {
+				continue
+			}
 			if p.Leader == 0 {
 				return nil, notServed(info.Name, uint32(n))
 			}
@@ -118,7 +129,7 @@ func (b *backlog) check(ctx context.Context) (final bool, err error) {
 	if c.pos != nil && c.pos.next.Load() >= b.ends[c.pos.key] {
 		delete(b.ends, c.pos.key)
 	}
-	if len(b.ends) > 0 && !b.confirmed && !c.hasFrames() {
+	if len(b.ends) > 0 && !b.confirmed && !c.hasFrames() && !b.s.getsRemovals() {
 		if err := b.confirm(ctx); err != nil {
 			return true, err
 		}

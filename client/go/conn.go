@@ -152,7 +152,7 @@ func (cn *conn) handshake(ctx context.Context) error {
 			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 			wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
 			wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge |
-			wire.FeaturePages,
+			wire.FeaturePages | wire.FeatureBuckets,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),

@@ -135,6 +135,8 @@ var errIterating = errors.New("tidewire: the subscription is being iterated alre
 // An error comes with an empty Record. After these errors the application can continue the loop:
 //
 //   - ErrOffsetRange: retention removed records before they were read. Value is the offset at which reading continues.
+//     With the Detail wire.DetailTombstonesGone, compaction may have removed tombstones before they were read. A table
+//     that the application has built from earlier records can then have deleted keys.
 //   - ErrDataLoss: records are corrupt. Value is the first offset after them.
 //   - ErrUnknownStream: a stream was deleted. Reading continues with the other streams that the filter matches, and with
 //     this one if it is undeleted.
@@ -327,6 +329,9 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 		return true, c.s.checkBeyondEnd(ctx, err)
 	}
 	if it.err != nil {
+		if it.size > 0 { // REMOVALS uses credit
+			c.s.consumed(it)
+		}
 		c.s.positions.noteDeletion(it.err)
 		return false, it.err
 	}

@@ -55,10 +55,12 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 		MinOffset: cfg.min,
 		Filter:    cfg.filter,
 		Newest:    cfg.newest,
+		Bucket:    cfg.newest && cfg.bucket,
 	}
 	if cfg.maxBytes > wire.MaxBatch && !cfg.newest { // the last frame of a page may have a whole batch more
 		m.PageBytes = uint32(min(cfg.maxBytes-wire.MaxBatch, link.MaxWindow))
 	}
+	cfg.tombstones.ask(&m)
 	if cfg.start.From == wire.FromLast {
 		// The batch with the last record may begin before that record, so
 		// the client needs the record's offset to leave out the others.
@@ -67,6 +69,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 		}
 	}
 	st, got, err := c.readNamed(ctx, st, &m)
+	cfg.tombstones.note(err)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +85,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	if err == nil {
 		out.StreamID = st.id
 	}
-	if err == nil && m.Filter != "" { // an older node sends all subjects
+	if err == nil && m.Filter != "" && !m.Bucket { // an older node sends all subjects
 		out.Records = slices.DeleteFunc(out.Records, func(r Record) bool { return !wire.Match(m.Filter, r.Subject) })
 	}
 	return out, err
@@ -91,8 +94,9 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 // part is the answer to one FETCH.
 type part struct {
 	wire.RecordsHeader
-	runs      []byte
-	scattered bool // see wire.NextScattered
+	runs       []byte
+	scattered  bool // see wire.NextScattered
+	oneSubject bool // the node is too old for wire.Fetch.Bucket
 
 	// The last frame with records begins at this position of runs, and at this offset.
 	lastAt    int
@@ -223,6 +227,10 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 		if cn.welcome.Features&wire.FeatureNewest == 0 {
 			ask.Newest = false // an older node sends all records, and the callers use the newest ones
 		}
+		if cn.welcome.Features&wire.FeatureBuckets == 0 {
+			ask.Bucket = false // an older node lists only the subject of the bucket
+			ask.Tombstones = false
+		}
 		if cn.welcome.Features&wire.FeaturePages == 0 {
 			ask.PageBytes = 0 // an older node answers with one frame
 		}
@@ -231,7 +239,11 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 		}
 		frames, err := cn.call(ctx, ask.AppendTo)
 		if err == nil || ask.PageBytes > 0 && len(frames) > 0 { // a page ends at an error, which the next fetch gets if it lasts
-			return answered(m, frames)
+			got, err := answered(m, frames)
+			if err == nil {
+				got.oneSubject = m.Bucket && !ask.Bucket
+			}
+			return got, err
 		}
 		var r *redirect
 		if !errors.As(err, &r) || attempt == 3 {

@@ -29,8 +29,9 @@ var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too o
 // KV stores the current value of each key in a stream. All methods are safe for concurrent use.
 //
 // Each change is a record. Its subject is the name of the stream, and its offset is the revision of the key. So other
-// applications can read the changes with Subscribe or with a Consumer. Keys and Watch read only that subject, but a
-// record with another subject of the stream also replaces the value of its key.
+// applications can read the changes with Subscribe or with a Consumer. A record with another subject of the stream
+// changes its key too. Get needs the permission to read all these subjects. Keys and Watch need it for the name, and
+// leave out the keys whose newest record the client may not read.
 //
 // Kafka clients choose other partitions for keys. After one has written to a stream with several partitions, each call
 // asks all of them. The record that was stored last counts, and a change goes to the partition of that record. There, a
@@ -337,8 +338,8 @@ func (kv *KV) probe(ctx context.Context, key string) error {
 
 // Keys returns all keys that have a value, in order. The nodes send no values and no older records.
 func (kv *KV) Keys(ctx context.Context) ([]string, error) {
-	keys, err := kv.liveKeys(ctx, func([]byte) bool { return true }, 0)
-	return slices.Sorted(maps.Keys(keys)), err
+	listed, err := kv.liveKeys(ctx, allKeys)
+	return slices.Sorted(maps.Keys(listed.keys)), err
 }
 
 // Watch yields the current value of each key, in the order of the keys, and then every change, until ctx ends. If keys
@@ -350,15 +351,16 @@ func (kv *KV) Keys(ctx context.Context) ([]string, error) {
 // To learn where the current values end, use MarkCaughtUp.
 //
 // If the TTL of a value ends, Watch yields a deletion with the revision of that value, a moment later. It does the same
-// for a key that is gone without a tombstone, as after a pause of a day. It looks for those with the first record after
-// every 12 hours. If a partition does not answer for 5 seconds, it logs a warning, continues, and looks again later.
+// within seconds for a key that is gone without a tombstone, as after an erasure, a purge or a pause of a day. To find
+// such keys, it lists the partition when the node reports a removal. If that gets no answer for 5 seconds, it logs a
+// warning, continues, and tries again.
 //
-// The errors are those of Subscription.All. If one comes before the current values, it is the last.
+// The errors are those of Subscription.All, except for deleted records. If one comes before the current values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
 	if len(keys) > 0 {
 		return kv.WatchKeys(ctx, keys)
 	}
-	return kv.watch(ctx, func(r *Record) bool { return len(r.Key) > 0 })
+	return kv.watch(ctx, func(key []byte) bool { return len(key) > 0 })
 }
 
 // MarkCaughtUp returns the same bucket, but its Watch and WatchKeys yield one entry with CaughtUp between the current
@@ -369,10 +371,10 @@ func (kv *KV) MarkCaughtUp() *KV { return &KV{c: kv.c, name: kv.name, marks: tru
 
 // WatchKeys is Watch for exactly these keys. Without keys it yields no entry.
 func (kv *KV) WatchKeys(ctx context.Context, keys []string) iter.Seq2[KVEntry, error] {
-	return kv.watch(ctx, func(r *Record) bool { return len(r.Key) > 0 && slices.Contains(keys, string(r.Key)) })
+	return kv.watch(ctx, func(key []byte) bool { return len(key) > 0 && slices.Contains(keys, string(key)) })
 }
 
-func (kv *KV) watch(ctx context.Context, wanted func(*Record) bool) iter.Seq2[KVEntry, error] {
+func (kv *KV) watch(ctx context.Context, wanted func(key []byte) bool) iter.Seq2[KVEntry, error] {
 	return func(yield func(KVEntry, error) bool) {
 		st, sub, err := kv.subscribe(ctx)
 		if err != nil {
@@ -402,7 +404,7 @@ func (kv *KV) subscribe(ctx context.Context) (*stream, *Subscription, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	sub, err := kv.c.Subscribe(ctx, kv.name, FromFirst())
+	sub, err := kv.c.Subscribe(ctx, kv.name, FromFirst(), bucketOption{})
 	return st, sub, err
 }
 

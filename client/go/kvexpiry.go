@@ -3,7 +3,6 @@ package client
 import (
 	"container/heap"
 	"context"
-	"errors"
 	"time"
 )
 
@@ -52,18 +51,19 @@ func (x *expiries) Pop() any {
 	return e
 }
 
-// note takes the next record of a key. It reports whether that expires before all others.
-func (x *expiries) note(r *Record, revision uint64) (first bool) {
-	x.stored[r.Partition] = r.Stored()
-	x.forget(string(r.Key))
-	if r.raw == nil || r.raw.TTL() == 0 || deletes(r) {
+// note takes the next value of a key, which expires after its TTL or maxAge. It reports whether that is before all others.
+func (x *expiries) note(key string, v watchedValue, maxAge time.Duration) (first bool) {
+	x.forget(key)
+	life := v.ttl
+	if life == 0 || maxAge > 0 && maxAge < life {
+		life = maxAge
+	}
+	if life == 0 {
 		return false
 	}
-	ttl := time.Duration(r.raw.TTL()) * time.Millisecond
-	at := r.Stored().Add(ttl)
-	left := min(time.Until(at), ttl) // the clock of this machine may be behind
-	e := &expiry{deletion: KVEntry{Key: string(r.Key), Revision: revision, Time: at, Deleted: true, Partition: r.Partition},
-		due: time.Now().Add(left + expiryPause)}
+	at := time.UnixMilli(v.stored).Add(life)
+	left := min(time.Until(at), life) // the clock of this machine may be behind
+	e := &expiry{deletion: v.deletion(key, at), due: time.Now().Add(left + expiryPause)}
 	heap.Push(x, e)
 	return e.index == 0
 }
@@ -74,14 +74,12 @@ func (x *expiries) forget(key string) {
 	}
 }
 
-var errExpiryDue = errors.New("tidewire: a value may have expired")
-
-// untilNext returns a context that ends with errExpiryDue when it is time to call take.
-func (x *expiries) untilNext(ctx context.Context) (context.Context, context.CancelFunc) {
+// next returns when to call take; zero if no value expires.
+func (x *expiries) next() time.Time {
 	if len(x.all) == 0 {
-		return context.WithCancel(ctx)
+		return time.Time{}
 	}
-	return context.WithDeadlineCause(ctx, x.all[0].due, errExpiryDue)
+	return x.all[0].due
 }
 
 // take returns the deletion of the next value, if that has expired.

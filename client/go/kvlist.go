@@ -9,101 +9,70 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// liveKeys returns the wanted keys that have a value. expected is that of versionsIn.
-func (kv *KV) liveKeys(ctx context.Context, wanted func(key []byte) bool, expected int) (map[string]keyVersion, error) {
+// keyChoice selects keys, and the partitions in which to look for them.
+type keyChoice struct {
+	key       func(key []byte) bool
+	partition func(number uint32) bool
+}
+
+// listing is the result of liveKeys.
+type listing struct {
+	keys       map[string]keyVersion
+	oneSubject bool // an older node has left out the other subjects of the bucket
+}
+
+var allKeys = keyChoice{func([]byte) bool { return true }, func(uint32) bool { return true }}
+
+// liveKeys returns the chosen keys that have a value.
+func (kv *KV) liveKeys(ctx context.Context, chosen keyChoice) (listing, error) {
 	for again := false; ; again = true {
 		st, err := kv.stream(ctx)
 		if err != nil {
-			return nil, err
+			return listing{}, err
 		}
-		keys, err := kv.versionsIn(ctx, st, wanted, expected)
+		keys := make(map[string]keyVersion)
+		oneSubject, err := kv.list(ctx, st, chosen, true, func(r *Record, v keyVersion) {
+			if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
+				keys[string(r.Key)] = v
+			}
+		})
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
 			continue
+		} else if err != nil {
+			return listing{}, err
 		}
 		maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
-		return keys, err
+		return listing{keys, oneSubject}, nil
 	}
 }
 
-// versionsIn returns the newest version of each wanted key with the subject of the bucket. That may be a tombstone, or
-// have another subject. If it finds fewer keys than expected, it adds those that have only other subjects.
-func (kv *KV) versionsIn(ctx context.Context, st *stream, wanted func(key []byte) bool, expected int) (map[string]keyVersion, error) {
-	keys := make(map[string]keyVersion)
-	err := kv.list(ctx, st, wire.Fetch{Filter: kv.name, KeysOnly: true}, func(r *Record, v keyVersion) {
-		if v.otherSubject || !wanted(r.Key) { // an older node sends all subjects
-			return
-		}
-		if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
-			keys[string(r.Key)] = v
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
-	lacking := len(keys) < expected
-	if !lacking && !st.scattered.Load() { // within one partition, the node compares the subjects
-		return keys, nil
-	}
-	return keys, kv.listOtherSubjects(ctx, st, wire.Fetch{KeysOnly: true}, func(r *Record, v keyVersion) {
-		known, is := keys[string(r.Key)]
-		if newer, added := is && v.replaces(known), !is && lacking && wanted(r.Key); newer || added {
-			keys[string(r.Key)] = v
-		}
-	})
-}
-
-// listOtherSubjects is list for the subjects besides that of the bucket, as far as the client may read them.
-func (kv *KV) listOtherSubjects(ctx context.Context, st *stream, what wire.Fetch, visit func(*Record, keyVersion)) error {
-	for _, what.Filter = range kv.otherFilters(st) {
-		err := kv.list(ctx, st, what, func(r *Record, v keyVersion) {
-			if v.otherSubject {
-				visit(r, v)
-			}
-		})
-		if err != nil && !errors.Is(err, ErrDenied) {
-			return err
-		}
-	}
-	return nil
-}
-
-// otherFilters returns what the stream captures besides the subject of the bucket.
-func (kv *KV) otherFilters(st *stream) (filters []string) {
-	kv.c.topology.mu.RLock()
-	defer kv.c.topology.mu.RUnlock()
-	for _, filter := range st.filters {
-		if filter != kv.name {
-			filters = append(filters, filter)
-		}
-	}
-	return filters
-}
-
-// list visits the newest record of each key in each partition. It uses Filter and KeysOnly of what.
-func (kv *KV) list(ctx context.Context, st *stream, what wire.Fetch, visit func(*Record, keyVersion)) error {
-	for partition := range *st.producers.Load() {
-		m := wire.Fetch{Stream: st.id, Partition: uint32(partition), MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable,
-			Filter: what.Filter, Newest: true, KeysOnly: what.KeysOnly}
-		for more := true; more; {
+// list visits the newest record of each chosen key in each chosen partition, if the client may read its subject.
+func (kv *KV) list(ctx context.Context, st *stream, chosen keyChoice, keysOnly bool,
+	visit func(*Record, keyVersion)) (oneSubject bool, err error) {
+	for partition := range uint32(len(*st.producers.Load())) {
+		m := wire.Fetch{Stream: st.id, Partition: partition, MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable,
+			Filter: kv.name, Newest: true, KeysOnly: keysOnly, Bucket: true}
+		for more := chosen.partition(partition); more; {
 			got, err := kv.c.read(ctx, st, &m)
 			if err != nil {
-				return err
+				return false, err
 			}
 			noteProgress(ctx)
+			oneSubject = oneSubject || got.oneSubject
 			records, err := got.decode(st, m.Start.Value)
 			if err != nil {
-				return err
+				return false, err
 			}
 			for i := range records.Records {
-				if r := &records.Records[i]; len(r.Key) > 0 {
+				if r := &records.Records[i]; len(r.Key) > 0 && chosen.key(r.Key) {
 					visit(r, st.versionOf(r))
 				}
 			}
 			m.Start, more = wire.Start{From: wire.FromOffset, Value: got.Next}, got.Next < got.HighWatermark
 		}
 	}
-	return nil
+	return oneSubject, nil
 }
 
 // noteProgress restarts the stall timeout of ctx, if it has one.

@@ -3,101 +3,107 @@ package client
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
+	"maps"
 	"time"
-
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-const (
-	recheckAfter    = 12 * time.Hour   // half the time for which a bucket keeps a tombstone
-	recheckPatience = 5 * time.Second  // how long a running watch delays its changes for a partition that does not answer
-	recheckRetry    = 10 * time.Minute // after a comparison has failed
-)
-
-// watchedValues has the keys that have a value as far as a watch knows. Compaction can remove a tombstone before the
-// watch reaches it: an old one while the watch reads the current values, and any after a day. A tombstone or a newer
-// value can also have another subject. So the watch compares its keys with those of the bucket.
-type watchedValues struct {
-	byKey     map[string]watchedValue
-	compareAt time.Time // by the wall clock, which also runs while the machine sleeps
-}
+// watchedValues has the keys that have a value as far as a watch knows. A key can go without a tombstone that the watch
+// gets, so the watch compares them with those of the bucket.
+type watchedValues map[string]watchedValue
 
 type watchedValue struct {
-	revision  uint64
-	partition uint32
+	revision     uint64
+	partition    uint32
+	offset       uint64
+	stored       int64 // Unix ms
+	ttl          time.Duration
+	otherSubject bool // not the name of the bucket
 }
 
-func newWatchedValues() *watchedValues {
-	return &watchedValues{byKey: make(map[string]watchedValue)}
-}
-
-// note takes each entry of the watch.
-func (w *watchedValues) note(e KVEntry) {
-	if e.Deleted {
-		delete(w.byKey, e.Key)
-	} else {
-		w.byKey[e.Key] = watchedValue{e.Revision, e.Partition}
+func watchedValueOf(r *Record, revision uint64) watchedValue {
+	v := watchedValue{revision: revision, partition: r.Partition, offset: r.Offset, stored: r.stored,
+		otherSubject: r.Subject != r.Stream}
+	if r.raw != nil {
+		v.ttl = time.Duration(r.raw.TTL()) * time.Millisecond
 	}
+	return v
 }
 
-func (w *watchedValues) compareAfter(d time.Duration) { w.compareAt = time.Now().Add(d).Round(0) }
+// deletion returns the entry which says that the value is gone.
+func (v watchedValue) deletion(key string, at time.Time) KVEntry {
+	return KVEntry{Key: key, Revision: v.revision, Time: at, Deleted: true, Partition: v.partition}
+}
 
-func (w *watchedValues) due() bool { return time.Now().After(w.compareAt) }
+// hasBelow reports whether a value lies below an offset of a partition.
+func (w watchedValues) hasBelow(partition uint32, offset uint64) bool {
+	for _, v := range w {
+		if v.partition == partition && v.offset < offset {
+			return true
+		}
+	}
+	return false
+}
 
-// missedChange is an entry that the subscription of a watch will not bring.
+// missedChange is a difference between a watch and a listing.
 type missedChange struct {
-	KVEntry
-	record   *Record // nil if the key is gone
-	replaces watchedValue
+	listed *keyVersion // the value that the watch lacks; nil if the key is gone
+	record *Record     // that value; nil until readValues, and if it is gone by then
 }
 
-// current reports whether the watch has had no entry of a key since missing returned its change.
-func (w *watchedValues) current(change missedChange) bool {
-	value, is := w.byKey[change.Key]
-	return is && value == change.replaces
-}
+// missedChanges has the differences by key.
+type missedChanges map[string]missedChange
 
-// missing returns a deletion for each key that a listing of the bucket lacks, and the newer values with other subjects.
-func (w *watchedValues) missing(ctx context.Context, kv *KV) (changes []missedChange, err error) {
-	if len(w.byKey) == 0 {
-		return nil, nil
-	}
-	listed, err := kv.liveKeys(ctx, func(key []byte) bool {
-		_, watched := w.byKey[string(key)]
-		return watched
-	}, len(w.byKey))
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeUnsupported { // the stream is not compacted
+// differences lists the chosen keys of the bucket, and returns those that the watch has with another value or none.
+func (w watchedValues) differences(ctx context.Context, kv *KV, chosen keyChoice) (missedChanges, error) {
+	listed, err := kv.liveKeys(ctx, chosen)
+	if errors.Is(err, ErrUnsupported) { // the stream is not compacted
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
+	missed := make(missedChanges)
+	for key, v := range w {
+		if _, is := listed.keys[key]; !is && chosen.partition(v.partition) {
+			missed[key] = missedChange{}
+		}
+	}
+	for key, at := range listed.keys {
+		if v, is := w[key]; !is || v.partition != at.partition || v.offset != at.Offset {
+			missed[key] = missedChange{listed: new(at)}
+		}
+	}
+	if listed.oneSubject {
+		maps.DeleteFunc(missed, func(key string, _ missedChange) bool { return w[key].otherSubject })
+	}
+	return missed, nil
+}
+
+// partitionsWithValues returns where the values are that the watch lacks.
+func (m missedChanges) partitionsWithValues() map[uint32]bool {
+	partitions := make(map[uint32]bool)
+	for _, change := range m {
+		if change.listed != nil {
+			partitions[change.listed.partition] = true
+		}
+	}
+	return partitions
+}
+
+// readValues reads the values that the watch lacks, as after its client has got the permission for another subject.
+func (m missedChanges) readValues(ctx context.Context, kv *KV) error {
 	st, err := kv.stream(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	replaced := make(map[string]int) // index in changes; it stays a deletion if the new value expires before it is read
-	for key, value := range w.byKey {
-		if v, is := listed[key]; is {
-			if !v.otherSubject || st.revision([]byte(key), v.partition, v.Offset) == value.revision {
-				continue
-			}
-			replaced[key] = len(changes)
+	chosen := keyChoice{
+		key:       func(key []byte) bool { return m[string(key)].listed != nil },
+		partition: scope{partitions: m.partitionsWithValues()}.has,
+	}
+	_, err = kv.list(ctx, st, chosen, false, func(r *Record, v keyVersion) {
+		if change := m[string(r.Key)]; v == *change.listed {
+			change.record = r
+			m[string(r.Key)] = change
 		}
-		deletion := KVEntry{Key: key, Revision: value.revision, Time: time.Now(), Deleted: true, Partition: value.partition}
-		changes = append(changes, missedChange{KVEntry: deletion, replaces: value})
-	}
-	if len(replaced) > 0 {
-		err = kv.listOtherSubjects(ctx, st, wire.Fetch{}, func(r *Record, v keyVersion) {
-			if i, is := replaced[string(r.Key)]; is && v.replaces(listed[string(r.Key)]) {
-				changes[i].KVEntry, changes[i].record = st.entryOf(r), r
-			}
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	slices.SortFunc(changes, func(a, b missedChange) int { return strings.Compare(a.Key, b.Key) })
-	return changes, nil
+	})
+	return err
 }

@@ -13,9 +13,8 @@ import (
 // keyVersion orders the records of a key, which may be in several partitions if Kafka clients write to the stream.
 type keyVersion struct {
 	keyorder.Version
-	partition    uint32
-	deleted      bool
-	otherSubject bool // not that of the bucket
+	partition uint32
+	deleted   bool
 }
 
 // placedEntry is an entry with its place in the stream.
@@ -39,8 +38,7 @@ func (st *stream) revision(key []byte, partition uint32, offset uint64) uint64 {
 }
 
 func (st *stream) versionOf(r *Record) keyVersion {
-	v := keyVersion{keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset}, r.Partition,
-		deletes(r), r.Subject != st.name}
+	v := keyVersion{keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset}, r.Partition, deletes(r)}
 	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == keyorder.Replaced {
 		v.Stored = 0
 	}
@@ -175,7 +173,7 @@ func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revisi
 // keyOrder chooses the records of a watch. Partitions arrive in any order, so a record may follow a newer one of its key.
 type keyOrder struct {
 	stream        *stream
-	wanted        func(*Record) bool
+	wanted        func(key []byte) bool
 	live          bool // the watch has the current values
 	recent, older map[string]keyVersion
 }
@@ -183,9 +181,15 @@ type keyOrder struct {
 // orderedKeys is how many of the last changed keys a live watch remembers at least.
 const orderedKeys = 1 << 16
 
+// forget makes the next record of a key count, whatever came before.
+func (o *keyOrder) forget(key string) {
+	delete(o.recent, key)
+	delete(o.older, key)
+}
+
 // takes reports whether a record is wanted, and is the newest of its key so far.
 func (o *keyOrder) takes(r *Record) bool {
-	if wanted := o.wanted(r); !wanted || len(*o.stream.producers.Load()) == 1 {
+	if wanted := o.wanted(r.Key); !wanted || len(*o.stream.producers.Load()) == 1 {
 		return wanted
 	}
 	known, is := o.recent[string(r.Key)]

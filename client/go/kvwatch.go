@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // watcher turns the records of a subscription into the entries of KV.Watch.
@@ -14,18 +18,20 @@ type watcher struct {
 	sub      *Subscription
 	order    *keyOrder
 	expiring *expiries
-	values   *watchedValues
+	values   watchedValues
+	doubts   *doubts
+	missed   missedChanges // of the running comparison, without the keys that have changed since
 }
 
-func newWatcher(kv *KV, st *stream, sub *Subscription, wanted func(*Record) bool) *watcher {
+func newWatcher(kv *KV, st *stream, sub *Subscription, wanted func(key []byte) bool) *watcher {
 	order := &keyOrder{stream: st, wanted: wanted, recent: make(map[string]keyVersion)}
-	return &watcher{kv: kv, sub: sub, order: order, expiring: newExpiries(), values: newWatchedValues()}
+	return &watcher{kv: kv, sub: sub, order: order, expiring: newExpiries(), values: make(watchedValues), doubts: newDoubts(st.id)}
 }
 
 // present reads what the subscription has now, and returns the value of each wanted key.
 func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err error) {
 	present = make(map[string]KVEntry)
-	_, unanswered := w.compare(ctx, func(e KVEntry, failure error) bool {
+	_, unanswered := w.compare(ctx, w.doubts.scope(), func(e KVEntry, failure error) bool {
 		if err = failure; e.Deleted {
 			delete(present, e.Key)
 		} else if err == nil {
@@ -34,6 +40,7 @@ func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err 
 		return err == nil
 	})
 	w.order.live = true
+	w.doubts.succeeded(0)
 	return present, cmp.Or(err, unanswered)
 }
 
@@ -41,30 +48,37 @@ func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err 
 func (w *watcher) follow(ctx context.Context, yield func(KVEntry, error) bool) {
 	for w.changes(ctx, yield) {
 		if deletion, ok := w.expiring.take(ctx, w.kv); ok {
-			if w.values.note(deletion); !yield(deletion, nil) {
+			delete(w.values, deletion.Key)
+			if !yield(deletion, nil) {
 				return
 			}
 		}
-		if w.values.due() && !w.recheck(ctx, yield) {
+		if w.doubts.due() && !w.recheck(ctx, yield) {
 			return
 		}
 	}
 }
 
-// changes yields entries until a value may have expired, or recheck is due. It reports whether the watch continues.
+var errWatchDue = errors.New("tidewire: a watch has to look for values that are gone")
+
+// changes yields entries until follow may have work, or must wait for another time. It reports whether the watch continues.
 func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
-	waiting, cancel := w.expiring.untilNext(ctx)
-	defer cancel()
-	for rec, err := range w.sub.All(waiting) {
+	due := earlier(w.expiring.next(), w.doubts.next())
+	if !due.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, due, errWatchDue)
+		defer cancel()
+	}
+	for rec, err := range w.sub.All(ctx) {
 		switch {
-		case errors.Is(err, errExpiryDue):
+		case errors.Is(err, errWatchDue), w.noteRemoval(err):
 			return true
 		case err != nil:
 			if !yield(KVEntry{}, err) {
 				return false
 			}
 		default:
-			if more, expiresFirst := w.take(&rec, yield); !more || expiresFirst || w.values.due() {
+			if more, expiresFirst := w.take(&rec, yield); !more || expiresFirst || w.doubts.due() {
 				return more
 			}
 		}
@@ -72,84 +86,159 @@ func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) 
 	return false
 }
 
+// noteRemoval reports whether an error of the subscription only says that keys may be gone, and takes note of that.
+func (w *watcher) noteRemoval(err error) bool {
+	if notice, ok := errors.AsType[*removalsNotice](err); ok {
+		maxAge := w.doubts.maxAge
+		w.doubts.note(notice.Removals, w.values.hasBelow)
+		if w.doubts.maxAge != maxAge {
+			for key, v := range w.values {
+				w.expiring.note(key, v, w.doubts.maxAge)
+			}
+		}
+		return true
+	}
+	if errors.Is(err, errNoRemovals) {
+		w.doubts.blind = true
+		return true
+	}
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Code != wire.CodeOffsetRange || e.Err != nil || !e.HasPartition {
+		return false
+	}
+	passed := e.Detail == "" || e.Detail == wire.DetailTombstonesGone
+	if passed { // the deleted records may have had tombstones
+		w.doubts.partitions[e.Partition] = true
+	}
+	return passed
+}
+
 // take yields the entry of a record, if the watch wants it.
 func (w *watcher) take(r *Record, yield func(KVEntry, error) bool) (more, expiresFirst bool) {
 	if !w.order.takes(r) {
 		return true, false
 	}
+	w.expiring.stored[r.Partition] = r.Stored()
 	e := w.order.stream.entryOf(r)
-	w.values.note(e)
-	expiresFirst = w.expiring.note(r, e.Revision)
+	delete(w.missed, e.Key)
+	if e.Deleted {
+		w.forget(e.Key)
+	} else {
+		w.values[e.Key] = watchedValueOf(r, e.Revision)
+		w.doubts.noteValue(r.Partition, r.Offset)
+		expiresFirst = w.expiring.note(e.Key, w.values[e.Key], w.doubts.maxAge)
+	}
 	return yield(e, nil), expiresFirst
+}
+
+// forget notes that a key has no value.
+func (w *watcher) forget(key string) {
+	delete(w.values, key)
+	w.expiring.forget(key)
 }
 
 // recheck is compare for a running watch, which continues if that fails.
 func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
-	more, err := w.compare(ctx, yield)
-	if err != nil && ctx.Err() == nil {
+	began, doubted := time.Now(), w.doubts.scope()
+	more, err := w.compare(ctx, doubted, yield)
+	if err == nil {
+		w.doubts.succeeded(time.Since(began))
+		return more
+	}
+	if ctx.Err() == nil && w.doubts.retry == 0 {
 		w.kv.c.cfg.logger.Warn("a watch could not look for deletions that it has missed, and tries again later", "bucket", w.kv.name, "error", err)
-		w.values.compareAfter(recheckRetry)
+	}
+	w.doubts.failed(doubted)
+	return more
+}
+
+// compare yields the entries up to the current end of some partitions, and then the changes that the watch has missed
+// there. It yields the errors of the subscription, and returns timeouts and the errors of the listing.
+func (w *watcher) compare(ctx context.Context, in scope, yield func(KVEntry, error) bool) (more bool, err error) {
+	defer func() { w.missed = nil }()
+	if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
+		return more, err
+	}
+	w.doubts.settle(in)
+	if !w.order.live && len(w.values) == 0 {
+		return true, nil
+	}
+	err = w.ask(ctx, func(ctx context.Context) (err error) {
+		w.missed, err = w.values.differences(ctx, w.kv, keyChoice{w.order.wanted, in.has})
+		return err
+	})
+	if len(w.missed) == 0 {
+		return true, err
+	}
+	// A listing is no snapshot: it can lack a key that changes meanwhile. The subscription has that change.
+	if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
+		return more, err
+	}
+	if len(w.missed.partitionsWithValues()) > 0 {
+		if err := w.ask(ctx, func(ctx context.Context) error { return w.missed.readValues(ctx, w.kv) }); err != nil {
+			return true, err
+		}
+		if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
+			return more, err
+		}
+	}
+	return w.yieldMissed(yield), nil
+}
+
+// yieldMissed yields the changes that compare has found.
+func (w *watcher) yieldMissed(yield func(KVEntry, error) bool) (more bool) {
+	more = true
+	for _, key := range slices.Sorted(maps.Keys(w.missed)) {
+		w.order.forget(key)
+		if r := w.missed[key].record; r != nil {
+			more, _ = w.take(r, yield)
+		} else if v, is := w.values[key]; is {
+			w.forget(key)
+			more = yield(v.deletion(key, time.Now()), nil)
+		}
+		if !more {
+			break
+		}
 	}
 	return more
 }
 
-// compare yields the entries up to the current end of the bucket, and then the changes that the watch has missed. It
-// yields the errors of the subscription, and returns timeouts and the errors of the listing.
-func (w *watcher) compare(ctx context.Context, yield func(KVEntry, error) bool) (more bool, err error) {
-	w.values.compareAfter(recheckAfter)
-	if more, err := w.catchUp(ctx, yield); !more || err != nil {
-		return more, err
-	}
-	asking, cancel := w.asking(ctx)
-	missed, err := w.values.missing(asking, w.kv)
-	if cancel(); len(missed) == 0 {
-		return true, err
-	}
-	// A listing is no snapshot: it can lack a key that changes meanwhile. The subscription has that change.
-	if more, err := w.catchUp(ctx, yield); !more || err != nil {
-		return more, err
-	}
-	for _, e := range missed {
-		if !w.values.current(e) {
-			continue
+// catchUp yields the entries up to the current end of some partitions.
+func (w *watcher) catchUp(ctx context.Context, in scope, yield func(KVEntry, error) bool) (more bool, err error) {
+	chosen := func(stream string, partition uint32) bool { return stream == w.kv.name && in.has(partition) }
+	more = true
+	err = w.ask(ctx, func(ctx context.Context) error {
+		for rec, err := range w.sub.catchUp(ctx, chosen) {
+			switch {
+			case err == nil:
+				noteProgress(ctx)
+				more, _ = w.take(&rec, yield)
+			case w.noteRemoval(err):
+			case ctx.Err() != nil:
+				return err
+			default:
+				more = yield(KVEntry{}, err)
+			}
+			if !more {
+				break
+			}
 		}
-		if w.expiring.forget(e.Key); e.record != nil {
-			w.expiring.note(e.record, e.Revision)
-		}
-		if w.values.note(e.KVEntry); !yield(e.KVEntry, nil) {
-			return false, nil
-		}
-	}
-	return true, nil
+		return nil
+	})
+	return more, err
 }
 
-// catchUp yields the entries up to the current end of the bucket.
-func (w *watcher) catchUp(ctx context.Context, yield func(KVEntry, error) bool) (more bool, err error) {
-	asking, cancel := w.asking(ctx)
-	defer cancel()
-	for rec, err := range w.sub.CatchUp(asking) {
-		switch {
-		case err == nil:
-			noteProgress(asking)
-			more, _ = w.take(&rec, yield)
-		case asking.Err() != nil:
-			return true, err
-		default:
-			more = yield(KVEntry{}, err)
-		}
-		if !more {
-			return false, nil
-		}
-	}
-	return true, nil
-}
+// recheckPatience is how long a running watch delays its changes for a partition that does not answer.
+const recheckPatience = 5 * time.Second
 
 var errSilentPartition = errors.New("tidewire: a partition does not answer")
 
-// asking returns the context for a step of compare. Only a new watch waits for a partition that is down.
-func (w *watcher) asking(ctx context.Context) (context.Context, context.CancelFunc) {
-	if !w.order.live {
-		return context.WithCancel(ctx)
+// ask runs a step of compare. Only a new watch waits for a partition that is down.
+func (w *watcher) ask(ctx context.Context, step func(context.Context) error) error {
+	if w.order.live {
+		var cancel context.CancelFunc
+		ctx, cancel = link.WithStallTimeout(ctx, recheckPatience, errSilentPartition)
+		defer cancel()
 	}
-	return link.WithStallTimeout(ctx, recheckPatience, errSilentPartition)
+	return step(ctx)
 }

@@ -29,11 +29,6 @@ func keysBatchOn(subject string, keys ...string) []byte {
 	return b.Finish(0, false)
 }
 
-// noOtherSubjects answers the listing that follows if a watched key is not under the subject of the bucket.
-func (p *peer) noOtherSubjects(end uint64) {
-	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, end, end))
-}
-
 // The tombstone of "gone" had offset 1. The node removes it after it has sent the value.
 func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
@@ -49,7 +44,6 @@ func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 	p.send(recordsFrame(corr, 0, 2, 3, keysBatch("stays")))
 	p.metadata(ordersEndingAt(3))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 3, keysBatch("stays")))
-	p.noOtherSubjects(3)
 	p.metadata(ordersEndingAt(3))
 	if got := wait(t, first); got.err != nil || got.value.Key != "stays" {
 		t.Fatalf("the first entry is %+v", got)
@@ -58,9 +52,8 @@ func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 
 func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
 	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
-	values := newWatchedValues()
-	values.note(KVEntry{Key: "stays"})
-	missing := async(func() ([]missedChange, error) { return values.missing(t.Context(), kv) })
+	values := watchedValues{"stays": {}}
+	missing := async(func() (missedChanges, error) { return values.differences(t.Context(), kv, allKeys) })
 	p.send((&wire.Error{Code: wire.CodeUnknownStream}).AppendTo(nil, p.next(wire.OpFetch).Corr))
 	p.metadata(orders(1))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 0, 1, keysBatch("stays")))
@@ -70,14 +63,34 @@ func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
 }
 
 func TestWatchOfAReplacementThatExpiresBeforeItIsRead(t *testing.T) {
-	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
-	values := newWatchedValues()
-	values.note(KVEntry{Key: "k"})
-	missing := async(func() ([]missedChange, error) { return values.missing(t.Context(), kv) })
-	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 2))
+	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest|wire.FeatureBuckets)
+	w := newWatcher(kv, kv.checked.Load(), nil, allKeys.key)
+	w.values["k"] = watchedValue{}
+	entries := async(func() (all []KVEntry, err error) {
+		if w.missed, err = w.values.differences(t.Context(), kv, allKeys); err == nil {
+			err = w.missed.readValues(t.Context(), kv)
+		}
+		w.yieldMissed(func(e KVEntry, _ error) bool {
+			all = append(all, e)
+			return true
+		})
+		return all, err
+	})
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 1, 2, keysBatchOn("orders.eu", "k")))
-	p.noOtherSubjects(2)
-	if got := wait(t, missing); len(got.value) != 1 || !got.value[0].Deleted {
+	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 2))
+	if got := wait(t, entries); got.err != nil || len(got.value) != 1 || !got.value[0].Deleted {
+		t.Fatalf("%+v", got)
+	}
+}
+
+// During an upgrade, a watch can get its records from a new node and its listing from an old one.
+func TestListingOfAnOlderNodeDeletesNoKeyOfAnotherSubject(t *testing.T) {
+	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
+	values := watchedValues{"gone": {}, "other": {otherSubject: true}}
+	missing := async(func() (missedChanges, error) { return values.differences(t.Context(), kv, allKeys) })
+	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 2))
+	got := wait(t, missing)
+	if _, gone := got.value["gone"]; got.err != nil || len(got.value) != 1 || !gone {
 		t.Fatalf("%+v", got)
 	}
 }
@@ -92,11 +105,11 @@ func pausedWatch(t *testing.T, features wire.Features, n int) (p *peer, corr uin
 			return nil, err
 		}
 		defer sub.Close()
-		w := newWatcher(kv, st, sub, func(*Record) bool { return true })
+		w := newWatcher(kv, st, sub, allKeys.key)
 		if _, err := w.present(t.Context()); err != nil {
 			return nil, err
 		}
-		w.values.compareAfter(-time.Hour)
+		w.doubts.recheckAt, w.doubts.notBefore = time.Now().Add(-time.Hour), time.Now()
 		w.follow(t.Context(), func(e KVEntry, failure error) bool {
 			all, err = append(all, fmt.Sprint(e.Key, " ", e.Revision, " ", e.Deleted)), failure
 			return err == nil && len(all) < n
@@ -108,6 +121,7 @@ func pausedWatch(t *testing.T, features wire.Features, n int) (p *peer, corr uin
 	p.send(recordsFrame(corr, 0, 0, 2, keysBatch("gone", "late")))
 	p.metadata(ordersEndingAt(2))
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 0, 2, keysBatch("gone", "late")))
+	synctest.Wait()
 	p.send(recordsFrame(corr, 0, 3, 4, keysBatch("stays")))
 	return p, corr, func() []string { return wait(t, result).value }
 }
@@ -118,7 +132,6 @@ func TestWatchReportsADeletionThatItHasMissed(t *testing.T) {
 			p, corr, entries := pausedWatch(t, features, 4)
 			p.metadata(ordersEndingAt(4))
 			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "-late")))
-			p.noOtherSubjects(5)
 			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("-late")))
 			p.metadata(ordersEndingAt(5))
 			synctest.Wait()
@@ -133,7 +146,6 @@ func TestWatchKeepsAKeyThatChangesDuringTheListing(t *testing.T) {
 		p, corr, entries := pausedWatch(t, wire.FeatureLatest|wire.FeatureNewest, 3)
 		p.metadata(ordersEndingAt(4))
 		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 4, keysBatch("stays")))
-		p.noOtherSubjects(4)
 		p.send(recordsFrame(corr, 0, 4, 5, keysBatch("gone")))
 		p.metadata(ordersEndingAt(5))
 		wantRecords(t, entries(), "stays 3 false", "gone 4 false", "late 1 true")
@@ -148,13 +160,65 @@ func TestWatchContinuesIfItCannotListTheKeys(t *testing.T) {
 				p.metadata(ordersEndingAt(4))
 			}
 			p.next(unanswered)
-			time.Sleep(recheckRetry + time.Minute)
+			time.Sleep(recheckPatience + shortestRest/2)
 			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("late")))
+			time.Sleep(shortestRest)
 			p.metadata(ordersEndingAt(5))
 			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "late")))
-			p.noOtherSubjects(5)
 			p.metadata(ordersEndingAt(5))
 			wantRecords(t, entries(), "stays 3 false", "late 4 false", "gone 0 true")
 		})
+	}
+}
+
+// A listing would get no answer here, and would delay the next entry.
+func TestWatchListsOnlyAfterARemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest|wire.FeatureBuckets)
+		entries := make(chan string, 8)
+		go func() {
+			for e, err := range kv.Watch(t.Context()) {
+				entries <- fmt.Sprint(e.Key, " ", e.Deleted, " ", err)
+			}
+		}()
+		wantAtOnce := func(want string) {
+			t.Helper()
+			if synctest.Wait(); len(entries) != 1 || <-entries != want {
+				t.Fatalf("the watch has not yielded exactly %q", want)
+			}
+		}
+		p.metadata(orders(1))
+		corr := p.next(wire.OpSub).Corr
+		p.send(wire.AppendEmpty(nil, wire.OpOK, corr))
+		state := wire.Removals{Stream: orders(1).ID, Revision: 7}
+		p.send(state.AppendTo(nil, corr))
+		p.send(recordsFrame(corr, 0, 1, 2, keysBatch("erased")))
+		p.metadata(ordersEndingAt(2))
+		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 1, 2, keysBatch("erased")))
+		wantAtOnce("erased false <nil>")
+
+		time.Sleep(longestRest)
+		state.LogStart = 1 // retention has taken no value
+		p.send(state.AppendTo(nil, corr))
+		p.send(recordsFrame(corr, 0, 2, 3, keysBatch("stays")))
+		wantAtOnce("stays false <nil>")
+
+		state.Revision++
+		p.send(state.AppendTo(nil, corr))
+		p.metadata(ordersEndingAt(3))
+		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 3, keysBatch("stays")))
+		p.metadata(ordersEndingAt(3))
+		wantAtOnce("erased true <nil>")
+	})
+}
+
+func TestValueExpiresByTheShorterOfTTLAndMaxAge(t *testing.T) {
+	for _, test := range []struct{ ttl, maxAge, want time.Duration }{
+		{0, time.Hour, time.Hour}, {time.Minute, 0, time.Minute}, {time.Minute, time.Hour, time.Minute}, {time.Hour, time.Minute, time.Minute},
+	} {
+		x := newExpiries()
+		if !x.note("k", watchedValue{ttl: test.ttl}, test.maxAge) || x.all[0].deletion.Time.UnixMilli() != test.want.Milliseconds() {
+			t.Errorf("%+v: %+v", test, x.all)
+		}
 	}
 }

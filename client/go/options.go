@@ -188,16 +188,19 @@ type subscribeConfig struct {
 	fixed     bool // Window was given
 	lent      bool
 	atLeader  bool
+	bucket    bool // wire.Subscribe.Bucket
 }
 
 type fetchConfig struct {
-	start    wire.Start
-	maxBytes int
-	maxWait  time.Duration
-	read     wire.Read
-	min      uint64
-	filter   string
-	newest   bool
+	tombstones *TombstoneCheck // nil: none
+	bucket     bool
+	start      wire.Start
+	maxBytes   int
+	maxWait    time.Duration
+	read       wire.Read
+	min        uint64
+	filter     string
+	newest     bool
 }
 
 // Start says where reading begins. It is an option of both Subscribe and Fetch.
@@ -309,6 +312,10 @@ func Matching(filter string) FetchOption {
 // value has expired. With it, an application can read a large KV bucket in pages. It needs a stream with KeepLatest,
 // Matching, and FromFirst or FromOffset. A node that is too old for this returns the older records too.
 func NewestOfKeys() FetchOption { return fetchFunc(func(c *fetchConfig) { c.newest = true }) }
+
+// WholeBucket makes NewestOfKeys return the same keys as KV.Keys: also those under the other subjects of the stream that
+// the application may read. Give the name of the bucket to Matching.
+func WholeBucket() FetchOption { return fetchFunc(func(c *fetchConfig) { c.bucket = true }) }
 
 // MaxBytes limits the size of the batches that one Fetch returns.
 // Fetch returns at least one batch if there is any. Default 1 MiB.

@@ -20,6 +20,11 @@ func (c *subscribeConfig) from() wire.Start {
 	return wire.Start{From: wire.FromNext}
 }
 
+// continues reports whether the application may have read records before those of the subscription.
+func (c *subscribeConfig) continues() bool {
+	return len(c.positions) > 0 || continuesAt(c.from())
+}
+
 // startPoint is the offset at which a subscription begins in one partition.
 type startPoint struct {
 	key    partitionKey

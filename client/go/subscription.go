@@ -33,6 +33,9 @@ type Subscription struct {
 	held   held
 	lent   bool // a record is valid only until the next one
 
+	bucket bool      // it serves KV.Watch; see kvremovals.go
+	began  time.Time // zero if the application continues from an earlier position
+
 	atLeader     bool      // see AtLeader
 	askedLeaders time.Time // when followLeadersLocked last asked; guarded by mu
 	askedZone    time.Time // the same for returnToZoneLocked
@@ -101,10 +104,14 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		held:     held{link.MemoryOf(ctx)},
 		lent:     cfg.lent,
 		atLeader: cfg.atLeader,
+		bucket:   cfg.bucket,
 		start:    cfg.from(),
 		received: make(map[partitionKey]uint64),
 		wake:     make(chan struct{}, 1),
 		done:     make(chan struct{}),
+	}
+	if !cfg.continues() {
+		s.began = time.Now()
 	}
 	s.cursor.s = s
 	s.positions.m = make(map[partitionKey]*position)
@@ -226,6 +233,7 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 	}
 	sub.live, sub.reserved, sub.granted = true, granted, granted
 	m := wire.Subscribe{Filter: s.filter, Start: s.start}
+	s.askForRemovalsLocked(cn, &m)
 	if parts == nil {
 		s.main = sub
 		sub.credit = max(1, granted-s.unconsumed)
@@ -322,6 +330,8 @@ func (b *readSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	switch {
 	case f.Op == wire.OpRecords && b.ready:
 		return b.s.records(b, f, own)
+	case f.Op == wire.OpRemovals && b.ready && b.s.bucket:
+		return b.s.removals(b, f)
 	case f.Op == wire.OpOK && !b.ready:
 		b.ready = true
 		b.answer(nil)
@@ -458,9 +468,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		return protocolError("RECORDS without credit: the window is %d bytes", b.granted)
 	}
 	b.credit -= it.size
-	// The node has a replica, but another node already serves the partition. If that ends, this session is still ahead by what was dropped,
-	// so it goes on dropping until keepMissingLocked has replaced it.
-	if b.parts == nil && (b.skipped[key] || s.ownSessionLocked(key) != nil) {
+	if b.dropsLocked(key) {
 		if b.skipped == nil {
 			b.skipped = make(map[partitionKey]bool)
 		}
@@ -489,6 +497,12 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	s.mu.Unlock()
 	return nil
+}
+
+// dropsLocked reports whether the node has a replica, but another node already serves the partition. If that ends, this
+// session is still ahead by what was dropped, so it goes on dropping until keepMissingLocked has replaced it.
+func (b *readSession) dropsLocked(key partitionKey) bool {
+	return b.parts == nil && (b.skipped[key] || b.s.ownSessionLocked(key) != nil)
 }
 
 func (s *Subscription) add(b *readSession, it item) error {

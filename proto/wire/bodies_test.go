@@ -63,6 +63,7 @@ type (
 	claimedBody     struct{ Claimed }
 	storedBody      struct{ Stored }
 	pausedBody      struct{ Paused }
+	removalsBody    struct{ Removals }
 	pollBody        struct{ Poll }
 	settingsBody    struct{ Settings }
 	settledBody     struct{ Settled }
@@ -107,6 +108,7 @@ func (b *consumeFullBody) Decode(p []byte) error                    { return b.D
 func (b *claimedBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *storedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
 func (b *pausedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *removalsBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *pollBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 func (b *settingsBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
 func (b *settledBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
@@ -307,6 +309,8 @@ func newBody(op Op, version uint8) body {
 		return new(storedBody)
 	case OpPaused:
 		return new(pausedBody)
+	case OpRemovals:
+		return new(removalsBody)
 	case OpPoll:
 		return new(pollBody)
 	case OpSettings:

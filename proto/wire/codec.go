@@ -160,6 +160,16 @@ func (d *decoder) ms(field string) time.Duration {
 	return time.Duration(d.uvarint32(field)) * time.Millisecond
 }
 
+// longMs decodes a duration in milliseconds that may have more than 32 bits.
+func (d *decoder) longMs(field string) time.Duration {
+	ms := d.uvarint(field)
+	if ms > uint64(1<<63-1)/uint64(time.Millisecond) {
+		d.fail("%s %d ms exceeds the range", field, ms)
+		return 0
+	}
+	return time.Duration(ms) * time.Millisecond
+}
+
 func (d *decoder) rest() []byte {
 	p := d.b
 	d.b = nil

@@ -79,6 +79,10 @@ const WholeBatches = 1<<32 - 1
 // all except the last have FlagMore. MaxBytes applies to each of them.
 //
 //	Filter string | PageBytes uvarint
+//
+// If Tombstones is set, the body has version 6 (FeatureBuckets), and these fields follow. Filter may be empty.
+//
+//	Filter string | Age uvarint
 type Fetch struct {
 	Stream    uint64
 	Partition uint32
@@ -96,9 +100,19 @@ type Fetch struct {
 
 	Newest   bool // only the newest record of each key whose subject matches Filter (version 3)
 	KeysOnly bool // with Newest, bit 1: without the values
+	Bucket   bool // with Newest, bit 2 (FeatureBuckets): also the other subjects that the client may read
 
 	PageBytes uint32 // the answer ends when its frames have so many bytes, or earlier (version 5); 0: one frame
+
+	Tombstones bool          // fail with DetailTombstonesGone if a subscription would get that error (version 6)
+	Age        time.Duration // with Tombstones: as Subscribe.Age
 }
+
+// The bits of version 3 of FETCH.
+const (
+	fetchKeysOnly = 1
+	fetchBucket   = 2
+)
 
 // AppendTo appends a FETCH frame.
 func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
@@ -110,6 +124,8 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 		version = 4
 	case f.Latest > 0:
 		version = 2
+	case f.Tombstones:
+		version = 6
 	case f.PageBytes > 0:
 		version = 5
 	case f.Filter != "":
@@ -128,6 +144,8 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 		dst = appendString(dst, f.Filter)
 	case 5:
 		dst = binary.AppendUvarint(appendString(dst, f.Filter), uint64(f.PageBytes))
+	case 6:
+		dst = binary.AppendUvarint(appendString(dst, f.Filter), uint64(f.Age.Milliseconds()))
 	case 2, 4:
 		dst = binary.AppendUvarint(dst, uint64(f.Latest))
 		dst = appendString(dst, f.Key)
@@ -136,10 +154,14 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 			dst = binary.AppendUvarint(dst, f.Below)
 		}
 	case 3:
-		dst = append(appendString(dst, f.Filter), 0)
+		var bits byte
 		if f.KeysOnly {
-			dst[len(dst)-1] = 1
+			bits |= fetchKeysOnly
 		}
+		if f.Bucket {
+			bits |= fetchBucket
+		}
+		dst = append(appendString(dst, f.Filter), bits)
 	}
 	return end(dst, at)
 }
@@ -147,7 +169,7 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a FETCH of version 0.
 func (f *Fetch) Decode(body []byte) error { return f.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a FETCH of the given version, 0 to 5. Key refers to body.
+// DecodeVersion decodes the body of a FETCH of the given version, 0 to 6. Key refers to body.
 func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "FETCH", b: body}
 	f.Stream = d.uvarint("stream")
@@ -158,7 +180,8 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	f.Read = Read(d.u8("read"))
 	f.MinOffset = d.uvarint("min offset")
 	f.Filter, f.Latest, f.Key, f.Subject, f.Below = "", 0, "", "", 0
-	f.Newest, f.KeysOnly, f.PageBytes = version == 3, false, 0
+	f.Newest, f.KeysOnly, f.Bucket, f.PageBytes = version == 3, false, false, 0
+	f.Tombstones, f.Age = version == 6, 0
 	switch version {
 	case 1:
 		f.Filter = d.string("filter")
@@ -166,6 +189,9 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 		if f.Filter, f.PageBytes = d.string("filter"), d.uvarint32("page bytes"); d.err == nil && f.PageBytes == 0 {
 			d.fail("a page of 0 bytes")
 		}
+	case 6:
+		f.Filter = d.string("filter")
+		f.Age = d.longMs("age")
 	case 2, 4:
 		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), string(d.bytes("key")), d.string("subject")
 		if version == 4 {
@@ -180,7 +206,12 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 			d.fail("a start, a size or a wait, with a key")
 		}
 	case 3:
-		f.Filter, f.KeysOnly = d.string("filter"), d.bool("bits")
+		f.Filter = d.string("filter")
+		bits := d.u8("bits")
+		f.KeysOnly, f.Bucket = bits&fetchKeysOnly != 0, bits&fetchBucket != 0
+		if bits&^(fetchKeysOnly|fetchBucket) != 0 {
+			d.fail("bits %#x are undefined", bits)
+		}
 		if d.err == nil && f.MaxWait != 0 {
 			d.fail("a wait for the newest records")
 		}
@@ -224,6 +255,11 @@ type PartitionRef struct {
 // subscription covers exactly these partitions. Then this field follows:
 //
 //	partitions: uvarint count, PartitionRef…
+//
+// If Bucket or Age is set, the body has version 2 (FeatureBuckets). It has the fields of version 1, whose list may be
+// empty, and then these:
+//
+//	Bucket bool | Age uvarint
 type Subscribe struct {
 	Filter    string
 	Start     Start      // for partitions that are not in Positions; FromOffset is allowed only if the filter matches a single partition
@@ -232,12 +268,22 @@ type Subscribe struct {
 	Positions []Position // exact positions from which to continue
 
 	Partitions []PartitionRef // read only these partitions (version 1); empty for version 0
+
+	// Bucket reads the stream whose name is Filter, with all subjects that the client may read. The node also sends
+	// REMOVALS, and a RECORDS without runs when it has left out the last records of a partition.
+	Bucket bool
+	// Age is how long ago the reader began, without any earlier record; whole ms. The node does not report tombstones that
+	// were dropped before. 0: the reader may have records from any time.
+	Age time.Duration
 }
 
 // AppendTo appends a SUBSCRIBE frame.
 func (s *Subscribe) AppendTo(dst []byte, corr uint32) []byte {
 	version := uint8(0)
-	if len(s.Partitions) > 0 {
+	switch {
+	case s.Bucket || s.Age > 0:
+		version = 2
+	case len(s.Partitions) > 0:
 		version = 1
 	}
 	dst, at := beginVersion(dst, OpSub, version, 0, corr)
@@ -259,13 +305,16 @@ func (s *Subscribe) AppendTo(dst []byte, corr uint32) []byte {
 		dst = binary.AppendUvarint(dst, p.Stream)
 		dst = binary.AppendUvarint(dst, uint64(p.Partition))
 	}
+	if version == 2 {
+		dst = binary.AppendUvarint(appendBool(dst, s.Bucket), uint64(s.Age.Milliseconds()))
+	}
 	return end(dst, at)
 }
 
 // Decode decodes the body of a SUBSCRIBE of version 0.
 func (s *Subscribe) Decode(body []byte) error { return s.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a SUBSCRIBE of the given version, 0 or 1.
+// DecodeVersion decodes the body of a SUBSCRIBE of the given version, 0 to 2.
 func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "SUBSCRIBE", b: body}
 	s.Filter = d.string("filter")
@@ -284,8 +333,16 @@ func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 		for range n {
 			s.Partitions = append(s.Partitions, PartitionRef{d.uvarint("stream"), d.uvarint32("partition")})
 		}
-		if d.err == nil && n == 0 {
+		if d.err == nil && n == 0 && version == 1 {
 			d.fail("no partitions")
+		}
+	}
+	s.Bucket, s.Age = false, 0
+	if version == 2 {
+		s.Bucket = d.bool("bucket")
+		s.Age = d.longMs("age")
+		if d.err == nil && !s.Bucket && s.Age == 0 {
+			d.fail("neither a bucket nor an age")
 		}
 	}
 	if d.err == nil && s.Credit == 0 {

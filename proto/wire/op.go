@@ -47,6 +47,7 @@ const (
 	OpPoll     Op = 62 // both: the queue has sent all records that are ready; needs FeaturePoll
 	OpPaused   Op = 63 // to node: the application of a member pauses or resumes; needs FeaturePaused
 	OpClaimed  Op = 65 // to client: which records a worker keeps from an earlier leader; needs FeatureRejoin
+	OpRemovals Op = 66 // to client: keys of a watched bucket may be gone; needs FeatureBuckets
 	OpRaft     Op = 64 // between nodes
 )
 
@@ -59,6 +60,7 @@ var opNames = [256]string{
 	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpSettings: "SETTINGS",
 	OpDistance: "DISTANCE", OpLag: "LAG", OpBacklog: "BACKLOG", OpStored: "STORED", OpPoll: "POLL",
 	OpPaused: "PAUSED", OpRaft: "RAFT", OpClaimed: "CLAIMED", OpHealth: "HEALTH", OpAnnounce: "ANNOUNCE", OpContinue: "CONTINUE",
+	OpRemovals: "REMOVALS",
 }
 
 // String returns the name that docs/protocol.md uses.

@@ -17,6 +17,8 @@ type Selector struct {
 	// Piece is the most records to take from one batch, and leaves out those below From. If the batch has more, its Span ends before the first of
 	// them, and the Selector is Full. 0 takes whole batches.
 	Piece int
+	// Allows selects among the subjects that Filter matches. Nil allows all.
+	Allows func(subject []byte) bool
 
 	Batches, Records uint64 // number of batches and records appended so far
 	Full             bool   // the next batch did not fit
@@ -38,8 +40,8 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 			return s.dst, offset, err
 		}
 		next := offset + uint64(b.Span)
-		want := next > s.From && (s.Filter == "" || b.Mixed() || matchAny(s.Filter, b.Subject))
-		if want && s.Piece == 0 && (s.Filter == "" || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
+		want := next > s.From && (b.Mixed() || s.wants(b.Subject))
+		if want && s.Piece == 0 && (s.wantsAll() || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
 			if s.Full = !s.fits(&b, s.whole+len(b.Bytes)); s.Full {
 				break
 			}
@@ -61,6 +63,12 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 	}
 	s.appendWhole(run.Batches[:taken])
 	return s.dst, offset, nil
+}
+
+func (s *Selector) wantsAll() bool { return s.Filter == "" && s.Allows == nil }
+
+func (s *Selector) wants(subject []byte) bool {
+	return (s.Filter == "" || matchAny(s.Filter, subject)) && (s.Allows == nil || s.Allows(subject))
 }
 
 // fits reports whether the output has room for a run of size bytes, which ends with records of b.
@@ -118,7 +126,7 @@ func (s *Selector) appendPart(offset uint64, b *Batch) (span uint32, err error) 
 	}
 	stored, left := int64(s.run.Time), s.Piece
 	part, err := AppendDeleting(o.part[:0], b, raw, func(r *Record) bool {
-		wanted := (s.Filter == "" || matchAny(s.Filter, r.Subject)) && (s.Now == 0 || s.Deleting || !r.Expired(stored, s.Now))
+		wanted := s.wants(r.Subject) && (s.Now == 0 || s.Deleting || !r.Expired(stored, s.Now))
 		switch {
 		case !wanted || s.Piece == 0:
 			return wanted

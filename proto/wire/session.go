@@ -89,6 +89,9 @@ const (
 	FeaturePages Features = 536870912
 	// FeatureRenew lets a client replace its JWT on an open connection, with AUTH.
 	FeatureRenew Features = 1073741824
+	// FeatureBuckets lets readers of compacted streams learn of keys that go without a tombstone: version 2 of SUBSCRIBE,
+	// REMOVALS, Fetch.Bucket, version 6 of FETCH, and DetailTombstonesGone for subscriptions.
+	FeatureBuckets Features = 2147483648
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -145,12 +145,7 @@ func (r Retention) append(dst []byte) []byte {
 }
 
 func (d *decoder) retention() (r Retention) {
-	age := d.uvarint("max age")
-	if age > uint64(1<<63-1)/uint64(time.Millisecond) {
-		d.fail("max age %d ms exceeds the range", age)
-		return r
-	}
-	r.MaxAge = time.Duration(age) * time.Millisecond
+	r.MaxAge = d.longMs("max age")
 	r.MaxBytes = d.uvarint("max bytes")
 	r.MaxRecords = d.uvarint("max records")
 	return r

@@ -208,7 +208,8 @@ var wireMatrix = map[wire.Op][]cell{
 		return code
 	}}},
 	wire.OpBacklog: notForClients(wire.OpBacklog), wire.OpStored: notForClients(wire.OpStored), wire.OpClaimed: notForClients(wire.OpClaimed),
-	wire.OpWelcome: notForClients(wire.OpWelcome), wire.OpAuth: notForClients(wire.OpAuth), wire.OpGoaway: notForClients(wire.OpGoaway),
+	wire.OpRemovals: notForClients(wire.OpRemovals),
+	wire.OpWelcome:  notForClients(wire.OpWelcome), wire.OpAuth: notForClients(wire.OpAuth), wire.OpGoaway: notForClients(wire.OpGoaway),
 	wire.OpError: notForClients(wire.OpError), wire.OpOK: notForClients(wire.OpOK), wire.OpTopology: notForClients(wire.OpTopology),
 	wire.OpOpened: notForClients(wire.OpOpened), wire.OpAck: notForClients(wire.OpAck), wire.OpRecords: notForClients(wire.OpRecords),
 	wire.OpRaft: notForClients(wire.OpRaft), wire.OpContinue: notForClients(wire.OpContinue),

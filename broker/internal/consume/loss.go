@@ -91,6 +91,7 @@ func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
 
 // retellLocked tells a member of lost records that no program knows of, unless one that was told is still there.
 func (g *group) retellLocked() {
+	g.retellTombstonesLocked()
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
 		m := g.listenerLocked()
 		m.Client.Warn(g.noticeLocked(m, g.consumer.Untold))
@@ -126,6 +127,7 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 
 // notedLocked takes a member's word that its program knows of the lost records below an offset.
 func (g *group) notedLocked(m *Member, below uint64) {
+	g.partition.tombstones[g.consumer.ID].noted(m, below)
 	if g.told == m {
 		g.partition.noteToldLocked(g.consumer.ID, below)
 	}

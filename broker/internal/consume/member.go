@@ -241,7 +241,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 		g.closeUnusedLocked()
 	case g.queue != nil:
 		g.pumpLocked()
-		if g.told == m {
+		if g.told == m || g.partition.tombstones[g.consumer.ID].awaits(m) {
 			g.afterLocked(g.retellLocked)
 		}
 	default:

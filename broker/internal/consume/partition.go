@@ -48,6 +48,8 @@ type Partition struct {
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 
+	tombstones map[uint64]*tombstones // by the ID of the consumer
+
 	takeover time.Time // when workers last had to join again without their fault
 	rosters  []*group  // their rosters have changed since the last entry
 
@@ -70,6 +72,7 @@ func (a *Partition) Apply(data []byte) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	defer a.noteFenceLocked(a.state.Fence())
+	a.noteBeginnersLocked()
 	err := a.state.Apply(data)
 	for name := range a.follower.due { // no later record may meet the old filters
 		a.currentGroupLocked(name)

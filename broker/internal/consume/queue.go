@@ -126,6 +126,7 @@ func (p *pump) run(g *group) (more bool) {
 		if p.claimant != nil {
 			p.checkClaims(g, end)
 		} else {
+			g.checkTombstones(from)
 			p.giveOut(g, from, end, chunk)
 		}
 		p.memory.Release()

@@ -349,6 +349,7 @@ func (rs *Replicas) addKeeper(p *Partition, st *cluster.Stream) error {
 	}
 	keeper, err := latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.Yield,
 		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
+		Clock: func() time.Time { return rs.Config().Clock() }, Created: st.Created,
 		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
 		KeepsReplaced: func() bool { return streamrules.RulesOf(p.Stream()).RemovesReplaced() },
 		LongerGrace:   func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },

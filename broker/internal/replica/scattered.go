@@ -38,15 +38,24 @@ func (p *Partition) hidesExpiredAt() int64 {
 	return p.ExpiryTime()
 }
 
-// pastMaxAge reports whether keys are scattered, and a run is older than the stream keeps records. Its values then count
-// as expired. Retention deletes whole segments, so a newer record in another partition may be gone already.
+// ValueMaxAge returns the age at which values expire before retention deletes them, or 0. They do if keys are scattered:
+// retention deletes whole segments, so a newer record in another partition may be gone already.
+func (p *Partition) ValueMaxAge() time.Duration {
+	st := p.Stream()
+	if st.Retention.MaxAge == 0 || st.Sealed || !Scattered(st) {
+		return 0
+	}
+	return st.Retention.MaxAge
+}
+
+// pastMaxAge reports whether a run is older than ValueMaxAge.
 func (p *Partition) pastMaxAge(run *wire.Run) bool {
-	rs, st := p.replicas, p.Stream()
-	if st.Retention.MaxAge == 0 || st.Sealed || !p.Scattered() {
+	rs, maxAge := p.replicas, p.ValueMaxAge()
+	if maxAge == 0 {
 		return false
 	}
 	now := rs.disk.ClusterTime.Cap(rs.Config().Clock()).UnixMilli()
-	return now-p.StoredBy(run.Base, int64(run.Time), now) > st.Retention.MaxAge.Milliseconds()
+	return now-p.StoredBy(run.Base, int64(run.Time), now) > maxAge.Milliseconds()
 }
 
 // expireValue replaces the value in a run of one record with a tombstone. Clients then send all conditional writes of

@@ -29,6 +29,7 @@ var workloads = map[string]func(*trial){
 	"model":     (*trial).modelWork,
 	"readonly":  (*trial).readOnlyWork,
 	"kv":        (*trial).kvWork,
+	"watch":     (*trial).watchWork,
 	"grpc":      (*trial).grpcWork,
 	"http":      (*trial).httpWork,
 	"nats":      (*trial).natsWork,

@@ -146,6 +146,19 @@ func TestValueWithAnotherSubjectIsNoDeletion(t *testing.T) {
 	}
 }
 
+func TestRunningWatchSeesMaxAgeOfScatteredKeys(t *testing.T) {
+	b, ctx := newBucket(t, false), nodetest.Short(t)
+	b.produce(1, keyed("k", "v"))
+	for e, err := range b.connect().Watch(ctx) {
+		if b.must(err); e.Deleted {
+			break
+		}
+		b.ahead.Add(int64(2 * time.Hour))
+		_, err := b.n.Catalog.UpdateStream(ctx, "users", cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
+		b.must(err)
+	}
+}
+
 func TestValueWithAnotherSubjectExpires(t *testing.T) {
 	b, ctx := newBucket(t, false), nodetest.Short(t)
 	kv := b.connect()

@@ -43,7 +43,8 @@ type Search struct {
 	Filter    string  `json:"filter"`    // for subjects; the caller needs the right to read only these. Empty: all
 	Key       []byte  `json:"key"`       // empty: any
 	Text      []byte  `json:"text"`      // that the value contains; empty: any
-	// Newest searches only the newest record of each key, in a stream that keeps these. It needs Filter, and a forward search without Time.
+	// Newest searches only the newest record of each key, in a stream that keeps these, under all subjects that the
+	// caller may read. It needs the name of the stream as Filter, and a forward search without Time.
 	Newest bool `json:"-"`
 	// Wants selects among the records that fit the other fields. Several goroutines call it. Nil: all.
 	Wants func(*client.Record) bool `json:"-"`
@@ -436,7 +437,7 @@ func (q *Search) fits(r *client.Record) bool {
 
 func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...client.FetchOption) (*client.Fetched, error) {
 	if sc.Newest {
-		more = append(more, client.NewestOfKeys())
+		more = append(more, client.NewestOfKeys(), client.WholeBucket())
 	}
 	return sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(sc.Filter))...)
 }

@@ -72,6 +72,9 @@ type cursor struct {
 	memory     *memory.Reservation // for it, during the read
 	watchIndex int                 // in watch.cursors, while the cursor waits there
 
+	bucket     *bucketWatch           // nil unless the subscription has wire.Subscribe.Bucket
+	tombstones replica.TombstoneCheck // of a subscription or a fetch
+
 	// While a reader goroutine has the cursor (state cursorReading), it alone uses these fields.
 	reader    *replica.Reader
 	cold      bool   // reader holds a segment: closing it may touch the disk
@@ -91,6 +94,10 @@ func (c *cursor) nextFrame() frames.Frame {
 		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
 	if fetched, ok := c.sink.(*fetch); ok {
 		f.Check, f.More = fetched.check, fetched.pageLeft > 0
+	}
+	if c.bucket != nil {
+		c.bucket.rules = s.server.guard.Rules()
+		f.Allows = c.bucket.allows
 	}
 	return f
 }
@@ -138,6 +145,9 @@ func (c *cursor) locate() error {
 		return nil
 	}
 	c.located, c.announced = true, c.next
+	if c.bucket != nil {
+		c.announced = 0 // the client may expect an earlier log start
+	}
 	c.reader = c.part.Reader(c.next)
 	return nil
 }
@@ -158,6 +168,11 @@ func (c *cursor) feed() {
 		case !s.mayRead(), c.large > 0 && s.readsLarge:
 			c.wait(cursorParked)
 			return
+		case c.bucket != nil && c.tellRemovals():
+			continue
+		case c.bucket != nil && c.located && !c.readable() && c.announced < c.next:
+			c.announce()
+			continue
 		case c.located && !c.readable():
 			if c.sink.caughtUp(c) {
 				c.wait(cursorWaiting)
@@ -452,7 +467,8 @@ func (c *cursor) readDone() {
 	case !c.located:
 		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
 	case c.session.lost(c.corr), len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
-	default:
+	case c.bucket != nil && c.bucket.outdated(): // it is read again at once
+	case c.passesTombstones():
 		c.sendFrame()
 	}
 	c.releaseFrame()

@@ -17,16 +17,17 @@ import (
 // fetch is a Corr that FETCH made. One RECORDS answers it, or a page of them. Only its session's loop touches it.
 type fetch struct {
 	request
-	cursor   *cursor
-	filter   string        // that the client gave; empty: it reads all subjects of the stream
-	check    *frames.Check // only without a filter
-	maxBytes int
-	pageLeft int64     // bytes until the page is full; 0: the answer is one frame
-	pageEnd  time.Time // the page ends after this time; zero before its first frame
-	deadline time.Time
-	timer    *time.Timer
-	span     *telemetry.Span // nil: not traced, or ended
-	code     wire.Code       // the error that answered it; 0: RECORDS
+	cursor     *cursor
+	filter     string        // that the client gave; empty: it reads all subjects of the stream
+	check      *frames.Check // only without a filter
+	tombstones bool          // wire.Fetch.Tombstones
+	maxBytes   int
+	pageLeft   int64     // bytes until the page is full; 0: the answer is one frame
+	pageEnd    time.Time // the page ends after this time; zero before its first frame
+	deadline   time.Time
+	timer      *time.Timer
+	span       *telemetry.Span // nil: not traced, or ended
+	code       wire.Code       // the error that answered it; 0: RECORDS
 }
 
 // maxFetchWait is how long a FETCH can wait at most.
@@ -117,6 +118,8 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1), pageLeft: int64(q.PageBytes)}
 	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
 	f.cursor, c.sink = c, f
+	f.tombstones = q.Tombstones
+	c.tombstones.Since = s.began(q.Age)
 	if q.Filter == "" {
 		f.check = s.newReadCheck(p.Stream())
 	}

@@ -95,6 +95,10 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	}
 	from, read, least := q.Start.Value, q.Read, q.MinOffset
 	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
+	named, subjects := q.Filter, s.newReadable()
+	if q.Bucket {
+		what.Filter, what.Allows = ">", subjects.allows
+	}
 	var runs []wire.Run
 	var next, high uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
@@ -116,8 +120,12 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		}
 		return nil
 	}, func() {
-		if err := s.authorize(auth.Read, "", what.Filter); err != nil { // the rules may have changed
+		if err := s.authorize(auth.Read, "", named); err != nil { // the rules may have changed
 			s.refuseRequest(corr, err)
+			return
+		}
+		if what.Allows != nil && subjects.outdated() {
+			s.refuseRequest(corr, errRulesChanged)
 			return
 		}
 		h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: p.Start(), HighWatermark: high,
@@ -129,6 +137,9 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		s.sendRuns(corr, p, &h, all)
 	})
 }
+
+var errRulesChanged = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable,
+	Message: "the ACLs have changed while the node listed the keys: try again"}
 
 // sendRuns answers with a RECORDS frame, and counts it for the client.
 func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHeader, runs []*wire.Run) {

@@ -162,8 +162,8 @@ func (s *session) forget(gone map[*replica.Partition]bool) {
 func (s *session) narrow(parts []*replica.Partition, st *cluster.Stream) {
 	s.recheckFetches(parts, st)
 	for sub := range s.subscriptions {
-		if len(sub.cursors) == 0 || env.Covers(st, sub.pattern) || !env.Overlaps(parts[0].Stream(), sub.pattern) {
-			continue // it reads none of the partitions, or may see all their records
+		if len(sub.cursors) == 0 || sub.bucket || env.Covers(st, sub.pattern) || !env.Overlaps(parts[0].Stream(), sub.pattern) {
+			continue // it reads none of the partitions, may see all their records, or has each of them checked
 		}
 		for _, p := range parts {
 			key := replica.Key{Stream: st.ID, Number: p.Number}

@@ -327,6 +327,7 @@ func (l *Loop) sweepOn() {
 				s.countState()
 				s.checkDeadlines(now)
 				s.checkAccess(now)
+				s.checkBuckets()
 			})
 		}
 	}

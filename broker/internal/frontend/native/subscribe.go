@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/env"
@@ -20,10 +21,12 @@ type subscription struct {
 	session  *session
 	corr     uint32
 	pattern  string
-	fixed    bool   // it reads only the partitions that it named
-	credit   int64  // bytes that may still be pushed; the last frame may exceed them
-	reserved int64  // bytes that reads under way may return
-	uncount  func() // takes it off the client's quotas
+	fixed    bool      // it reads only the partitions that it named
+	bucket   bool      // wire.Subscribe.Bucket
+	began    time.Time // by wire.Subscribe.Age and the clock of this node; zero: unknown
+	credit   int64     // bytes that may still be pushed; the last frame may exceed them
+	reserved int64     // bytes that reads under way may return
+	uncount  func()    // takes it off the client's quotas
 	cursors  map[replica.Key]*cursor
 	waiting  []*cursor                  // cursors that wait for credit, in the order in which they will be fed
 	resumeAt map[replica.Key]wire.Start // where to go on in partitions that do not exist at present: their streams may be undeleted
@@ -145,6 +148,8 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		return errIncomplete(incomplete[0])
 	}
 	sub := &subscription{session: s, corr: corr, pattern: q.Filter, fixed: len(q.Partitions) > 0, credit: int64(q.Credit), cursors: make(map[replica.Key]*cursor)}
+	sub.bucket = q.Bucket
+	sub.began = s.began(q.Age)
 	if err := s.converseCounted(s.reads, corr, sub, &sub.uncount); err != nil {
 		s.spend(sub.credit)
 		return err
@@ -272,7 +277,15 @@ func (sub *subscription) attach(key replica.Key, p *replica.Partition, filter st
 	if _, ok := sub.cursors[key]; ok || sub.session.conversations[sub.corr] != conversation(sub) {
 		return // the subscription may have ended at the partition before
 	}
+	if sub.bucket && p.Stream().Name != sub.pattern {
+		return // it has captured the subject before the bucket did
+	}
 	c := &cursor{session: sub.session, part: p, sink: sub, corr: sub.corr, start: start, filter: filter}
+	c.tombstones.Since = sub.began
+	if sub.bucket {
+		c.filter = ""
+		c.bucket = sub.session.newBucketWatch()
+	}
 	sub.cursors[key] = c
 	sub.session.cursors++
 	p.Traffic.Subscribed()

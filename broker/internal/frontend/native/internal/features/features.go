@@ -9,15 +9,15 @@ const Served = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureCondit
 	wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 	wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
 	wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge |
-	wire.FeaturePages | wire.FeatureRenew
+	wire.FeaturePages | wire.FeatureRenew | wire.FeatureBuckets
 
 // needed has the feature for each version of an op's body, from version 1 on.
 var needed = [...][]wire.Features{
 	wire.OpMetadata: {wire.FeatureWatch},
 	wire.OpCreate:   {wire.FeatureLatest},
 	wire.OpPublish:  {wire.FeatureConditions, wire.FeatureKeys},
-	wire.OpFetch:    {wire.FeatureFilteredFetch, wire.FeatureLatest, wire.FeatureNewest, wire.FeatureHistory, wire.FeaturePages},
-	wire.OpSub:      {wire.FeatureReplicas},
+	wire.OpFetch:    {wire.FeatureFilteredFetch, wire.FeatureLatest, wire.FeatureNewest, wire.FeatureHistory, wire.FeaturePages, wire.FeatureBuckets},
+	wire.OpSub:      {wire.FeatureReplicas, wire.FeatureBuckets},
 	wire.OpCredit:   {wire.FeatureConsumers, wire.FeatureDemand, wire.FeatureRejoin},
 	wire.OpConsume:  {wire.FeatureSettings, wire.FeatureRejoin, wire.FeatureRejoin},
 	wire.OpConsumed: {wire.FeatureConsumers},

@@ -18,7 +18,8 @@ const announceEvery = 1 << 16
 type Frame struct {
 	Part       *replica.Partition
 	Corr       uint32
-	Filter     string // of the subjects that the client may see; empty: all
+	Filter     string                    // of the subjects that the client may see; empty: all
+	Allows     func(subject []byte) bool // as in wire.Selector
 	Check      *Check
 	Next       uint64 // first offset not yet sent or filtered out
 	Announced  uint64 // the next offset that the last RECORDS told the client
@@ -32,13 +33,16 @@ type Frame struct {
 	Batches, Records uint64 // that Build has put into it
 }
 
+// selects reports whether the client gets only some subjects.
+func (f *Frame) selects() bool { return f.Filter != "" || f.Allows != nil }
+
 // CutNeeded reports whether a batch of the chunk has to be opened to find the records that the client may see. That is work for a reader
 // goroutine.
 func (f *Frame) CutNeeded(chunk replica.Chunk) bool {
 	if most, _ := f.piece(chunk); most > 0 {
 		return true
 	}
-	if f.Filter == "" && f.Check == nil {
+	if !f.selects() && f.Check == nil {
 		return false
 	}
 	for run := range chunk.Runs {
@@ -137,12 +141,12 @@ func (f *Frame) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int
 		HighWatermark: high, First: f.Next, Next: f.End,
 	})
 	empty := len(dst)
-	wanted := wire.Selector{Filter: f.Filter, From: f.Next, To: f.End, Piece: piece, Limit: begin + 4 + f.FrameLimit}
+	wanted := wire.Selector{Filter: f.Filter, Allows: f.Allows, From: f.Next, To: f.End, Piece: piece, Limit: begin + 4 + f.FrameLimit}
 	for run := range chunk.Runs {
 		if run.Base >= f.End {
 			break
 		}
-		if f.Filter == "" && piece == 0 && run.Base >= f.Next && run.End <= f.End { // all of it is wanted, so no batch has to be looked at
+		if !f.selects() && piece == 0 && run.Base >= f.Next && run.End <= f.End { // all of it is wanted, so no batch has to be looked at
 			dst = run.AppendTo(dst)
 			wanted.Batches += run.BatchCount
 			wanted.Records += run.End - run.Base

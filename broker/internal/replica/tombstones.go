@@ -1,0 +1,45 @@
+package replica
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// TombstoneCheck finds out whether compaction has dropped tombstones that one reader needs.
+type TombstoneCheck struct {
+	// Since is a time of the node's clock. Earlier drops do not concern the reader: it had read no value yet, or it has been
+	// told. With the zero time, all drops count.
+	Since time.Time
+}
+
+// Missed returns the offset after the last dropped tombstone that the reader needs at a position, or 0. It reports each
+// drop once. Call it after a Reader has read from that position, before the client gets the result. It does not block.
+func (c *TombstoneCheck) Missed(p *Partition, position uint64) (end uint64) {
+	if p.Latest() == nil {
+		return 0
+	}
+	now := p.replicas.Config().Clock()
+	if position <= p.Start() { // it has no value that a tombstone could delete
+		c.Since = now
+		return 0
+	}
+	if end = p.Latest().DroppedSince(c.Since); end <= position {
+		return 0
+	}
+	c.Since = now
+	return end
+}
+
+// DropsTombstones reports whether compaction is known to have dropped any.
+func (p *Partition) DropsTombstones() bool {
+	return p.Latest() != nil && p.Latest().DroppedSince(time.Time{}) > 0
+}
+
+// TombstonesError tells a reader that continues at a position of the result of TombstoneCheck.Missed.
+func (p *Partition) TombstonesError(position, end uint64) *wire.Error {
+	return &wire.Error{Code: wire.CodeOffsetRange, Value: position, About: p.About(wire.DetailTombstonesGone), Message: fmt.Sprintf(
+		"%v: compaction may have removed unread tombstones below offset %d, so a table from earlier records can have "+
+			"deleted keys: build it again from the first record", p, end)}
+}

@@ -1,0 +1,129 @@
+package client
+
+import (
+	"maps"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// The pauses between the comparisons of a running watch.
+const (
+	shortestRest = time.Second
+	longestRest  = 5 * time.Second
+	restFactor   = 4                // the rest is so many times as long as the comparison was
+	longestRetry = 30 * time.Second // after comparisons have failed
+
+	// recheckAfter is for nodes that send no REMOVALS: half the time for which a bucket keeps a tombstone.
+	recheckAfter = 12 * time.Hour
+)
+
+// doubts says in which partitions a watch may have keys that are gone, and when to compare them.
+type doubts struct {
+	stream     uint64                   // the ID of the bucket
+	known      map[uint32]wire.Removals // the last notice of each partition
+	partitions map[uint32]bool
+	all        bool
+	scattered  bool          // a removal in one partition concerns all
+	maxAge     time.Duration // as in wire.Removals
+	blind      bool          // a node has sent no REMOVALS since the last comparison
+
+	notBefore time.Time
+	retry     time.Duration // the last pause after a failure; 0 after a success
+	recheckAt time.Time     // by the wall clock, which also runs while the machine sleeps
+}
+
+func newDoubts(stream uint64) *doubts {
+	return &doubts{stream: stream, known: make(map[uint32]wire.Removals), partitions: make(map[uint32]bool), all: true}
+}
+
+// note takes a notice. hasBelow reports whether the watch has a value below an offset of its partition.
+func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset uint64) bool) {
+	if r.Stream != d.stream { // the bucket was created again
+		d.stream, d.all = r.Stream, true
+		clear(d.known)
+	}
+	was := d.known[r.Partition]
+	d.known[r.Partition] = r
+	d.scattered = d.scattered || r.Scattered
+	if r.Revision != was.Revision || r.LogStart != was.LogStart && hasBelow(r.Partition, r.LogStart) {
+		d.partitions[r.Partition] = true
+	}
+	if r.MaxAge != was.MaxAge && r.MaxAge != d.maxAge { // each partition reports the change
+		d.maxAge, d.all = r.MaxAge, true
+	}
+	if d.blind {
+		d.blind, d.all = false, true
+	}
+	if d.retry > 0 { // the partition may be back
+		d.notBefore = earlier(d.notBefore, time.Now().Add(shortestRest))
+	}
+}
+
+// noteValue takes the place of a new value. A node may still send records that it has reported as deleted.
+func (d *doubts) noteValue(partition uint32, offset uint64) {
+	if offset < d.known[partition].LogStart {
+		d.partitions[partition] = true
+	}
+}
+
+// next returns when the next comparison is due; zero if none is needed.
+func (d *doubts) next() time.Time {
+	if d.blind && time.Now().After(d.recheckAt) {
+		d.all = true
+	}
+	if !d.all && len(d.partitions) == 0 {
+		return time.Time{}
+	}
+	return d.notBefore
+}
+
+// due reports whether it is time for a comparison.
+func (d *doubts) due() bool {
+	at := d.next()
+	return !at.IsZero() && !time.Now().Before(at)
+}
+
+// scope is the partitions of one comparison.
+type scope struct {
+	all        bool
+	partitions map[uint32]bool
+}
+
+func (s scope) has(partition uint32) bool { return s.all || s.partitions[partition] }
+
+// scope returns the partitions that are in doubt.
+func (d *doubts) scope() scope {
+	return scope{d.all || d.scattered, maps.Clone(d.partitions)}
+}
+
+// settle ends the doubts that a listing of s answers, if it begins now.
+func (d *doubts) settle(s scope) {
+	maps.DeleteFunc(d.partitions, func(partition uint32, _ bool) bool { return s.has(partition) })
+	if s.all {
+		d.all = false
+		d.recheckAt = time.Now().Add(recheckAfter).Round(0)
+	}
+}
+
+// succeeded notes the end of a comparison, which has taken some time.
+func (d *doubts) succeeded(took time.Duration) {
+	d.retry = 0
+	d.notBefore = time.Now().Add(min(max(restFactor*took, shortestRest), longestRest))
+}
+
+// failed has the comparison of s repeated later.
+func (d *doubts) failed(s scope) {
+	d.all = d.all || s.all
+	maps.Copy(d.partitions, s.partitions)
+	d.retry = min(max(2*d.retry, shortestRest), longestRetry)
+	d.notBefore = time.Now().Add(d.retry)
+}
+
+// earlier returns the earlier of two times. The zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
