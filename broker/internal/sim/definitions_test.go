@@ -315,7 +315,7 @@ func TestConsumersWithOneName(t *testing.T) {
 
 	b.put("a.x2 b.x2")
 	b.whileDown(func() { b.drains("*.x", "a.x2") })
-	b.hasFilters("*.x")
+	b.hasFilters("*.x c.a c.b")
 	b.drains("*.x", "b.x2")
 
 	b.leaveB()
@@ -448,6 +448,7 @@ func TestOtherCopyReturnsAfterTheImport(t *testing.T) {
 	b := newBilling(newUpgradedCluster(t, 3))
 	b.put("a.x1")
 	b.drains("*.x", "a.x1")
+	b.leaveB()
 	b.put("b.y1")
 	b.drains("b.y", "b.y1")
 	b.put("b.y2")

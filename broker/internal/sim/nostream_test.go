@@ -89,6 +89,7 @@ func TestMistypedFilterBeforeAnyStream(t *testing.T) {
 					w.ok(member.Close(), "close")
 				}
 			}
+			time.Sleep(6 * time.Second) // the running member declares its consumer once more
 			w.create(&adminv1.Stream{Name: "a", Partitions: 6})
 			w.publishRegions(c, "us0 eu0")
 			if key, err := w.firstKey(running, time.Minute); key != "eu0" {
@@ -96,6 +97,19 @@ func TestMistypedFilterBeforeAnyStream(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The stream comes before the running member can declare its consumer again, so the other one gets it.
+func TestMemberOfACededStreamRemovesNoFilter(t *testing.T) {
+	w := newCluster(t, 3)
+	b := &billing{world: w, c: w.connect()}
+	running := b.join("a.x")
+	b.is(b.join("a.y").Close(), nil)
+	w.create(&adminv1.Stream{Name: "a"})
+	b.put("a.x1 a.y1")
+	_, err := w.firstKey(running, time.Minute)
+	b.is(err, client.ErrConsumerExists)
+	b.drains("a.y", "a.y1")
 }
 
 // With AsStored, as in `tidewire sub`, the member could not join the other consumer.
@@ -121,9 +135,9 @@ func TestStreamGoesToTheConsumerInUse(t *testing.T) {
 func TestPauseBeforeAnyStream(t *testing.T) {
 	w := newCluster(t, 3)
 	b := &billing{world: w, c: w.connect()}
-	b.is(b.join("a.>").Close(), nil)
+	b.is(b.join("a.x").Close(), nil)
 	b.is(admin.New(b.c).PauseConsumer(b.soon(), "billing"), nil)
-	member := b.join("a.x")
+	member := b.join("a.>")
 	w.create(&adminv1.Stream{Name: "a"})
 	b.put("a.x1")
 	b.gets("", member)
