@@ -80,6 +80,16 @@ func (a *adapter) ConsumerPage(ctx context.Context, r api.ConsumerRange) (page a
 	return page
 }
 
+func (a *adapter) PartitionsOf(streams []*cluster.Stream) map[uint64][]api.Partition {
+	all := make(map[uint64][]api.Partition)
+	for _, st := range streams {
+		for _, info := range a.Partitions(st) {
+			all[st.ID] = append(all[st.ID], api.Partition{PartitionInfo: info})
+		}
+	}
+	return all
+}
+
 func (a *adapter) Eraser() (Erasures, error) {
 	return part[Erasures](a.cfg.Erasures, admin.Lacks("NO_ERASURES", "this node cannot erase records"))
 }

@@ -50,8 +50,8 @@ type Partition struct {
 	Skipped       uint64 // offsets from LogStart on that a recovery or a restore has skipped after a loss
 }
 
-// Records returns the number of records in the stream. It includes those that compaction or an erasure has removed from
-// the middle of a partition.
+// Records returns how many records the stream has at most. It counts offsets, so it includes the records in the middle of
+// a partition that are compacted, erased or expired.
 func (s *Stream) Records() uint64 {
 	var n uint64
 	for _, p := range s.Partitions {

@@ -65,9 +65,9 @@ func TestCommandsAcrossAGap(t *testing.T) {
 			c.mentions("sub a --last 4 --no-follow", "^ 3 4 5 6 $")
 			c.mentions("sub a --from 5000 --no-follow", "^ 4 5 6 $")
 			c.mentions("sub a --from 1h --no-follow", "^ 5 6 $")
-			c.mentions("stream ls", "a a a.> 1 6 ")
-			c.mentions("stream edit a --max-records 4", "about 2 of 6 records")
-			c.mentions("stream edit a --max-age 1h", "about 4 of 6 records")
+			c.mentions("stream ls", "a a a.> 1 at most 6 ")
+			c.mentions("stream edit a --max-records 4", "about 2 of at most 6 records")
+			c.mentions("stream edit a --max-age 1h", "about 4 of at most 6 records")
 			c.mentions("stream purge a --before 1h --dry-run", " 4 records")
 
 			c.mentions("sub a --as g --count 1", "^ 1 $")
@@ -90,7 +90,7 @@ func TestCommandsAcrossAGap(t *testing.T) {
 			other.ok("stream", "rm", "a", "--yes")
 			if dismissed {
 				other.mentions("mirror a --once --from "+address, "copied 6 records")
-				other.mentions("stream ls", "a a a.> 1 6 ")
+				other.mentions("stream ls", "a a a.> 1 at most 6 ")
 			} else {
 				other.mentions("mirror a --once --from "+address, "partition dismiss a 0")
 				checkMirrorLacks(t, c, other, 3)

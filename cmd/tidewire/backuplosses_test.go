@@ -50,7 +50,7 @@ func TestRestoreKeepsALossOpen(t *testing.T) {
 	s.says("stream ls -o yaml", "records: 1\n")
 	s.says("stream show a -o yaml", "records: 1\n")
 	described := sure(api.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})).Stream
-	if got := streamops.RemovedRecords(new(streamops.FromAdmin(described)), "", false); !strings.Contains(got, "Its 1 record ") {
+	if got := streamops.RemovedRecords(new(streamops.FromAdmin(described)), described, false); !strings.Contains(got, "(at most 1; ") {
 		t.Errorf("stream rm asks %q", got)
 	}
 }

@@ -26,6 +26,7 @@ func (all Forecasts) Of(consumer string, streams ...string) (whole *adminv1.Cons
 			continue
 		}
 		left, speed, caughtUp := whole.LeftRecords+f.LeftRecords, whole.Speed+f.Speed, whole.CaughtUpTime
+		atMost := whole.LeftAtMost || f.LeftAtMost
 		if before(caughtUp, f.CaughtUpTime) {
 			caughtUp = f.CaughtUpTime
 		}
@@ -33,6 +34,7 @@ func (all Forecasts) Of(consumer string, streams ...string) (whole *adminv1.Cons
 			whole = proto.CloneOf(f)
 		}
 		whole.LeftRecords, whole.Speed, whole.CaughtUpTime = left, speed, caughtUp
+		whole.LeftAtMost = atMost
 	}
 	return whole
 }

@@ -66,10 +66,7 @@ func (s *Snapshot) left(c *adminv1.Consumer) string {
 	if c.Lag.GetRecords() == 0 {
 		return "no lag"
 	}
-	said := prose.Plural(c.Lag.Records, "record")
-	if c.Lag.AtMost {
-		said = "at most " + said
-	}
+	said := prose.AtMost(c.Lag.AtMost, prose.Plural(c.Lag.Records, "record"))
 	if c.Lag.Oldest != nil {
 		said += ", the oldest " + prose.Roughly(s.Lag(c)) + " old"
 	}

@@ -20,10 +20,15 @@ var streamChecks = []string{"streams: each partition can commit, publishes are a
 // About is the name by which findings refer to the stream.
 func (st *Stream) About() string { return "stream " + st.Name }
 
+// records says how many records the stream has.
+func (st *Stream) records() string {
+	return prose.AtMost(st.Activity.RecordsAtMost, prose.Plural(st.Activity.Records, "record"))
+}
+
 // describe says what happens in the stream at present.
 func (st *Stream) describe(withheld bool) string {
 	a := st.Activity
-	said := fmt.Sprintf("%s (%s) in %s; %s published", prose.Plural(a.Records, "record"), prose.Size(a.Bytes), prose.Plural(st.Partitions, "partition"), prose.Rate(a.PublishedRecords))
+	said := fmt.Sprintf("%s (%s) in %s; %s published", st.records(), prose.Size(a.Bytes), prose.Plural(st.Partitions, "partition"), prose.Rate(a.PublishedRecords))
 	if a.Ack != nil {
 		said += ", acknowledged after " + prose.Span(a.Ack.AsDuration())
 	}
@@ -138,7 +143,7 @@ func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 		level = levelWarning
 	}
 	f := found.add(level, "stream-unread", st.About(), "Nobody reads stream %s: it has no subscribers and no consumers.", st.Name).
-		because("It has %s and %s.", prose.Plural(a.Records, "record"), st.keeps())
+		because("It has %s and %s.", st.records(), st.keeps())
 	if a.PublishedRecords > 0 {
 		f.because("Clients publish %s.", prose.Rate(a.PublishedRecords))
 	} else if a.SincePublished != nil {
@@ -189,7 +194,7 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 				do("To remove records, which cannot be undone:", "stream", "purge", operand(st.Name), "--subject", "FILTER")
 		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
-		f := found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s (%s).", st.Name, prose.Plural(a.Records, "record"), prose.Size(a.Bytes)).
+		f := found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s (%s).", st.Name, st.records(), prose.Size(a.Bytes)).
 			because("It %s, but retention deletes only entire segments.", st.keeps())
 		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Activity != nil }); i >= 0 {
 			f.because("So each partition can have up to %s more.", prose.Size(s.Nodes[i].Activity.SegmentBytes))

@@ -20,6 +20,7 @@ import (
 type Loss struct {
 	records, bytes uint64
 	of             uint64   // records in the partitions that answer
+	ofAtMost       bool     // of is an upper limit
 	parts          []string // a line for each partition that loses records or does not answer
 	unknown        bool     // at least one partition does not answer
 	queues         []string // a line for each queue that loses records before they are due
@@ -72,10 +73,12 @@ func Estimate(ctx context.Context, cl *client.Client, st *adminv1.Stream, keep *
 		}
 		records, bytes := beyond(p, keep, young)
 		out.of += recordsOf(p)
+		out.ofAtMost = out.ofAtMost || !described.RecordsExact && recordsOf(p) > 0
 		out.records += records
 		out.bytes += bytes
 		if records > 0 {
-			out.parts = append(out.parts, fmt.Sprintf("partition %d: about %s of %s (%s)", p.Number, prose.Count(records), prose.Plural(recordsOf(p), "record"), prose.Size(bytes)))
+			out.parts = append(out.parts, fmt.Sprintf("partition %d: about %s of %s (%s)", p.Number, prose.Count(records),
+				prose.AtMost(!described.RecordsExact, prose.Plural(recordsOf(p), "record")), prose.Size(bytes)))
 		}
 	}
 	return out
@@ -143,7 +146,7 @@ func (l *Loss) Text(stream string) string {
 		fmt.Fprintf(&b, "the new limits may permanently delete records from stream %s\n", stream)
 	} else {
 		fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes entire segments)\n",
-			prose.Count(l.records), prose.Plural(l.of, "record"), prose.Size(l.bytes), stream)
+			prose.Count(l.records), prose.AtMost(l.ofAtMost, prose.Plural(l.of, "record")), prose.Size(l.bytes), stream)
 	}
 	for _, part := range slices.Concat(l.queues, l.parts[:min(len(l.parts), mostParts)]) {
 		fmt.Fprintf(&b, "  %s\n", part)

@@ -67,3 +67,32 @@ func Numbered[N int | int64 | uint64 | uint32](n N, one, many string) string {
 	}
 	return Count(n) + " " + many
 }
+
+// AtMost puts "at most" before a figure if it is an upper limit.
+func AtMost(upperLimit bool, figure string) string {
+	if upperLimit {
+		return "at most " + figure
+	}
+	return figure
+}
+
+// ExactSize gives a size that must not be rounded, such as a limit: 1.50 KiB, 500 MB, 1,234,567 B.
+func ExactSize(n uint64) string {
+	unit := uint64(1)
+	for n/unit >= 1024 {
+		unit *= 1024
+	}
+	hasHalf := n/unit < 100 && n%unit == unit/2 // Size shows a decimal below 100
+	if n%unit == 0 || hasHalf {
+		return Size(n)
+	}
+	for _, u := range []struct {
+		bytes uint64
+		name  string
+	}{{1e12, "TB"}, {1e9, "GB"}, {1e6, "MB"}, {1 << 40, "TiB"}, {1 << 30, "GiB"}, {1 << 20, "MiB"}, {1e3, "kB"}, {1 << 10, "KiB"}} {
+		if n%u.bytes == 0 {
+			return Count(n/u.bytes) + " " + u.name
+		}
+	}
+	return Count(n) + " B"
+}

@@ -13,6 +13,8 @@ func TestText(t *testing.T) {
 	for _, x := range []struct{ got, want string }{
 		{Count(0), "0"}, {Count(999), "999"}, {Count(1000), "1,000"}, {Count(uint64(1<<64 - 1)), "18,446,744,073,709,551,615"},
 		{Size(0), "0 B"}, {Size(1023), "1023 B"}, {Size(1024), "1.00 KiB"}, {Size(150 << 10), "150 KiB"}, {Size(uint64(1<<64 - 1)), "16.0 EiB"},
+		{ExactSize(0), "0 B"}, {ExactSize(16 << 20), "16.0 MiB"}, {ExactSize(1536), "1.50 KiB"}, {ExactSize(201 << 19), "102,912 KiB"},
+		{ExactSize(500e6), "500 MB"}, {ExactSize(1025 << 20), "1,025 MiB"}, {ExactSize(1<<64 - 1), "18,446,744,073,709,551,615 B"},
 		{Rate(3.14159), "3.14/s"}, {Rate(999), "999/s"}, {Rate(9999), "9999/s"}, {Rate(12345), "12.3 k/s"}, {Rate(1.5e6), "1.50 M/s"},
 		{Span(0), "0.0 µs"}, {Span(1500), "1.5 µs"}, {Span(412 * time.Microsecond), "412 µs"}, {Span(1250 * time.Microsecond), "1.25 ms"},
 		{Span(12 * time.Second), "12.0 s"}, {Span(90 * time.Second), "1m30s"},

@@ -25,6 +25,7 @@ type Erasure struct {
 
 	Records, Bytes uint64 // after Erase.Count
 	Complete       bool   // all records were counted
+	AtMost         bool   `json:",omitzero"` // Records is an upper limit
 
 	Replicas []ErasingReplica // that may still have the records
 	Began    int64            // Unix ms; 0: not known

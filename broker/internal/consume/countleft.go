@@ -8,6 +8,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -45,7 +46,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	if everyone || known == nil {
 		a.counts.known = make(map[uint64]counted) // without those that were removed
 	}
-	settled := gapsBelow(p)
+	settled := p.GapsBelow()
 	for i := range all {
 		s := &all[i]
 		c, delay := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: forOldest}, int64(0)
@@ -53,7 +54,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
 		}
 		c.Budget = budget
-		wantsAll := env.CoversAll(p.Stream(), c.Filters)
+		wantsAll := wantsEachOffset(p, c.Filters)
 		s.Counted, s.AtMost, s.Left = true, false, 0
 		before := s.unacked()
 		few := before <= fewLeft && *budget > countBytes/2
@@ -102,12 +103,9 @@ func (m *Member) Backlog() (wire.Backlog, error) {
 		AtMost: s.AtMost}, a.part.CheckLeads()
 }
 
-// gapsBelow returns the offset below which records may have been removed from the middle of the log.
-func gapsBelow(p *replica.Partition) uint64 {
-	if b := p.Raft.Log().Bounds(); b.Settled > b.Start {
-		return uint64(b.Settled)
-	}
-	return 0
+// wantsEachOffset reports whether a consumer with these filters gets a record for each offset at which one was stored.
+func wantsEachOffset(p *replica.Partition, filters []string) bool {
+	return env.CoversAll(p.Stream(), filters) && !streamnotes.Copied(p.Stream())
 }
 
 // countMatching returns how many records of the ranges match filters, but not except. If the budget is used up, or if it
@@ -118,8 +116,8 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 		return 0, false
 	}
 	c := scan.Scanner{Part: p, Filters: filters, Except: except, Budget: budget}
-	wantsAll := env.CoversAll(p.Stream(), filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
-	settled := gapsBelow(p)
+	wantsAll := wantsEachOffset(p, filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
+	settled := p.GapsBelow()
 	for _, r := range ranges {
 		if wantsAll && r.Start >= settled {
 			records += p.Span(r.Start, r.End)

@@ -33,7 +33,7 @@ func (g *group) recheckLocked(now time.Time) {
 		return
 	}
 	p := g.partition.part
-	which, present := consumers.Range{End: p.Start()}, recheck{g.rechecked.at, p.Erasures.Changes(), gapsBelow(p)}
+	which, present := consumers.Range{End: p.Start()}, recheck{g.rechecked.at, p.Erasures.Changes(), p.GapsBelow()}
 	if present != g.rechecked && now.Sub(present.at) >= recheckEvery {
 		which.End, g.rechecked = math.MaxUint64, present
 	}

@@ -88,6 +88,7 @@ func addReplicas(to *adminv1.StreamActivity, st *cluster.Stream, replicas map[ui
 		p := &st.Partitions[i]
 		furthest := furthestOf(replicas[p.Group])
 		to.Records += p.Span(furthest.Start, furthest.High)
+		to.RecordsAtMost = to.RecordsAtMost || furthest.High > furthest.Start && !furthest.Gapless
 		to.Bytes += furthest.Bytes
 		to.Nodes = append(to.Nodes, p.Nodes...)
 	}

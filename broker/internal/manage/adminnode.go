@@ -125,13 +125,30 @@ func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]api.Era
 	return a.manager.engine.Erasures(ctx, st)
 }
 
-func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
+func (a *adminNode) Partitions(st *cluster.Stream) (all []wire.PartitionInfo) {
+	for _, p := range a.PartitionsOf([]*cluster.Stream{st})[st.ID] {
+		all = append(all, p.PartitionInfo)
+	}
+	return all
+}
+
+// PartitionsOf implements admin.Node.
+func (a *adminNode) PartitionsOf(streams []*cluster.Stream) map[uint64][]api.Partition {
 	ctx, cancel := context.WithTimeout(a.manager.Ctx, peer.StatusTime)
 	defer cancel()
-	all := a.manager.replicas.Describe(st, a.manager.replicas.LookAt(ctx, []*cluster.Stream{st}, false)).Partitions
-	for i := range all {
-		if all[i].Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
-			all[i].Leader = 0
+	replicas := a.manager.replicas
+	looked, all := replicas.LookAt(ctx, streams, false), make(map[uint64][]api.Partition)
+	for _, st := range streams {
+		for i, info := range replicas.Describe(st, looked).Partitions {
+			if info.Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
+				info.Leader = 0
+			}
+			group := st.Partitions[i].Group
+			state, asked := looked[group]
+			if p := replicas.Partitions.Group(group); !asked && p != nil && info.Epoch != 0 {
+				state.Gapless = p.Gapless()
+			}
+			all[st.ID] = append(all[st.ID], api.Partition{PartitionInfo: info, Gapless: state.Gapless})
 		}
 	}
 	return all

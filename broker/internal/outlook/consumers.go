@@ -54,6 +54,7 @@ type Lag struct {
 type LagIn struct {
 	Stream string
 	Left   uint64        // records that match its filters
+	AtMost bool          // Left is an upper limit
 	Speed  float64       // records a second
 	Oldest time.Duration // the age of the oldest record that is left
 }
@@ -128,7 +129,7 @@ func (l *Lags) forecast(name string, in LagIn, by bases) consumer {
 		warns = in.Oldest >= warnsAfter && by.usual().outcome(in.Stream, expectedCourse).Loses != forecast.Never
 	}
 	early, late := sim.outcome(in.Stream, fastCourse).Loses, sim.outcome(in.Stream, slowCourse).Loses
-	return consumer{&adminv1.ConsumerForecast{Stream: in.Stream, Consumer: name, LeftRecords: in.Left, Speed: in.Speed,
+	return consumer{&adminv1.ConsumerForecast{Stream: in.Stream, Consumer: name, LeftRecords: in.Left, LeftAtMost: in.AtMost, Speed: in.Speed,
 		CaughtUpTime: after(l.Time, expected.CaughtUp), LosesTime: after(l.Time, expected.Loses),
 		EarlyTime: after(l.Time, min(early, expected.Loses)), LateTime: after(l.Time, max(late, expected.Loses)),
 		Basis: basis, Warns: warns}, sim}

@@ -243,7 +243,8 @@ func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
 		}
 		m.next.counters[k], members[done.member] = done, append(members[done.member], b)
 		latest[done.member], lateIn[p.Stream] = latest[done.member]+done.latest, lateIn[p.Stream] || b.late
-		in[p.Stream] = LagIn{Stream: p.Stream, Left: in[p.Stream].Left + p.Lag.GetRecords(), Oldest: max(in[p.Stream].Oldest, b.Oldest)}
+		in[p.Stream] = LagIn{Stream: p.Stream, Left: in[p.Stream].Left + p.Lag.GetRecords(), Oldest: max(in[p.Stream].Oldest, b.Oldest),
+			AtMost: in[p.Stream].AtMost || p.Lag.GetAtMost()}
 	}
 	speeds := make(map[string]float64) // by stream
 	for _, name := range slices.Sorted(maps.Keys(members)) {

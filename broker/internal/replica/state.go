@@ -36,6 +36,8 @@ type State struct {
 	Moved  uint64        `json:"moved,omitempty"` // size of the records in the object store
 	Time   uint64        `json:"time,omitempty"`  // of the last record, Unix ms; not from older versions
 
+	Gapless bool `json:"gapless,omitempty"` // see Partition.Gapless; not from older versions
+
 	Earlier *uint64 `json:"earlier,omitempty"` // Traffic.EarlierHigh; only in NodeStatus, and not from older versions
 	// Learners are the nodes that do not vote yet, as the leader knows them. Only in the NodeStatus of a leader, and not from older versions.
 	Learners []uint64 `json:"learners,omitempty"`
@@ -80,7 +82,8 @@ func (p *Partition) State() State {
 	b := p.Raft.Log().Bounds()
 	return State{Group: p.Group, Leader: leader, Term: uint64(term), Start: uint64(p.Raft.LogStart()),
 		High: uint64(p.Raft.HighWatermark()), End: uint64(b.End), Bytes: uint64(b.Bytes), Rate: p.arriving.Load(), Moved: uint64(p.Tier.State().Bytes()),
-		Time: uint64(max(p.Raft.LastTime(), 0))} // after High, so that it covers all records below that
+		Gapless: p.Gapless(),
+		Time:    uint64(max(p.Raft.LastTime(), 0))} // after High, so that it covers all records below that
 }
 
 // confirmParallel is how many partitions are confirmed at a time for one request.

@@ -38,3 +38,8 @@ func Import(from *adminv1.Stream, nats cluster.Notes) (cluster.Notes, error) {
 	maps.Copy(notes, nats)
 	return notes, err
 }
+
+// Copied reports whether a stream has got records from a backup or another stream, and so can have the gaps of its source.
+func Copied(st *cluster.Stream) bool {
+	return st.Restoring || Gaps.In(st.Notes) || Lineage.In(st.Notes) != ""
+}

@@ -212,6 +212,7 @@ func countErased(p *replica.Partition, ctx context.Context, r *api.Erase, most t
 	out.Complete = reader.Position() >= below
 	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // the offsets tell about how many there are
 		out.Records, out.Complete = p.Span(start, below), true
+		out.AtMost = !p.Gapless()
 		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(out.Records) / float64(max(p.Span(start, high), 1)))
 	}
 	return nil

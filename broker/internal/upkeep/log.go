@@ -143,6 +143,6 @@ func (l Log) Missed(start, end uint64) uint64 { return l.p.Missed(start, end) }
 
 func (l Log) HasGaps() bool {
 	st := l.p.Stream()
-	copied := st.Restoring || streamnotes.Gaps.In(st.Notes) || streamnotes.Lineage.In(st.Notes) != ""
+	copied := streamnotes.Copied(st)
 	return copied || l.p.Erasures.Removals() != 0 || l.p.Hides()
 }

@@ -1220,7 +1220,7 @@ type StreamActivity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Number of offsets between the start and the end of its partitions.
+	// Number of records, from the offsets at the start and the end of its partitions. See records_at_most.
 	Records uint64 `protobuf:"varint,2,opt,name=records,proto3" json:"records,omitempty"`
 	// Size on disk in bytes, of one replica of each partition.
 	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -1242,7 +1242,9 @@ type StreamActivity struct {
 	// Partitions that no node leads, although most of their replicas can store records.
 	Electing []uint32 `protobuf:"varint,11,rep,packed,name=electing,proto3" json:"electing,omitempty"`
 	// Partitions that take no publishes, because most of their replicas are down, full, hung, partitioned or lagging.
-	Stopped       []uint32 `protobuf:"varint,12,rep,packed,name=stopped,proto3" json:"stopped,omitempty"`
+	Stopped []uint32 `protobuf:"varint,12,rep,packed,name=stopped,proto3" json:"stopped,omitempty"`
+	// Whether records is an upper limit, because some may be compacted, erased, expired or lost.
+	RecordsAtMost bool `protobuf:"varint,13,opt,name=records_at_most,json=recordsAtMost,proto3" json:"records_at_most,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1359,6 +1361,13 @@ func (x *StreamActivity) GetStopped() []uint32 {
 		return x.Stopped
 	}
 	return nil
+}
+
+func (x *StreamActivity) GetRecordsAtMost() bool {
+	if x != nil {
+		return x.RecordsAtMost
+	}
+	return false
 }
 
 type TransferLeadershipRequest struct {
@@ -2387,7 +2396,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\tSizeLimit\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12/\n" +
-	"\x05lasts\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"\xc7\x03\n" +
+	"\x05lasts\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"\xef\x03\n" +
 	"\x0eStreamActivity\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x12\x14\n" +
@@ -2402,7 +2411,8 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\n" +
 	" \x03(\x04R\x05nodes\x12\x1a\n" +
 	"\belecting\x18\v \x03(\rR\belecting\x12\x18\n" +
-	"\astopped\x18\f \x03(\rR\astopped\"w\n" +
+	"\astopped\x18\f \x03(\rR\astopped\x12&\n" +
+	"\x0frecords_at_most\x18\r \x01(\bR\rrecordsAtMost\"w\n" +
 	"\x19TransferLeadershipRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1e\n" +
 	"\n" +

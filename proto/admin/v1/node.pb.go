@@ -908,7 +908,9 @@ type ConsumerForecast struct {
 	Basis ForecastBasis `protobuf:"varint,9,opt,name=basis,proto3,enum=tidewire.admin.v1.ForecastBasis" json:"basis,omitempty"`
 	// Whether warnings and metrics use this forecast. They do if the stream has a good learned forecast. For a loss, that has to expect one
 	// too, and the consumer has to lag by half an hour.
-	Warns         bool `protobuf:"varint,10,opt,name=warns,proto3" json:"warns,omitempty"`
+	Warns bool `protobuf:"varint,10,opt,name=warns,proto3" json:"warns,omitempty"`
+	// Whether left_records is an upper limit, as in Lag.at_most.
+	LeftAtMost    bool `protobuf:"varint,11,opt,name=left_at_most,json=leftAtMost,proto3" json:"left_at_most,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1013,6 +1015,13 @@ func (x *ConsumerForecast) GetWarns() bool {
 	return false
 }
 
+func (x *ConsumerForecast) GetLeftAtMost() bool {
+	if x != nil {
+		return x.LeftAtMost
+	}
+	return false
+}
+
 var File_admin_v1_node_proto protoreflect.FileDescriptor
 
 const file_admin_v1_node_proto_rawDesc = "" +
@@ -1090,7 +1099,7 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\x06stream\x18\x05 \x01(\tR\x06stream\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\x12\x14\n" +
-	"\x05warns\x18\a \x01(\bR\x05warns\"\xbe\x03\n" +
+	"\x05warns\x18\a \x01(\bR\x05warns\"\xe0\x03\n" +
 	"\x10ConsumerForecast\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12!\n" +
@@ -1104,7 +1113,9 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\tlate_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\blateTime\x126\n" +
 	"\x05basis\x18\t \x01(\x0e2 .tidewire.admin.v1.ForecastBasisR\x05basis\x12\x14\n" +
 	"\x05warns\x18\n" +
-	" \x01(\bR\x05warns*l\n" +
+	" \x01(\bR\x05warns\x12 \n" +
+	"\fleft_at_most\x18\v \x01(\bR\n" +
+	"leftAtMost*l\n" +
 	"\rForecastBasis\x12\x1e\n" +
 	"\x1aFORECAST_BASIS_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bFORECAST_BASIS_PRESENT_RATE\x10\x01\x12\x1a\n" +

@@ -740,7 +740,7 @@ type Partition struct {
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Offset of the first record that the partition still has.
 	StartOffset uint64 `protobuf:"varint,4,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
-	// The first offset that is not committed yet. The number of records is high_watermark - start_offset - skipped_offsets.
+	// The first offset that is not committed yet. The number of records is at most high_watermark - start_offset - skipped_offsets.
 	HighWatermark uint64 `protobuf:"varint,5,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
 	// Size on disk in bytes.
 	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -752,6 +752,9 @@ type Partition struct {
 	SkippedOffsets uint64 `protobuf:"varint,9,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
 	// Where recoveries have skipped offsets, in ascending order. Older nodes do not tell.
 	SkippedRanges []*OffsetRange `protobuf:"bytes,10,rep,name=skipped_ranges,json=skippedRanges,proto3" json:"skipped_ranges,omitempty"`
+	// Whether the partition has exactly high_watermark - start_offset - skipped_offsets records. Otherwise some in between may be compacted,
+	// erased, expired or lost. Older nodes never set it.
+	RecordsExact  bool `protobuf:"varint,11,opt,name=records_exact,json=recordsExact,proto3" json:"records_exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -854,6 +857,13 @@ func (x *Partition) GetSkippedRanges() []*OffsetRange {
 		return x.SkippedRanges
 	}
 	return nil
+}
+
+func (x *Partition) GetRecordsExact() bool {
+	if x != nil {
+		return x.RecordsExact
+	}
+	return false
 }
 
 // OffsetRange is consecutive offsets of a partition.
@@ -2124,7 +2134,9 @@ type Erasure struct {
 	// The replicas that may still have the records. Only ListErasures returns them.
 	Replicas []*ErasingReplica `protobuf:"bytes,7,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// When the erasure began. Only ListErasures returns it.
-	BeginTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=begin_time,json=beginTime,proto3" json:"begin_time,omitempty"`
+	BeginTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=begin_time,json=beginTime,proto3" json:"begin_time,omitempty"`
+	// Whether records is an upper limit, because the node has taken it from the offsets. Only with validate_only.
+	AtMost        bool `protobuf:"varint,9,opt,name=at_most,json=atMost,proto3" json:"at_most,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2213,6 +2225,13 @@ func (x *Erasure) GetBeginTime() *timestamppb.Timestamp {
 		return x.BeginTime
 	}
 	return nil
+}
+
+func (x *Erasure) GetAtMost() bool {
+	if x != nil {
+		return x.AtMost
+	}
+	return false
 }
 
 // ErasingReplica describes a replica that may still have records that are to be erased.
@@ -2717,7 +2736,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12\x1f\n" +
 	"\vmax_records\x18\x03 \x01(\x04R\n" +
-	"maxRecords\"\x80\x03\n" +
+	"maxRecords\"\xa5\x03\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x14\n" +
@@ -2729,7 +2748,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x0earchived_bytes\x18\b \x01(\x04R\rarchivedBytes\x12'\n" +
 	"\x0fskipped_offsets\x18\t \x01(\x04R\x0eskippedOffsets\x12E\n" +
 	"\x0eskipped_ranges\x18\n" +
-	" \x03(\v2\x1e.tidewire.admin.v1.OffsetRangeR\rskippedRanges\"O\n" +
+	" \x03(\v2\x1e.tidewire.admin.v1.OffsetRangeR\rskippedRanges\x12#\n" +
+	"\rrecords_exact\x18\v \x01(\bR\frecordsExact\"O\n" +
 	"\vOffsetRange\x12!\n" +
 	"\fstart_offset\x18\x01 \x01(\x04R\vstartOffset\x12\x1d\n" +
 	"\n" +
@@ -2827,7 +2847,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"_partition\"\x93\x01\n" +
 	"\x14EraseRecordsResponse\x126\n" +
 	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12C\n" +
-	"\telsewhere\x18\x02 \x01(\v2%.tidewire.admin.v1.ListCopiesResponseR\telsewhere\"\x93\x02\n" +
+	"\telsewhere\x18\x02 \x01(\v2%.tidewire.admin.v1.ListCopiesResponseR\telsewhere\"\xac\x02\n" +
 	"\aErasure\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
@@ -2837,7 +2857,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12=\n" +
 	"\breplicas\x18\a \x03(\v2!.tidewire.admin.v1.ErasingReplicaR\breplicas\x129\n" +
 	"\n" +
-	"begin_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tbeginTime\"y\n" +
+	"begin_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tbeginTime\x12\x17\n" +
+	"\aat_most\x18\t \x01(\bR\x06atMost\"y\n" +
 	"\x0eErasingReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1c\n" +
 	"\treachable\x18\x02 \x01(\bR\treachable\x12\x1d\n" +

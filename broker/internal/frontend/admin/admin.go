@@ -45,6 +45,8 @@ type Node interface {
 	StreamNode
 	// Sees returns a function that reports whether the client may know of a stream. Only one goroutine at a time may call it.
 	Sees(id *auth.Identity) func(*cluster.Stream) bool
+	// PartitionsOf returns the partitions of streams that are not deleted, by the id of the stream. It asks each other node once.
+	PartitionsOf(streams []*cluster.Stream) map[uint64][]api.Partition
 	// MayList and MayRead report whether a client may see a consumer of these filters, and the keys of its records. That
 	// it may not is no refusal.
 	MayList(id *auth.Identity, filters []string) bool

@@ -133,7 +133,7 @@ func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresReques
 }
 
 func erasureToProto(e *api.Erasure) *adminv1.Erasure {
-	out := &adminv1.Erasure{Id: e.ID, Partition: e.Partition, Below: e.Below, Records: e.Records, Bytes: e.Bytes, Complete: e.Complete}
+	out := &adminv1.Erasure{Id: e.ID, Partition: e.Partition, Below: e.Below, Records: e.Records, Bytes: e.Bytes, Complete: e.Complete, AtMost: e.AtMost}
 	if e.Began != 0 {
 		out.BeginTime = timestamppb.New(time.UnixMilli(e.Began))
 	}

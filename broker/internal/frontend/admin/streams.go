@@ -36,6 +36,19 @@ func nameOf(request any) string {
 
 // toProto is a stream as callers see it. With partitions it includes their state, or the size of a deleted stream.
 func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
+	return s.describeStream(st, partitions, s.partitionsOf([]*cluster.Stream{st}, partitions)[st.ID])
+}
+
+// partitionsOf returns the partitions of the streams that are not deleted, if they are wanted.
+func (s *Server) partitionsOf(streams []*cluster.Stream, wanted bool) map[uint64][]api.Partition {
+	if !wanted {
+		return nil
+	}
+	return s.node.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return st.Deleted != 0 }))
+}
+
+// describeStream is toProto for a caller that has the states of the partitions.
+func (s *Server) describeStream(st *cluster.Stream, partitions bool, states []api.Partition) *adminv1.Stream {
 	p := api.SettingsOf(st)
 	p.Id, p.Etag, p.CreateTime = st.ID, st.ETag(), timestamppb.New(time.UnixMilli(st.Created))
 	p.Restoring, p.FormerSubjects, p.AutopilotPublishRate = st.Restoring, st.Former, s.node.State().Throttle(st.ID).Rate
@@ -58,9 +71,9 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		}
 	}
 	if partitions && st.Deleted == 0 {
-		for i, info := range s.node.Partitions(st) {
+		for i, info := range states {
 			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{Number: uint32(i), Leader: info.Leader, Epoch: info.Epoch,
-				SkippedOffsets: info.Skipped, StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes})
+				SkippedOffsets: info.Skipped, StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes, RecordsExact: info.Gapless})
 		}
 		for i, state := range p.PartitionStates[:min(len(p.PartitionStates), len(st.Partitions))] {
 			for _, r := range st.Partitions[i].Skipped() {
@@ -530,12 +543,16 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 		}
 		if i == size || i > 0 && (partitions > maxPagePartitions || bytes > maxPageBytes) {
 			out.NextPageToken = token(r, found[i-1])
+			found = found[:i]
 			break
 		}
+	}
+	states := s.partitionsOf(found, r.ShowPartitions)
+	for _, st := range found {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		out.Streams = append(out.Streams, s.toProto(st, r.ShowPartitions))
+		out.Streams = append(out.Streams, s.describeStream(st, r.ShowPartitions, states[st.ID]))
 	}
 	return out, nil
 }

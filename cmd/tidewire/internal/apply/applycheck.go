@@ -176,7 +176,7 @@ func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyp
 	}
 	st := streamops.FromAdmin(now)
 	if s.Action == applyplan.Remove {
-		warning = streamops.RemovedRecords(&st, streamops.ArchivedText(now), false)
+		warning = streamops.RemovedRecords(&st, now, false)
 		if len(s.Consumers) > 0 {
 			warning = strings.TrimSpace(warning) + "\nThe committed offsets of these consumers are deleted with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
 		}

@@ -23,7 +23,7 @@ func NodeList(nodes []uint64) string {
 
 // ConsumerUse says what a consumer reads, how far it is behind, and how many programs use it. Several teams may have its name.
 func ConsumerUse(c *adminv1.Consumer) string {
-	lag := "a lag of " + prose.Plural(c.Lag.GetRecords(), "record")
+	lag := "a lag of " + prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))
 	if c.UnknownPartitions > 0 {
 		lag += fmt.Sprintf(" (%s not known)", prose.Plural(c.UnknownPartitions, "partition"))
 	}

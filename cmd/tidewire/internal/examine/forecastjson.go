@@ -50,6 +50,7 @@ type consumerFullJSON struct {
 	Stream   string     `json:"stream" doc:"name of the stream"`
 	Consumer string     `json:"consumer" doc:"name of the consumer"`
 	Left     uint64     `json:"left" doc:"lag in records"`
+	AtMost   bool       `json:"left_at_most,omitempty" doc:"left is an upper limit"`
 	Speed    float64    `json:"speed" doc:"records that it processes per second"`
 	CaughtUp *time.Time `json:"caught_up" doc:"when it has caught up; null: not within a week"`
 	Loses    *time.Time `json:"loses" doc:"when retention begins to delete records that it has not processed; null: not within a week"`
@@ -114,7 +115,7 @@ func toForecastJSON(r *adminv1.GetClusterForecastResponse) (all []forecastJSON) 
 			out.Majority = &majorityJSON{m.Stream, m.Partition, at(m.Time), at(m.EarlyTime), at(m.LateTime), m.Nodes, m.Others}
 		}
 		for _, c := range f.Consumers {
-			one := consumerFullJSON{c.Stream, c.Consumer, c.LeftRecords, c.Speed, at(c.CaughtUpTime), at(c.LosesTime), at(c.EarlyTime), at(c.LateTime), false, 0}
+			one := consumerFullJSON{c.Stream, c.Consumer, c.LeftRecords, c.LeftAtMost, c.Speed, at(c.CaughtUpTime), at(c.LosesTime), at(c.EarlyTime), at(c.LateTime), false, 0}
 			if one.First = proto.Equal(c, r.FirstLoss); one.First {
 				one.Needed = r.NeededSpeed
 			}

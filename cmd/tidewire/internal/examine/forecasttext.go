@@ -251,7 +251,7 @@ func (t *forecastText) consumers() [][]string {
 		if d := c.CaughtUpTime.AsTime().Sub(t.now); c.CaughtUpTime != nil && d >= time.Second && d < time.Hour {
 			caughtUp = "in " + prose.Roughly(d) // as why says it
 		}
-		rows = append(rows, []string{name, prose.SomeNames(in), prose.Count(c.LeftRecords), prose.Rate(c.Speed),
+		rows = append(rows, []string{name, prose.SomeNames(in), prose.AtMost(c.LeftAtMost, prose.Count(c.LeftRecords)), prose.Rate(c.Speed),
 			caughtUp, t.when(c.LosesTime, within), prose.OrDash(t.between(c.EarlyTime, c.LateTime))})
 	}
 	return rows

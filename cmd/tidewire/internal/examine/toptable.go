@@ -39,6 +39,7 @@ type topStreamJSON struct {
 	ByteRate      float64  `json:"bytes_per_s" doc:"bytes a second that clients publish"`
 	Ack           float64  `json:"ack_s" doc:"mean seconds from the arrival of a batch to its acknowledgement; 0 if nothing was published"`
 	Records       uint64   `json:"records" doc:"records that the stream has"`
+	AtMost        bool     `json:"records_at_most,omitempty" doc:"records is an upper limit: some may be compacted, erased, expired or lost"`
 	Bytes         uint64   `json:"bytes" doc:"size of one replica on disk"`
 	Subscriptions uint32   `json:"subscriptions" doc:"subscriptions that read the stream"`
 	Consumers     int      `json:"consumers" doc:"consumers that read the stream"`
@@ -54,6 +55,7 @@ type topConsumerJSON struct {
 	Paused  bool     `json:"paused,omitempty" doc:"it is paused, so its members get no records"`
 	Rate    float64  `json:"records_per_s" doc:"records per second that it commits, acks, dead-letters or drops, including those that its filters skip"`
 	Left    uint64   `json:"left" doc:"lag in records"`
+	AtMost  bool     `json:"left_at_most,omitempty" doc:"left is an upper limit"`
 	Silent  bool     `json:"unanswered,omitempty" doc:"none of its partitions answers, so its members, rate and lag are not known"`
 	Lag     float64  `json:"lag_s" doc:"seconds since the broker received the oldest of them; 0 if there is none"`
 	Trouble []string `json:"trouble" doc:"as for streams"`
@@ -96,12 +98,12 @@ func topOf(s *sighting, order string) *topJSON {
 			lag = max(lag, s.Lag(c))
 		}
 		top.Streams = append(top.Streams, topStreamJSON{Name: st.Name, Rate: a.PublishedRecords, ByteRate: a.PublishedBytes, Ack: a.Ack.AsDuration().Seconds(),
-			Records: a.Records, Bytes: a.Bytes, Subscriptions: a.Subscriptions, Consumers: len(st.Consumers), Lag: lag.Truncate(time.Millisecond).Seconds(), Trouble: trouble(st.About())})
+			Records: a.Records, AtMost: a.RecordsAtMost, Bytes: a.Bytes, Subscriptions: a.Subscriptions, Consumers: len(st.Consumers), Lag: lag.Truncate(time.Millisecond).Seconds(), Trouble: trouble(st.About())})
 	}
 	for _, c := range s.Consumers {
 		top.Consumers = append(top.Consumers, topConsumerJSON{Name: c.Name, Kind: c.Kind, Streams: append([]string{}, c.Streams...), Members: len(c.Members), Rate: c.Speed,
 			Paused: c.PausedUntil != nil, Silent: diagnose.AllSilent(c),
-			Left: c.Lag.GetRecords(), Lag: s.Lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(diagnose.AboutConsumer(c))})
+			Left: c.Lag.GetRecords(), AtMost: c.Lag.GetAtMost(), Lag: s.Lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(diagnose.AboutConsumer(c))})
 	}
 	for _, n := range s.Nodes {
 		a := n.Activity
@@ -152,7 +154,7 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	case topConsumers:
 		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LAG", "OLDEST", "TROUBLE"}
 		for _, r := range t.Consumers {
-			members, left := prose.Count(r.Members), prose.Count(r.Left)
+			members, left := prose.Count(r.Members), prose.AtMost(r.AtMost, prose.Count(r.Left))
 			if r.Silent {
 				members, left = "?", "?"
 			}

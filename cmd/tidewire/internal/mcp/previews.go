@@ -268,7 +268,7 @@ func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*previ
 	}
 	p.About, p.Changes = fmt.Sprintf("consumer %s (id %d)", name, c.Id), []change{{"paused", before, after}}
 	p.Consequences = append(p.Consequences, fmt.Sprintf("It has %s, and a lag of %s.",
-		prose.Plural(len(c.Members), "member"), prose.Plural(c.Lag.GetRecords(), "record")))
+		prose.Plural(len(c.Members), "member"), prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))))
 	return p, nil
 }
 

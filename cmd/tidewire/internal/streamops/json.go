@@ -52,6 +52,7 @@ type StreamJSON struct {
 	DeletedAt  *time.Time      `json:"deleted_at,omitempty" doc:"when the stream was deleted"`
 	PurgeAt    *time.Time      `json:"purge_at,omitempty" doc:"when the node will remove the stream's data"`
 	Records    uint64          `json:"records" doc:"records in all partitions; 0 for a deleted stream"`
+	AtMost     bool            `json:"records_at_most,omitempty" doc:"records is an upper limit: some may be compacted, erased, expired or lost; missing: it is exact"`
 	Bytes      uint64          `json:"bytes" doc:"bytes on disk in all partitions; for a deleted stream, the bytes that its purge will free"`
 	Unknown    int             `json:"unknown_partitions,omitempty" doc:"partitions without a leader that answers; records and bytes may lack theirs"`
 	Partitions []PartitionJSON `json:"partitions" doc:"partitions of the stream; empty for a deleted stream"`
@@ -73,6 +74,7 @@ type PartitionJSON struct {
 	LeaderAddress string `json:"leader_address,omitempty" doc:"address of the leader"`
 	Epoch         uint64 `json:"epoch" doc:"epoch of the leader"`
 	Skipped       uint64 `json:"skipped_offsets,omitempty" doc:"offsets from first_offset on that recoveries have skipped"`
+	AtMost        bool   `json:"records_at_most,omitempty" doc:"the partition may have fewer records than its offsets say"`
 
 	Replicas []ReplicaJSON `json:"replicas,omitempty" doc:"replicas of the partition; only in stream show, and only if the stream has several replicas"`
 }
@@ -90,8 +92,9 @@ func ToJSON(st *client.Stream) StreamJSON {
 		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted, RecordSize: uint32(st.MaxRecordBytes),
 		Records: st.Records(), Bytes: st.Bytes(), Unknown: UnknownPartitions(st), Partitions: []PartitionJSON{}}
 	for _, p := range st.Partitions {
-		out.Partitions = append(out.Partitions, PartitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, p.Skipped, nil})
+		out.Partitions = append(out.Partitions, PartitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, p.Skipped, false, nil})
 	}
+	out.SetExact(nil)
 	return out
 }
 
@@ -114,6 +117,7 @@ func AdminJSON(s *adminv1.Stream) StreamJSON {
 	out.Sealed, out.Former = s.Sealed, s.FormerSubjects
 	out.SetTiering(s)
 	out.SetSettings(s)
+	out.SetExact(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
 		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())
@@ -131,6 +135,21 @@ func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	}
 	j.PerSubject = PerSubject(s)
 }
+
+// SetExact fills in which numbers of records are upper limits. Only the admin API tells that one is exact. s may be nil.
+func (j *StreamJSON) SetExact(s *adminv1.Stream) {
+	states := s.GetPartitionStates()
+	j.AtMost = false
+	for i := range j.Partitions {
+		p := &j.Partitions[i]
+		exact := i < len(states) && states[i].RecordsExact
+		p.AtMost = !exact && p.Records() > 0
+		j.AtMost = j.AtMost || p.AtMost
+	}
+}
+
+// Records returns the number of records that the offsets of the partition give.
+func (p *PartitionJSON) Records() uint64 { return p.Next - p.First - p.Skipped }
 
 // SetRole fills in whether the stream is a mirror, or moves to another cluster. s may be nil.
 func (j *StreamJSON) SetRole(s *adminv1.Stream) {
@@ -154,10 +173,10 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 		facts = append(facts, []string{"ids", "it remembers ids for " + prose.Duration(window)})
 	}
 	if j.RecordSize > 0 {
-		facts = append(facts, []string{"record size", "it takes records of up to " + prose.Size(uint64(j.RecordSize))})
+		facts = append(facts, []string{"record size", "it takes records of up to " + prose.ExactSize(uint64(j.RecordSize))})
 	}
 	if j.Rate > 0 {
-		facts = append(facts, []string{"rate limit", "it takes " + prose.Size(j.Rate) + " a second"})
+		facts = append(facts, []string{"rate limit", "it takes " + prose.ExactSize(j.Rate) + " a second"})
 	}
 	if j.AutoRate > 0 {
 		facts = append(facts, []string{"throttle", "the autopilot limits it to " + prose.Size(j.AutoRate) + " a second, so that no disk fills"})
@@ -189,6 +208,7 @@ func setDetails(st *StreamJSON, got *adminv1.Stream) {
 	st.SetRole(got)
 	st.SetTiering(got)
 	st.SetSettings(got)
+	st.SetExact(got)
 	for i, p := range got.GetPartitionStates() {
 		if i >= len(st.Partitions) || st.Replicas < 2 {
 			break

@@ -42,8 +42,8 @@ func ArchivedText(st *adminv1.Stream) string {
 	return " on disk and " + prose.Size(bytes) + " in object storage"
 }
 
-// RemovedRecords says what happens to the records of a stream that is deleted.
-func RemovedRecords(st *client.Stream, archived string, purge bool) string {
+// RemovedRecords says what happens to the records of a stream that is deleted. described is st in the admin API, or nil.
+func RemovedRecords(st *client.Stream, described *adminv1.Stream, purge bool) string {
 	how := "kept on disk for streams.delete-grace, 24 hours by default"
 	if purge {
 		how = "permanently removed now"
@@ -51,5 +51,10 @@ func RemovedRecords(st *client.Stream, archived string, purge bool) string {
 	if UnknownPartitions(st) > 0 {
 		return fmt.Sprintf("Its records, whose number is currently unknown, will be %s.", how)
 	}
-	return fmt.Sprintf("Its %s (%s) will be %s.", prose.Plural(st.Records(), "record"), prose.Size(st.Bytes())+archived, how)
+	j, size := ToJSON(st), prose.Size(st.Bytes())+ArchivedText(described)
+	j.SetExact(described)
+	if j.AtMost {
+		return fmt.Sprintf("Its records (at most %s; %s) will be %s.", prose.Count(j.Records), size, how)
+	}
+	return fmt.Sprintf("Its %s (%s) will be %s.", prose.Plural(j.Records, "record"), size, how)
 }

@@ -27,7 +27,7 @@ func KeepsOf(st *client.Stream, latest uint32, keepsWhenFull bool) string {
 	}
 	var limits []string
 	if st.MaxBytes > 0 {
-		limits = append(limits, prose.Size(st.MaxBytes))
+		limits = append(limits, prose.ExactSize(st.MaxBytes))
 	}
 	if st.MaxRecords > 0 {
 		limits = append(limits, prose.Plural(st.MaxRecords, "record"))
@@ -69,7 +69,7 @@ func keeps(st *client.Stream) string {
 		s = append(s, "the last "+prose.Duration(st.MaxAge))
 	}
 	if st.MaxBytes > 0 {
-		s = append(s, "the newest "+prose.Size(st.MaxBytes)+" a partition")
+		s = append(s, "the newest "+prose.ExactSize(st.MaxBytes)+" a partition")
 	}
 	if st.MaxRecords > 0 {
 		s = append(s, "the newest "+prose.Plural(st.MaxRecords, "record")+" a partition")

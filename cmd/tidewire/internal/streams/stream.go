@@ -77,7 +77,7 @@ func streamLsCommand(a *cli.App) *cobra.Command {
 func described(ctx context.Context, cn *cli.Connection) map[uint64]*adminv1.Stream {
 	out := make(map[uint64]*adminv1.Stream)
 	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		all, _, err := cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{})
+		all, _, err := cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{ShowPartitions: true})
 		for _, st := range all {
 			out[st.Id] = st
 		}
@@ -94,6 +94,7 @@ func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.Vi
 		st.Finished = described[st.ID].GetRemovesFinished()
 		st.SetSettings(described[st.ID])
 		st.SetRole(described[st.ID])
+		st.SetExact(described[st.ID])
 		out = append(out, st)
 	}
 	return v.Print(out, func() {
@@ -112,12 +113,12 @@ func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.Vi
 				fmt.Fprintf(a.Err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", prose.Numbered(n, "stream is", "streams are"))
 			}
 		default:
-			a.Headed(streamRows(streams, described, v.Wide()))
+			a.Headed(streamRows(streams, out, described, v.Wide()))
 		}
 	})
 }
 
-func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, wide bool) [][]string {
+func streamRows(streams []client.Stream, shown []streamops.StreamJSON, described map[uint64]*adminv1.Stream, wide bool) [][]string {
 	rows := [][]string{{"NAME", "SUBJECTS", "PARTITIONS", "RECORDS", "ON DISK", "KEEPS"}}
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
@@ -128,7 +129,7 @@ func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, w
 	}
 	for i := range streams {
 		st, more := &streams[i], described[streams[i].ID]
-		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st),
+		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st, &shown[i]), bytesOf(st),
 			streamops.KeepsOf(st, more.GetKeepLatest(), more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished()) +
 				streamops.OfEachSubject(streamops.PerSubject(more))}
 		if wide {
@@ -173,8 +174,11 @@ func listDeleted(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, 
 	})
 }
 
-func recordsOf(st *client.Stream) string { return asKnown(st, prose.Count(st.Records())) }
-func bytesOf(st *client.Stream) string   { return asKnown(st, prose.Size(st.Bytes())) }
+func recordsOf(st *client.Stream, j *streamops.StreamJSON) string {
+	return asKnown(st, prose.AtMost(j.AtMost, prose.Count(j.Records)))
+}
+
+func bytesOf(st *client.Stream) string { return asKnown(st, prose.Size(st.Bytes())) }
 
 // asKnown is the sum of something over all partitions, as far as it is known.
 func asKnown(st *client.Stream, sum string) string {

@@ -144,6 +144,7 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 		out.Records += p.Records
 		out.Bytes += p.Bytes
 		out.AtLeast = out.AtLeast || !p.Complete
+		out.AtMost = out.AtMost || p.AtMost
 	}
 	if e.dryRun {
 		return v.Print(out, func() {

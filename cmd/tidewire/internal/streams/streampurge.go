@@ -22,6 +22,7 @@ type purged struct {
 	Records uint64 `json:"records,omitempty" doc:"records that were erased; with --dry-run, that would be erased"`
 	Bytes   uint64 `json:"bytes,omitempty" doc:"size of these records"`
 	AtLeast bool   `json:"at_least,omitempty" doc:"there are more such records than the command has counted"`
+	AtMost  bool   `json:"at_most,omitempty" doc:"records is an upper limit: there were too many to count them one by one"`
 	copiesJSON
 }
 
@@ -30,7 +31,7 @@ func (p *purged) text() string {
 	if p.AtLeast {
 		text = "at least " + text
 	}
-	return text
+	return prose.AtMost(p.AtMost && !p.AtLeast, text)
 }
 
 func streamPurgeCommand(a *cli.App) *cobra.Command {

@@ -42,8 +42,8 @@ undelete brings the stream back. --purge removes the records now, which frees th
 				if err != nil {
 					return streamops.NoStream(c.Context(), cn, "stream "+args[0]+" was not deleted", args[0], err)
 				}
-				archived := streamops.ArchivedText(cn.Stream(c.Context(), &adminv1.GetStreamRequest{Id: st.ID}))
-				question := fmt.Sprintf("Delete stream %s? %s", st.Name, streamops.RemovedRecords(&st, archived, purge))
+				described := cn.Stream(c.Context(), &adminv1.GetStreamRequest{Id: st.ID})
+				question := fmt.Sprintf("Delete stream %s? %s", st.Name, streamops.RemovedRecords(&st, described, purge))
 				if err := cn.Confirm(c, st.Name, question, yes); err != nil {
 					return err
 				}

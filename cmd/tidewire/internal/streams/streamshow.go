@@ -26,7 +26,10 @@ func streamShowCommand(a *cli.App) *cobra.Command {
 		Aliases: []string{"info"},
 		Short:   "Show a stream and its partitions",
 		Long: `Show a stream and its partitions: the offsets, the leader and the replicas of each. A
-replica "lacks" the records that the leader has and the replica has not stored yet.`,
+replica "lacks" the records that the leader has and the replica has not stored yet.
+
+The number of records comes from the offsets. It says "at most" if records in between may be
+compacted, erased, expired or lost.`,
 		Example: "  tidewire stream show orders\n  tidewire stream show orders --json | jq .records",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -83,16 +86,12 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 	if st.Deleted {
 		name += " (deleted; the node keeps its data for a grace time)"
 	}
-	records := recordsOf(st)
-	if j.KeepLatest > 0 && st.Records() > 0 {
-		records += ", including those that compaction has removed"
-	}
 	facts := [][]string{
 		{"name", name},
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
 		{"keeps", streamops.KeepsOf(st, j.KeepLatest, j.KeepsWhenFull) + streamops.UntilFinished(j.Finished) + streamops.OfEachSubject(j.PerSubject)},
-		{"records", records},
+		{"records", recordsOf(st, j)},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
 	}
@@ -126,7 +125,8 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 		if p.Leader != 0 {
 			leader = fmt.Sprintf("node %d %s", p.Leader, p.LeaderAddress)
 		}
-		row := []string{strconv.Itoa(int(p.Number)), prose.Count(p.LogStart), prose.Count(p.HighWatermark), prose.Count(p.HighWatermark - p.LogStart - p.Skipped),
+		records := prose.AtMost(j.Partitions[i].AtMost, prose.Count(j.Partitions[i].Records()))
+		row := []string{strconv.Itoa(int(p.Number)), prose.Count(p.LogStart), prose.Count(p.HighWatermark), records,
 			prose.Size(p.Bytes), strings.TrimSpace(leader)}
 		if p.Leader == 0 {
 			row = []string{row[0], "?", "?", "?", "?", leader}
@@ -179,7 +179,7 @@ func tierText(t *adminv1.Tiering, separator string) string {
 		when = append(when, "after "+prose.Duration(after))
 	}
 	if t.GetLocalBytes() > 0 {
-		when = append(when, "if a partition has more than "+prose.Size(t.LocalBytes)+" on disk")
+		when = append(when, "if a partition has more than "+prose.ExactSize(t.LocalBytes)+" on disk")
 	}
 	switch {
 	case t == nil:

@@ -1,0 +1,33 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// GapsBelow returns the offset below which records may have been removed from the middle of the local log.
+func (p *Partition) GapsBelow() uint64 {
+	if b := p.Raft.Log().Bounds(); b.Settled > b.Start {
+		return uint64(b.Settled)
+	}
+	return 0
+}
+
+// Gapless reports whether readers surely get a record for each offset that Span counts from Start to High. Otherwise
+// a count from offsets is an upper limit. It does not read the disk.
+func (p *Partition) Gapless() bool {
+	st, start := p.Stream(), p.Start()
+	if start >= p.High() {
+		return true
+	}
+	corrupt := func(l cluster.Loss) bool { return !l.Skipped() && l.End > start }
+	switch {
+	case st.KeepLatest > 0, streamnotes.Copied(st), p.Hides(), p.GapsBelow() > start:
+		return false
+	case p.Tiered() && p.Erasures.Removals() != 0: // the gaps may have moved to the object store
+		return false
+	}
+	return !slices.ContainsFunc(p.placed().Losses, corrupt)
+}
