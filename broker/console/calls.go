@@ -50,7 +50,7 @@ func (c *Console) allCalls() map[string]call {
 		"ListClients":        callOf(adminv1.ClientService_ListClients_FullMethodName, c.admin.ListClients),
 		"GetClient":          callOf(adminv1.ClientService_GetClient_FullMethodName, c.admin.GetClient),
 		"Disconnect":         callOf(adminv1.ClientService_DisconnectClients_FullMethodName, c.disconnect),
-		"Search":             callOf(logv1.LogService_Consume_FullMethodName, c.search),
+		"Search":             callOf(logv1.LogService_Consume_FullMethodName, c.browse),
 		"ListDeadLetters":    callOf(logv1.LogService_Consume_FullMethodName, c.listDeadLetters),
 		"ListKeys":           callOf(logv1.LogService_Consume_FullMethodName, c.listKeys),
 		"GetValue":           callOf(logv1.LogService_GetValue_FullMethodName, c.keyValue),
@@ -71,9 +71,17 @@ type session struct {
 
 	Groups []string `json:"groups"` // that an issuer gives the user
 
+	Others []otherNode `json:"others"` // for when this node stops answering
+
 	Cluster       string            `json:"cluster"`
 	Mirrors       *diagnose.Mirrors `json:"mirrors"`       // nil: no stream is a mirror or read-only
 	MirrorTrouble string            `json:"mirrorTrouble"` // the kind of the most serious finding about them
+}
+
+// otherNode is another node that serves the console.
+type otherNode struct {
+	Node    uint64 `json:"node"`
+	Address string `json:"address"`
 }
 
 func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*session, error) {
@@ -82,8 +90,12 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 		return nil, err
 	}
 	id, settings, mirrors := calls.Caller(ctx), c.node.Settings(), admin.Mirrors(ctx, c.admin)
+	others := []otherNode{}
+	for _, n := range c.node.Others(ctx) {
+		others = append(others, otherNode{n.ID, n.Address})
+	}
 	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version,
-		Groups: id.Groups(), Cluster: settings.Cluster, Mirrors: mirrors, MirrorTrouble: mirrors.Trouble(time.Now())}, nil
+		Others: others, Groups: id.Groups(), Cluster: settings.Cluster, Mirrors: mirrors, MirrorTrouble: mirrors.Trouble(time.Now())}, nil
 }
 
 // mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing, so it is allowed.

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -18,6 +19,8 @@ const (
 	searchPatience = time.Second
 	lettersInPage  = 50
 	keysInPage     = 100
+	// mostPermitted is how many filters a search reads for a user. Each one takes a fetch in each step.
+	mostPermitted = 32
 	// historyBytes is how much of each value the history of a key has.
 	historyBytes = 256
 )
@@ -27,6 +30,8 @@ type found struct {
 	Hits   []hit             `json:"hits"`
 	Next   map[uint32]uint64 `json:"next"`
 	Losses []logapi.Loss     `json:"losses,omitempty"`
+	// Permitted has the filters that were searched, if the user may read only a part of what the search names.
+	Permitted []string `json:"permitted,omitempty"`
 }
 
 // GetRecords lets calls.Call.Sends treat the hits like the records of any other answer.
@@ -45,6 +50,13 @@ type hit struct {
 	KeyBytes   int     `json:"keyBytes"`
 }
 
+// browse searches the records that the user may read.
+func (c *Console) browse(ctx context.Context, q *logapi.Search) (*found, error) {
+	permitted := c.node.Readable(calls.Caller(ctx), q.Stream, q.Filter)
+	q.Parts = permitted[:min(len(permitted), mostPermitted)]
+	return c.search(ctx, q)
+}
+
 func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
 	q.Patience = searchPatience
 	q.PastLosses = !q.Whole && !q.Newest // after a loss, an older value could pass for the newest of its key
@@ -52,7 +64,7 @@ func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) 
 	if err != nil {
 		return nil, err
 	}
-	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses}
+	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses, Permitted: q.Parts}
 	for i, h := range got.Hits {
 		out.Hits[i] = hit{message{h.Record}, h.ValueBytes, h.ValueStart, h.KeyBytes}
 	}

@@ -25,6 +25,9 @@ type form struct {
 	Name     string            `json:"name"`
 	Etag     string            `json:"etag"`     // of the stream that the user changes; empty for a new one
 	Settings map[string]string `json:"settings"` // by the names in formFields. An empty limit is no limit
+
+	Bucket   bool     `json:"bucket"`   // the stream is to be a KV bucket, so it must capture its name
+	Captured []string `json:"captured"` // the subjects that the stream has
 }
 
 // formField is one setting in a form. Its functions need a stream with a Retention.
@@ -100,14 +103,28 @@ func parseSubjects(st *adminv1.Stream, text string) error {
 	if len(st.Subjects) == 0 {
 		return errors.New("name at least one subject")
 	}
-	if strings.Contains(text, ", ") {
-		return errors.New("a comma would be a part of the subject: put only blanks between the subjects")
-	}
 	err := creds.NoTokenInStream("", st.Subjects)
 	for i := 0; i < len(st.Subjects) && err == nil; i++ {
 		err = wire.ValidFilter(st.Subjects[i])
 	}
 	return err
+}
+
+// checkSubjects refuses valid subjects that the user cannot have meant. None mean the default of a new stream.
+func (f *form) checkSubjects(subjects []string) error {
+	for _, s := range subjects {
+		if strings.Contains(s, ",") && !slices.Contains(f.Captured, s) {
+			return errors.New("a comma would be a part of the subject: put only blanks between the subjects")
+		}
+	}
+	if f.Bucket && len(subjects) > 0 && !capturesName(f.Name, subjects) {
+		return fmt.Errorf("a KV bucket stores its keys under the subject of its name: add %s", f.Name)
+	}
+	return nil
+}
+
+func capturesName(name string, subjects []string) bool {
+	return slices.ContainsFunc(subjects, func(filter string) bool { return wire.ValidFilter(filter) == nil && wire.Match(filter, name) })
 }
 
 func parseAge(st *adminv1.Stream, text string) error {
@@ -130,7 +147,8 @@ func (c *Console) streamForm(ctx context.Context, r *adminv1.GetStreamRequest) (
 	if err != nil {
 		return nil, err
 	}
-	out := &form{Name: got.Stream.Name, Etag: got.Stream.Etag, Settings: make(map[string]string)}
+	out := &form{Name: got.Stream.Name, Etag: got.Stream.Etag, Settings: make(map[string]string), Captured: got.Stream.Subjects}
+	out.Bucket = got.Stream.KeepLatest > 0 && capturesName(out.Name, out.Captured)
 	for name, field := range formFields {
 		out.Settings[name] = field.text(got.Stream)
 	}
@@ -158,6 +176,9 @@ func parseStream(_ context.Context, f *form) (*parsed, error) {
 			wrong[name] = err.Error()
 		}
 		mask.Paths = append(mask.Paths, field.path)
+	}
+	if err := f.checkSubjects(st.Subjects); err != nil && wrong["name"] == "" {
+		wrong["subjects"] = err.Error()
 	}
 	switch {
 	case len(wrong) > 0:

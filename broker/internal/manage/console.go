@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/auth"
@@ -20,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -44,6 +46,36 @@ func (c consoleNode) Settings() console.Settings {
 	return console.Settings{Off: cfg.ConsoleMode == env.ConsoleOff, Writable: cfg.ConsoleMode == env.ConsoleWrite, TLS: c.manager.Certs != nil,
 		Hosts: c.manager.Hosts(), Server: c.manager.Address, Cluster: cmp.Or(cfg.ClusterName, c.manager.Identity.ClusterHex[:8]),
 		TokenEndpoints: endpoints}
+}
+
+func (c consoleNode) Readable(id *auth.Identity, stream, filter string) []string {
+	st := c.manager.Catalog.State().Stream(stream)
+	switch {
+	case st == nil:
+		return nil
+	case filter == "":
+		return c.manager.guard.Readable(id, st.AllSubjects())
+	case wire.ValidFilter(filter) != nil:
+		return nil
+	}
+	return slices.DeleteFunc(c.manager.guard.Readable(id, []string{filter}), func(part string) bool { return !env.Overlaps(st, part) })
+}
+
+// Others assumes that all nodes have the same port in admin.listen, because the catalog has only their client addresses.
+func (c consoleNode) Others(ctx context.Context) []wire.NodeInfo {
+	mg, side := c.manager, env.Inside
+	if p, ok := grpcpeer.FromContext(ctx); ok {
+		side = mg.SideOf(p.LocalAddr)
+	}
+	others := mg.Nodes(side, mg.Catalog.State())[1:] // the first is this node
+	slices.SortFunc(others, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
+	if _, port, err := net.SplitHostPort(mg.Config().AdminAddress); err == nil {
+		for i := range others {
+			host, _, _ := net.SplitHostPort(others[i].Address)
+			others[i].Address = net.JoinHostPort(host, port)
+		}
+	}
+	return others
 }
 
 // Memory implements memory.Node.

@@ -10,8 +10,17 @@ export class CallError extends Error {
   }
 }
 
+/** @returns {CallError} the error for a node that does not answer */
+export const noAnswer = () => new CallError(0, { message: 'the node does not answer' })
+
+// callMs ends a call to a node that hangs. A node that works answers within half of it (callTimeout in answer.go).
+const callMs = 30_000
+
 // call makes one call. If the node does not know who the user is, the window also gets the event "unknown-user".
-export const call = (name, request = {}, signal) => post(name, { 'Content-Type': 'application/json' }, JSON.stringify(request), signal)
+export function call(name, request = {}, signal) {
+  const ends = AbortSignal.any([AbortSignal.timeout(callMs), signal].filter(Boolean))
+  return post(name, { 'Content-Type': 'application/json' }, JSON.stringify(request), ends)
+}
 
 // checkedBytes is the size of a value above which the page asks before it uploads. The node skips a smaller body that it refuses, and
 // keeps the connection.
@@ -36,7 +45,7 @@ async function post(name, headers, sent, signal) {
     response = await fetch(`/console/api/${name}`, { method: 'POST', headers, body: sent, signal })
     text = await response.text()
   } catch {
-    throw new CallError(0, { message: 'the node does not answer' })
+    throw noAnswer()
   }
   const body = response.headers.get('Content-Type') === 'application/json' ? JSON.parse(text) : { message: text.trim() }
   if (response.ok) return body

@@ -1,6 +1,7 @@
 // The frame around all pages: who the user is, the navigation, and the data that several pages show.
 import { useEffect, useState } from 'preact/hooks'
 import { call } from './api.js'
+import { useSession } from './contact.js'
 import { hasToken, setToken, whyUnknown } from './credentials.js'
 import { remember } from './history.js'
 import { Client, Clients } from './pages/clients.jsx'
@@ -20,7 +21,8 @@ import { Groups, signedInAs } from './parts/identity.jsx'
 import { Keys } from './parts/keys.jsx'
 import { Role } from './parts/mirrors.jsx'
 import { Failure, Page } from './parts/page.jsx'
-import { Paused, usePoll } from './poll.js'
+import { SilentNode } from './parts/silent.jsx'
+import { Paused, Silence, usePoll } from './poll.js'
 import { printable } from './printable.js'
 import { href, useRoute } from './route.js'
 import { Session } from './session.js'
@@ -47,7 +49,7 @@ export function App() {
   const [paused, setPaused] = useState(false)
   const [theme, setTheme] = useTheme()
   const route = useRoute()
-  const session = usePoll((signal) => call('Session', {}, signal), attempt, refusal ? 0 : 5000)
+  const session = useSession(attempt, !refusal)
   useEffect(() => {
     const unknown = (event) => {
       const error = whyUnknown(event.detail)
@@ -87,15 +89,21 @@ export function App() {
           </select>
           {user && (user.method === 'token' || hasToken()) && <button onClick={() => become('')}>Sign out</button>}
         </div>
+        {user && session.silence && <SilentNode {...user} />}
         {user && <Role {...user} />}
       </header>
-      <main>
+      <main class={session.silence && 'stale'}>
         {refusal && <SignIn error={refusal.error} onToken={become} />}
         {!refusal && !user && <Page title="Connecting"><Failure error={session.error} /></Page>}
-        {user && <Paused.Provider value={paused}><Live route={route} View={shown?.View ?? Missing} /></Paused.Provider>}
+        {user && (
+          <Silence.Provider value={session.silence}>
+            <Paused.Provider value={paused}><Live route={route} View={shown?.View ?? Missing} /></Paused.Provider>
+          </Silence.Provider>
+        )}
       </main>
       <footer>
         {user && <span>Node {user.node} · version {user.version} · {signedInAs(user)}</span>}
+        {user && <span>Times are in {Intl.DateTimeFormat().resolvedOptions().timeZone}</span>}
         {user && <Groups {...user} />}
         {user && <Keys sections={sections} />}
         <a href="/console/licences.txt">Licences</a>

@@ -20,7 +20,43 @@ export function size(bytes) {
 
 export const sizeRate = (bytes) => `${size(bytes)}/s`
 
-// span writes a number of seconds with one unit.
+const exactSizes = [['PiB', 2 ** 50], ['TiB', 2 ** 40], ['TB', 1e12], ['GiB', 2 ** 30], ['GB', 1e9], ['MiB', 2 ** 20], ['MB', 1e6], ['KiB', 1024], ['kB', 1000], ['B', 1]]
+const exactSpans = [['days', 86400e3], ['h', 3600e3], ['min', 60e3], ['s', 1000], ['ms', 1]]
+
+/**
+ * inLargestUnit writes an amount in the first unit that divides it.
+ * @param {bigint} amount
+ * @param {[string, number][]} units the last one is 1
+ * @returns {string}
+ */
+function inLargestUnit(amount, units) {
+  const [name, factor] = units.find(([, f]) => amount >= f && amount % BigInt(f) === 0n) ?? units.at(-1)
+  return `${count(amount / BigInt(factor))} ${name}`
+}
+
+/**
+ * exactSize writes a limit or another setting, which is never rounded.
+ * @param {string | number} bytes
+ * @returns {string}
+ */
+export const exactSize = (bytes) => inLargestUnit(BigInt(bytes), exactSizes)
+
+/**
+ * exactSpan is exactSize for a duration of the API. Settings have whole milliseconds.
+ * @param {string} duration such as "1.5s"
+ * @returns {string}
+ */
+export const exactSpan = (duration) => inLargestUnit(BigInt(Math.round(1000 * parseFloat(duration))), exactSpans).replace(/^1 days$/, '1 day')
+
+/**
+ * atMost marks a figure that is an upper limit.
+ * @param {boolean | undefined} upperLimit
+ * @param {string} figure
+ * @returns {string}
+ */
+export const atMost = (upperLimit, figure) => (upperLimit ? `at most ${figure}` : figure)
+
+// span writes a measured number of seconds, rounded to one unit.
 export function span(seconds) {
   if (seconds < 1) return `${three(Math.max(seconds, 0) * 1000)} ms`
   if (seconds < 10) return `${Number(seconds.toFixed(1))} s`
@@ -45,6 +81,24 @@ export function clock(time) {
   const at = new Date(time)
   return new Date(at - at.getTimezoneOffset() * 60_000).toISOString().replace('T', ' ').replace('Z', '')
 }
+
+const offsets = new Intl.DateTimeFormat('en-US', { timeZoneName: 'shortOffset' })
+
+/**
+ * zone names the user's time zone at a time, such as UTC+1.
+ * @param {string | number} time
+ * @returns {string}
+ */
+export const zone = (time) => offsets.formatToParts(new Date(time)).find((part) => part.type === 'timeZoneName').value.replace('GMT', 'UTC').replace(/\+0$/, '')
+
+/**
+ * moment writes a time with its zone.
+ * @param {string | number} time
+ * @param {number} [from] where in the result of clock it begins; 11 leaves out the date
+ * @param {number} [to] where it ends: 16 after the minutes, 19 after the seconds, 23 after the milliseconds
+ * @returns {string}
+ */
+export const moment = (time, from = 0, to = 19) => `${clock(time).slice(from, to)} ${zone(time)}`
 
 // sentence makes a sentence of a message of the node. A name such as corp:ann at its start keeps its case.
 export const sentence = (text) => (/^[\w-]+:\S/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1)) + (/[.?]$/.test(text) ? '' : '.')

@@ -49,12 +49,23 @@ export function lacking(samples, nodes) {
   return samples.length > 2 ? first.filter(({ time }) => !(time <= samples[2].time)) : [] // nodes that start together differ a little
 }
 
+/**
+ * recordsOf returns the number of records that the offsets of a partition give, and whether it may have fewer.
+ * @param {{highWatermark: string, startOffset: string, skippedOffsets: string, recordsExact?: boolean}} p
+ * @returns {{records: number, recordsAtMost: boolean}}
+ */
+export function recordsOf(p) {
+  const records = p.highWatermark - p.startOffset - p.skippedOffsets
+  return { records, recordsAtMost: records > 0 && !p.recordsExact }
+}
+
 // totals sums the partitions of a stream. end is null if a partition has no leader, as its offsets may then be unknown.
 export function totals(stream) {
   const parts = stream.partitionStates
   const leaderless = parts.filter((p) => p.leader === '0').length
   return {
-    records: sum(parts, (p) => p.highWatermark - p.startOffset - p.skippedOffsets),
+    records: sum(parts, (p) => recordsOf(p).records),
+    recordsAtMost: parts.some((p) => recordsOf(p).recordsAtMost),
     bytes: sum(parts, (p) => p.bytes),
     archived: sum(parts, (p) => p.archivedBytes),
     end: leaderless ? null : sum(parts, (p) => p.highWatermark),

@@ -5,9 +5,10 @@ const defaultServer = '127.0.0.1:7420'
 
 const octal = (byte) => `\\${byte.toString(8).padStart(3, '0')}`
 
-// quote lets printf make control characters, as a terminal would act on them when the user pastes the command.
+// quote leaves a word bare only if all its characters are on an allow list. It lets printf make control characters, as a terminal
+// would act on them when the user pastes the command.
 export function quote(word) {
-  if (/^[\w.,:/+@-][\w.,:/+@=-]*$/.test(word)) return word
+  if (/^[A-Za-z0-9_@%+=:,./-]+$/.test(word)) return word
   return `'${word.replaceAll("'", "'\\''").replace(/[\0-\x09\x0b-\x1f\x7f\p{Bidi_Control}]/gu, (c) => `'"$(printf '${Array.from(fromText(c), octal).join('')}')"'`)}'`
 }
 
@@ -44,8 +45,8 @@ export function publishCommand(server, { subject, key, headers, value }) {
 }
 
 // searchCommand reads what a search finds: with one command for each filter, and with jq for what `tidewire sub` cannot select.
-// search has subject, key, text, partition and from; and offset or time if from says so.
-export function searchCommand(server, stream, search, limit) {
+// search has subject, key, text, partition and from; and offset or time if from says so. permitted replaces the filters.
+export function searchCommand(server, stream, search, limit, permitted) {
   const several = stream.partitions > 1
   const conditions = [
     search.subject && !stream.subjects.includes(search.subject) && /[*>]/.test(search.subject) && `.stream == ${JSON.stringify(stream.name)}`,
@@ -60,7 +61,7 @@ export function searchCommand(server, stream, search, limit) {
   else if (search.from === 'newest' && !conditions.length) flags.push(['last', limit])
   flags.push(['no-follow', true], ['json', true])
   const select = conditions.length ? ` | jq -c ${quote(`select(${conditions.join(' and ')})`)}` : ''
-  return (search.subject ? [search.subject] : stream.subjects).map((filter) => command(server, 'sub', [filter], flags) + select).join('\n')
+  return (permitted ?? (search.subject ? [search.subject] : stream.subjects)).map((filter) => command(server, 'sub', [filter], flags) + select).join('\n')
 }
 
 // seekCommand takes a SeekConsumerRequest.

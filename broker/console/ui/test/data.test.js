@@ -1,11 +1,10 @@
 // Values, dead letters, stores and the form of a stream, with three real nodes.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { click, column, dev, field, inspect, lines, open, phone, shownCommand } from './harness.js'
+import { click, column, dev, field, inspect, lines, open, phone, problem, shownCommand } from './harness.js'
 
 const html = '<img src=x onerror=alert(1)>'
 const value = (page) => page.getByRole('group', { name: 'Value', exact: true })
-const problem = (page, label) => field(page, label).and(page.locator('[aria-invalid]')).locator('+ [role=alert]').textContent()
 
 // onScreen checks that all of an element is within the width of the window, and that nothing around it scrolls sideways.
 async function onScreen(locator) {

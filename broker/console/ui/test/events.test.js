@@ -38,11 +38,38 @@ test('events', async (t) => {
     await inspect(page, 'events')
     node.sh(await change.locator('code').textContent())
     await rows(page).filter({ hasText: 'max_age from 1h to 7d' }).waitFor()
-    assert.equal(await change.getByText('Undo').count(), 0)
+    await change.getByText('the command is out of date').waitFor()
+    await change.getByText('Undo', { exact: true }).click()
+    await change.getByText('Undo', { exact: true }).waitFor({ state: 'detached' })
 
     await field(page, 'Show').selectOption('Administrative changes')
     await rows(page).filter({ hasText: 'node 1 started' }).waitFor({ state: 'detached' })
     assert.match(await shownCommand(page), /^tidewire events --changes/)
+  })
+
+  await t.test('an open Undo keeps its command while other changes happen', async (t) => {
+    node.sh('tidewire stream create first --max-age 9h; tidewire stream edit first --max-age 8h')
+    const page = await open(t, node, 'events')
+    await rows(page).filter({ hasText: 'from 9h to 8h' }).getByText('Undo').click()
+    const shown = page.locator('details[open] code')
+    const command = await shown.textContent()
+    assert.match(command, /stream edit first --max-age 9h/)
+    for (const [name, age] of [['orders', '8d'], ['first', '7h']]) {
+      node.sh(`tidewire stream edit ${name} --max-age ${age}`)
+      await rows(page).getByText(`to ${age}`).waitFor()
+      assert.deepEqual(await shown.allTextContents(), [command])
+    }
+    await page.getByText('the command is out of date').waitFor()
+    await inspect(page, 'undo-replaced')
+  })
+
+  await t.test('name their time zone', async (t) => {
+    for (const [timezoneId, zone] of [['Asia/Kolkata', 'UTC+5:30'], ['UTC', 'UTC']]) {
+      const page = await open(t, node, 'events', { timezoneId })
+      const time = page.locator('time').first()
+      const local = new Date(await time.getAttribute('datetime')).toLocaleString('sv-SE', { timeZone: timezoneId })
+      assert.equal(await time.textContent(), `${local} ${zone}`)
+    }
   })
 
   await t.test('a stream has its own events', async (t) => {

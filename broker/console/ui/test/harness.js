@@ -55,6 +55,9 @@ export async function dev(t, ...flags) {
   }
 }
 
+// processOf returns the process id of a node that `dev --nodes` has started.
+export const processOf = (cluster, node) => Number(new RegExp(`node ${node} .* process (\\d+)`).exec(cluster.welcome)[1])
+
 // open returns a page that shows a place in the console. The test fails if the page throws an error, violates its policy, or asks another host
 // than the node and its issuer.
 export async function open(t, node, place = '', options = {}) {
@@ -110,3 +113,6 @@ export const shownCommand = (page) => page.locator('.command code').last().textC
 export const click = (page, name) => page.getByRole('button', { name, exact: true }).click()
 export const field = (page, label) => page.getByLabel(label, { exact: true })
 export const lines = (text) => text.trim().split('\n').map((line) => JSON.parse(line))
+
+// problem returns the error at a field.
+export const problem = (page, label) => field(page, label).and(page.locator('[aria-invalid]')).locator('+ [role=alert]').textContent()

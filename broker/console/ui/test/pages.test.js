@@ -1,7 +1,7 @@
 // Every page with the data of a real cluster, on a desk and on a phone.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { column, dev, inspect, open, phone } from './harness.js'
+import { column, dev, inspect, open, phone, processOf } from './harness.js'
 
 test('a cluster', async (t) => {
   const node = await dev(t, '--nodes', '3')
@@ -44,7 +44,7 @@ test('a cluster', async (t) => {
   await t.test('tells of a lost node', async (t) => {
     const page = await open(t, node)
     await page.getByText('3 of 3').waitFor()
-    process.kill(Number(/node 3 .* process (\d+)/.exec(node.welcome)[1]), 'SIGKILL')
+    process.kill(processOf(node, 3), 'SIGKILL')
     await page.getByText('2 of 3', { exact: true }).waitFor()
     const found = JSON.parse(node.sh('tidewire why -o json')).findings.find((f) => f.kind === 'node-down')
     const shown = page.getByRole('listitem').filter({ hasText: found.why })
@@ -108,7 +108,7 @@ test('the overview shows the forecast for the cluster', async (t) => {
   await page.route('**/api/GetClusterForecast', (route) => route.fulfill({ json }))
   await page.getByRole('link', { name: 'Overview' }).click()
   await page.locator('.answers').waitFor()
-  assert.deepEqual((await page.locator('.answers dd').allTextContents()).map((text) => text.replace(/\d\d:\d\d/, 'TIME')), [
+  assert.deepEqual((await page.locator('.answers dd').allTextContents()).map((text) => text.replace(/\d\d:\d\d UTC\+[12]/, 'TIME')), [
     'in 18 h orders/2 and 4 others, without node 3, 1. Early: in 16 h. Late: not within a week.',
     'in 3 days mail processes 20/s, and needs 350/s.',
     'not proven Node 2 expects 2 MiB/s at TIME, and has stored 1 MiB/s without trouble.',

@@ -10,3 +10,9 @@ test('a shell reads each quoted word as it was', () => {
   assert.doesNotMatch(line, /[\0-\x09\x0b-\x1f\x7f\u202e]/)
   assert.deepEqual(execFileSync('sh', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' }).split('\0').slice(0, -1), words)
 })
+
+test('only the characters of the allow list stay bare', () => {
+  const bare = Array.from({ length: 255 }, (_, i) => String.fromCharCode(i + 1)).filter((c) => quote(c) === c)
+  assert.equal(bare.join('').replace(/[A-Za-z0-9]/g, ''), '%+,-./:=@_')
+  assert.equal(quote('a\n'), "'a\n'")
+})

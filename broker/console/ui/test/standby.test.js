@@ -17,7 +17,7 @@ test('the header names the cluster, and follows a standby until its promotion', 
   standby.sh(`tidewire mirror --all --from ${from} --once`)
   const page = await open(t, standby, 'streams')
   await page.getByRole('banner').getByText('frankfurt').waitFor()
-  await role(page).getByText(/^Standby of .*: 2 streams, complete up to .*\d\d:\d\d:\d\d$/).waitFor()
+  await role(page).getByText(/^Standby of .*: 2 streams, complete up to .*\d\d:\d\d:\d\d UTC\+[12]$/).waitFor()
   assert.deepEqual(await column(page, 'Streams', 'Name', 2), ['clicks standby', 'orders standby'])
   await page.getByRole('link', { name: 'orders' }).click()
   await page.getByText('Complete up to', { exact: true }).waitFor()
@@ -44,6 +44,6 @@ test('the header shows names as text, also on a phone', async (t) => {
     const mirrors = { streams: 100, standby: 100, sources: [words], complete_up_to: '2020-01-02T03:04:05Z', read_only: 0 }
     await route.fulfill({ json: { ...session, mirrors, mirrorTrouble: 'mirror-behind' } })
   })
-  assert.equal(await role(page).textContent(), `Standby of ${words}: 100 streams, complete up to 2020-01-02 04:04:05The mirror is behind`)
+  assert.equal(await role(page).textContent(), `Standby of ${words}: 100 streams, complete up to 2020-01-02 04:04:05 UTC+1The mirror is behind`)
   await inspect(page, 'standby-phone')
 })

@@ -47,6 +47,6 @@ func Identify(ctx context.Context, s *Server, c net.Conn, authorization []string
 
 // overHTTP returns a context like the one that gRPC gives a call.
 func overHTTP(ctx context.Context, c net.Conn, authorization []string) context.Context {
-	ctx = peer.NewContext(ctx, &peer.Peer{Addr: c.RemoteAddr(), AuthInfo: &caller{conn: &calls.Conn{Conn: c}}})
+	ctx = peer.NewContext(ctx, &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr(), AuthInfo: &caller{conn: &calls.Conn{Conn: c}}})
 	return metadata.NewIncomingContext(ctx, metadata.MD{"authorization": authorization})
 }

@@ -27,6 +27,7 @@ import (
 type pausing struct{ net.Conn }
 
 func (pausing) RemoteAddr() net.Addr { return &net.TCPAddr{} }
+func (pausing) LocalAddr() net.Addr  { return &net.TCPAddr{} }
 
 func (pausing) AdminElsewhere() string {
 	<-time.After(2 * calls.MaxWait)

@@ -2,6 +2,7 @@ package logapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,8 @@ type Search struct {
 	Filter    string  `json:"filter"`    // for subjects; the caller needs the right to read only these. Empty: all
 	Key       []byte  `json:"key"`       // empty: any
 	Text      []byte  `json:"text"`      // that the value contains; empty: any
+	// Parts are valid filters that the search reads in place of Filter. The caller needs the right to read each.
+	Parts []string `json:"-"`
 	// Newest searches only the newest record of each key, in a stream that keeps these, under all subjects that the
 	// caller may read. It needs the name of the stream as Filter, and a forward search without Time.
 	Newest bool `json:"-"`
@@ -439,7 +442,31 @@ func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...
 	if sc.Newest {
 		more = append(more, client.NewestOfKeys(), client.WholeBucket())
 	}
-	return sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(sc.Filter))...)
+	filters := sc.Parts
+	if len(filters) == 0 {
+		filters = []string{sc.Filter}
+	}
+	var all *client.Fetched
+	for _, filter := range filters {
+		got, err := sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(filter))...)
+		if err != nil {
+			return nil, err
+		}
+		all = joined(all, got)
+	}
+	return all, nil
+}
+
+// joined merges two fetches from the same start, as far as both have read. a may be nil.
+func joined(a, b *client.Fetched) *client.Fetched {
+	if a == nil {
+		return b
+	}
+	a.Next = min(a.Next, b.Next)
+	both := slices.DeleteFunc(slices.Concat(a.Records, b.Records), func(r client.Record) bool { return r.Offset >= a.Next })
+	slices.SortFunc(both, func(x, y client.Record) int { return cmp.Compare(x.Offset, y.Offset) })
+	a.Records = slices.CompactFunc(both, func(x, y client.Record) bool { return x.Offset == y.Offset })
+	return a
 }
 
 // hitsOf converts records. A preview has copies of the bytes, so that it does not keep the memory of the whole fetch.

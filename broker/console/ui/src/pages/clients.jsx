@@ -1,6 +1,6 @@
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
 import { call, listClients } from '../api.js'
-import { age, clock, counted, rate, size, sizeRate, span } from '../format.js'
+import { age, counted, moment, rate, size, sizeRate, span } from '../format.js'
 import { Command } from '../parts/command.jsx'
 import { Facts, Failure, Field, Loaded, Page, Section } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
@@ -70,7 +70,7 @@ export function Client({ params: { name: id = '' } }) {
                 ['Address', c.address],
                 ['User', c.user ? `${c.user}, by ${c.method} ${c.tokenId}` : 'anonymous'],
                 c.name && ['Name', <bdi>{c.name}</bdi>],
-                ['Connected', `${clock(c.connectTime).slice(0, 19)}, ${age(c.connectTime)} ago`],
+                ['Connected', `${moment(c.connectTime)}, ${age(c.connectTime)} ago`],
                 ['Idle', idle(parseFloat(c.idle))],
                 ['Published', traffic(c.published)],
                 ['Read', traffic(c.read)],

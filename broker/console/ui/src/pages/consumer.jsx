@@ -1,5 +1,5 @@
 import { call } from '../api.js'
-import { age, compact, count, counted, foretold, span, until } from '../format.js'
+import { age, atMost, compact, count, counted, exactSpan, foretold, span, until } from '../format.js'
 import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
@@ -56,17 +56,17 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   c.pausedUntil && ['Paused', pauseText(c.pausedUntil)],
                   ['Subjects', <code>{c.filters.join(' ')}</code>],
                   ['Members', c.members.join(', ') || 'none'],
-                  ['Lag', `${c.lag?.atMost ? 'up to ' : ''}${counted(c.lag?.records ?? 0, 'record')}`],
+                  ['Lag', atMost(c.lag?.atMost, counted(c.lag?.records ?? 0, 'record'))],
                   c.lag?.oldest && ['Oldest', age(c.lag.oldest)],
                   c.nextDue && ['Delayed', `${count(c.delayed)}, the next due in ${span(Math.max(until(c.nextDue), 0))}`],
                   c.lost > 0 && ['Lost to retention', count(c.lost)],
                   c.full && ['Full', 'so many records wait that the queue gives out no later ones'],
                   forecasts.length > 0 && ['Caught up', foretold(latest(forecasts.map((f) => f.caughtUpTime)))],
                   forecasts.length > 0 && ['Loses records', foretold(forecasts.map((f) => f.losesTime).sort()[0])],
-                  c.queue?.ackWait && ['Time for a record', span(parseFloat(c.queue.ackWait))],
+                  c.queue?.ackWait && ['Time for a record', exactSpan(c.queue.ackWait)],
                   c.queue && ['Deliveries', c.queue.maxDeliveries ? `at most ${c.queue.maxDeliveries}` : 'no limit'],
                   c.queue?.deadLetter && ['Dead letters', <code>{c.queue.deadLetter}</code>],
-                  c.expire && ['Forgotten after', `${span(parseFloat(c.expire))} without members`],
+                  c.expire && ['Forgotten after', `${exactSpan(c.expire)} without members`],
                 ]} />
               </div>
               <Chart title="Lag" marks={marks} times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records', values: looks.map((l) => l.value ?? null) }]} />

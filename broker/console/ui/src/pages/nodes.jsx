@@ -7,9 +7,9 @@ import { Command } from '../parts/command.jsx'
 import { useMarks } from '../parts/events.jsx'
 import { OlderNodes } from '../parts/oldernodes.jsx'
 import { Badge, Field, Loaded, Page, Prose, Section } from '../parts/page.jsx'
-import { Table, numbers } from '../parts/table.jsx'
+import { Table, counts, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
-import { p50, p99, perSecond, steps } from '../rates.js'
+import { p50, p99, perSecond, recordsOf, steps } from '../rates.js'
 import { href } from '../route.js'
 
 function state(n) {
@@ -31,9 +31,9 @@ function disk({ id, disk: d }) {
   )
 }
 
-const nodeColumns = (nodes) => [
+const nodeColumns = (nodes, stale) => [
   { title: 'Node', cell: (n) => n.id },
-  { title: 'State', cell: state },
+  { title: 'State', cell: stale ? () => <Badge>not known</Badge> : state },
   { title: 'Disk', cell: disk },
   ...(nodes.some((n) => n.zone) ? [{ title: 'Zone', cell: (n) => n.zone || '–' }] : []),
   { title: 'Address', class: 'minor', cell: (n) => <code>{n.address}</code> },
@@ -59,7 +59,7 @@ const partitionColumns = [
   { title: 'Partition', sort: (p) => p.stream, cell: partitionLink },
   { title: 'Leader', sort: (p) => Number(p.leader), cell: (p) => (p.leader === '0' ? <Badge level="problem">none</Badge> : `node ${p.leader}`) },
   numbers('Replicas', (p) => p.copies, count),
-  numbers('Records', (p) => p.highWatermark - p.startOffset - p.skippedOffsets, count),
+  counts('Records', (p) => p.records, (p) => p.recordsAtMost),
   numbers('Size', (p) => p.bytes, size),
 ]
 
@@ -79,7 +79,7 @@ export function Nodes({ pulses }) {
         {(cluster) => (
           <>
             {cluster.problems.map((text) => <p class="notice problem"><Prose text={text} /></p>)}
-            <Table label="Nodes" columns={nodeColumns(cluster.nodes)} rows={cluster.nodes} id={(n) => n.id} />
+            <Table label="Nodes" columns={nodeColumns(cluster.nodes, status.error)} rows={cluster.nodes} id={(n) => n.id} />
             <Command verb="cluster status" />
             {cluster.moves.length > 0 && (
               <Section title={`Moving: ${counted(cluster.left.partitions, 'partition')} and ${size(cluster.left.bytes)} are left`}>
@@ -104,14 +104,14 @@ export function Nodes({ pulses }) {
 function Partitions({ nodes }) {
   const [leader, setLeader] = useState('')
   const all = usePoll(async (signal) => (await listStreams({ showPartitions: true }, signal))
-    .flatMap((s) => s.partitionStates.map((p) => ({ ...p, stream: s.name, partition: p.number, copies: s.replicas }))), 'partitions', 5000)
+    .flatMap((s) => s.partitionStates.map((p) => ({ ...p, ...recordsOf(p), stream: s.name, partition: p.number, copies: s.replicas }))), 'partitions', 5000)
   const rows = useMemo(() => all.data?.filter((p) => !leader || p.leader === leader), [all.data, leader])
   return (
     <Section title="Partitions">
       <div class="fields">
         <Field as="select" label="Led by" value={leader} onValue={setLeader} hint="Open a partition to see each of its replicas.">
           <option value="">any node</option>
-          {nodes.map((n) => <option value={n.id}>node {n.id}</option>)}
+          {nodes.map((n) => <option key={n.id} value={n.id}>node {n.id}</option>)}
           <option value="0">no node</option>
         </Field>
       </div>

@@ -1,5 +1,5 @@
 import { call } from '../api.js'
-import { clock, count, rate, size, sizeRate, span, sum } from '../format.js'
+import { count, moment, rate, size, sizeRate, span, sum } from '../format.js'
 import { Chart } from '../parts/chart.jsx'
 import { ClusterForecast } from '../parts/clusterforecast.jsx'
 import { useMarks } from '../parts/events.jsx'
@@ -15,13 +15,14 @@ export function Overview({ pulses }) {
   const examined = usePoll((signal) => call('Examine', { withState: true }, signal), 'examined', 5000)
   const { samples = [], latest = [] } = pulses.data ?? {}
   const error = examined.error ?? pulses.error
-  const { report, state } = examined.data ?? {}
+  const { report } = examined.data ?? {}
+  const state = examined.error ? undefined : examined.data?.state // old figures would pass for the present ones
   const nodes = state?.nodes
   const disks = nodes?.filter((n) => n.reachable && n.disk)
   const moves = steps(samples)
   const times = moves.map((s) => s.time)
   const line = (label, of, name) => ({ label, values: moves.map((s) => of(s.all, name)) })
-  const lacks = lacking(samples, nodes?.map((n) => n.id) ?? []).map(({ node, time }) => `node ${node}${time ? ` before ${clock(time).slice(11, 19)}` : ''}`)
+  const lacks = lacking(samples, nodes?.map((n) => n.id) ?? []).map(({ node, time }) => `node ${node}${time ? ` before ${moment(time, 11)}` : ''}`)
   return (
     <Page title="Overview">
       <Failure error={error} stale={examined.data} />
@@ -29,7 +30,7 @@ export function Overview({ pulses }) {
         ['Nodes up', nodes ? `${nodes.filter((n) => n.reachable).length} of ${nodes.length}` : '–'],
         ['Partitions with a leader', nodes ? count(sum(nodes, (n) => n.leads)) : '–'],
         ['Consumers', state ? count(state.consumers.length) : '–'],
-        ['Connections', latest.length ? count(sum(latest, (p) => p.values.connections ?? 0)) : '–'],
+        ['Connections', latest.length && !pulses.error ? count(sum(latest, (p) => p.values.connections ?? 0)) : '–'],
         ['Least free disk', disks?.length ? size(Math.min(...disks.map((n) => n.disk.freeBytes))) : '–'],
       ]} />
       <Section title="What is wrong">
@@ -37,7 +38,7 @@ export function Overview({ pulses }) {
           ? <p class="notice">No problem or warning.</p>
           : <p class="notice good">Nothing is wrong.</p>)}
         {report && <Findings all={report.findings} />}
-        {!report && <p class={error ? 'muted' : 'muted loading'}>{error ? 'Not known.' : 'Loading…'}</p>}
+        {(!report || (examined.error && !report.findings?.length)) && <p class={error ? 'muted' : 'muted loading'}>{error ? 'Not known.' : 'Loading…'}</p>}
       </Section>
       <Section title="Now">
         <div class="charts pairs">

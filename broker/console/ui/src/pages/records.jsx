@@ -4,7 +4,7 @@ import { brief, fromText, toBase64 } from '../bytes.js'
 import { clock, size } from '../format.js'
 import { Command } from '../parts/command.jsx'
 import { Hits, useHits } from '../parts/hits.jsx'
-import { Field, Loaded, Page, submit } from '../parts/page.jsx'
+import { Field, Loaded, Page, commaHint, submit, timeRange } from '../parts/page.jsx'
 import { Preview, RecordDialog } from '../parts/record.jsx'
 import { StreamField } from '../parts/streamfield.jsx'
 import { go } from '../route.js'
@@ -18,12 +18,17 @@ export function Records({ params }) {
   const [asked, setAsked] = useState(0) // the same search can be asked again
   const formOf = () => ({ stream: '', partition: '', from: 'newest', offset: '', subject: '', key: '', text: '', ...params, time: Date.parse(params.time) ? clock(params.time).slice(0, 19) : '' })
   const [form, setForm] = useState(formOf)
+  const [failure, setFailure] = useState() // of the search
   const link = JSON.stringify(params)
   useEffect(() => setForm(formOf), [link])
-  const field = (name) => ({ value: form[name], onValue: (value) => setForm((f) => ({ ...f, [name]: value })) })
+  const field = (name) => ({
+    value: form[name],
+    error: fieldOf(failure) === name && form[name] === (params[name] ?? '') && failure.message,
+    onValue: (value) => setForm((f) => ({ ...f, [name]: value })),
+  })
   const search = () => {
     const before = location.hash
-    go('records', { ...form, offset: form.from === 'offset' ? form.offset : '', time: form.from === 'time' ? new Date(form.time).toISOString() : '' })
+    go('records', { ...form, stream: form.stream.trim(), subject: form.subject.trim(), offset: form.from === 'offset' ? form.offset : '', time: form.from === 'time' ? new Date(form.time).toISOString() : '' })
     if (location.hash === before) setAsked(asked + 1)
   }
   return (
@@ -38,16 +43,23 @@ export function Records({ params }) {
           <option value="time">a time</option>
         </Field>
         {form.from === 'offset' && <Field label="Offset" inputMode="numeric" pattern="[0-9]{1,15}" required {...field('offset')} />}
-        {form.from === 'time' && <Field label="Time" type="datetime-local" step="1" required {...field('time')} />}
-        <Field label="Subject" placeholder="any; may have * and >" {...field('subject')} />
+        {form.from === 'time' && <Field label="Time" type="datetime-local" step="1" required {...timeRange} {...field('time')} />}
+        <Field label="Subject" placeholder="any; may have * and >" hint={commaHint(form.subject)} {...field('subject')} />
         <Field label="Key" placeholder="any" {...field('key')} />
         <Field label="Value contains" placeholder="any; case matters" {...field('text')} />
         <button class="primary">Search</button>
       </form>
-      {params.stream ? <Results key={`${asked} ${link}`} params={params} /> : <p class="empty">Name a stream to see its records.</p>}
+      {params.stream ? <Results key={`${asked} ${link}`} params={params} onFailure={setFailure} /> : <p class="empty">Name a stream to see its records.</p>}
     </Page>
   )
 }
+
+/**
+ * fieldOf returns the field of the form that an error of a search is about.
+ * @param {{field?: string, reason?: string}} [error]
+ * @returns {string | undefined}
+ */
+const fieldOf = (error) => ({ filter: 'subject', partition: 'partition' })[error?.field] ?? { UNKNOWN_PARTITION: 'partition' }[error?.reason]
 
 // searchOf checks the parameters, which may come from any link.
 function searchOf({ partition, from = 'newest', offset, time, subject, key, text }) {
@@ -61,7 +73,7 @@ async function prepare(params, signal) {
   const search = searchOf(params)
   const { stream } = await call('GetStream', { name: params.stream }, signal)
   if (search.from === 'offset' && search.partition === undefined && stream.partitions > 1) {
-    throw new Error(`each of the ${stream.partitions} partitions has offsets of its own: name a partition`)
+    throw Object.assign(new Error(`each of the ${stream.partitions} partitions has offsets of its own: name a partition`), { field: 'partition' })
   }
   const request = {
     stream: stream.name,
@@ -77,11 +89,13 @@ async function prepare(params, signal) {
   return { stream, search, request }
 }
 
-function Results({ params }) {
+function Results({ params, onFailure }) {
   const { server } = useContext(Session)
   const [follow, setFollow] = useState(false)
   const [open, setOpen] = useState()
   const found = useHits('Search', (signal) => prepare(params, signal), follow && !open ? 1000 : 0)
+  useEffect(() => onFailure(found.error), [found.error?.message])
+  if (fieldOf(found.error)) return null // the form shows it
   const several = found.data?.stream.partitions > 1
   const columns = [
     {
@@ -97,12 +111,13 @@ function Results({ params }) {
   ]
   return (
     <Loaded from={found}>
-      {({ stream, search, request }) => (
+      {({ stream, search, request, permitted }) => (
         <>
+          {permitted && <p class="notice note">Your permissions limit this search to <code>{permitted.join(' ')}</code>.</p>}
           <Hits found={found} label="Records" noun="record" order={`the ${request.backward ? 'newest' : 'oldest'} first`} columns={columns} following={follow}>
             {request.backward && <label class="check"><input type="checkbox" checked={follow} onChange={(e) => setFollow(e.target.checked)} />Follow</label>}
           </Hits>
-          <Command line={searchCommand(server, stream, search, pageSize)} />
+          <Command line={searchCommand(server, stream, search, pageSize, permitted)} />
           {open && <RecordDialog record={open} onClose={() => setOpen()} />}
         </>
       )}

@@ -1,5 +1,5 @@
 import { call, listConsumers } from '../api.js'
-import { clock, count, counted, rate, size, sizeRate, span } from '../format.js'
+import { atMost, count, counted, exactSize, exactSpan, moment, rate, size } from '../format.js'
 import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
@@ -29,8 +29,8 @@ const columns = (stream) => [
 
 function keeps({ retention: r, keepLatest }) {
   const limits = [
-    r?.maxAge && span(parseFloat(r.maxAge)),
-    r?.maxBytes > 0 && `${size(r.maxBytes)} in each partition`,
+    r?.maxAge && exactSpan(r.maxAge),
+    r?.maxBytes > 0 && `${exactSize(r.maxBytes)} in each partition`,
     r?.maxRecords > 0 && `${counted(r.maxRecords, 'record')} in each partition`,
     keepLatest > 0 && `the newest ${counted(keepLatest, 'record')} of each key`,
   ]
@@ -68,15 +68,15 @@ export function Stream({ params: { name = '' } }) {
                 <Facts of={[
                   ['Subjects', <code>{stream.subjects.join(' ')}</code>],
                   ...roleFacts(stream),
-                  ['Records', count(look.records)],
+                  ['Records', atMost(look.recordsAtMost, count(look.records))],
                   ['Size', size(look.bytes)],
                   stream.tiering && ['In object storage', size(look.archived)],
                   ['Acks', `after fsync on ${Math.floor(stream.replicas / 2) + 1} of ${stream.replicas}`],
                   ['Keeps', keeps(stream)],
-                  ['Largest record', size(stream.maxRecordBytes || 1 << 20)],
-                  stream.maxPublishRate > 0 && ['Rate limit', sizeRate(Number(stream.maxPublishRate))],
-                  stream.autopilotPublishRate > 0 && ['Throttled by the autopilot', `to ${sizeRate(Number(stream.autopilotPublishRate))}`],
-                  ['Created', clock(stream.createTime).slice(0, 16)],
+                  ['Largest record', exactSize(stream.maxRecordBytes || 1 << 20)],
+                  stream.maxPublishRate > 0 && ['Rate limit', `${exactSize(stream.maxPublishRate)}/s`],
+                  stream.autopilotPublishRate > 0 && ['Throttled by the autopilot', `to ${exactSize(stream.autopilotPublishRate)}/s`],
+                  ['Created', moment(stream.createTime, 0, 16)],
                 ]} />
               </div>
               <Chart title="Records" marks={marks} times={rates.map((p) => p.time)} format={rate} lines={[{ label: 'in', values: rates.map((p) => p.value ?? null) }]} />

@@ -10,13 +10,13 @@ import { streamCommand } from '../shell.js'
 
 const blank = { subjects: '', partitions: '', replicas: '', maxAge: '', maxBytes: '', maxRecords: '', maxRecordBytes: '', keepLatest: '' }
 
-export const NewStream = ({ params }) => <Page title="New stream"><Form saved={blank} first={params.kind === 'store' ? { keepLatest: '1' } : {}} /></Page>
+export const NewStream = ({ params }) => <Page title="New stream"><Form saved={blank} bucket={params.kind === 'store'} /></Page>
 
 export function EditStream({ params: { name = '' } }) {
   const got = usePoll((signal) => call('StreamForm', { name }, signal), name, 0)
   return (
     <Page kind="Edit stream" title={name} actions={<a class="button" href={href('stream', { name })}>Show the stream</a>}>
-      <Loaded from={got}>{({ etag, settings }) => <Form stream={name} etag={etag} saved={settings} first={{}} reload={got.refresh} />}</Loaded>
+      <Loaded from={got}>{({ settings, ...form }) => <Form {...form} stream={name} saved={settings} reload={got.refresh} />}</Loaded>
     </Page>
   )
 }
@@ -32,12 +32,14 @@ function problemsOf(error, changed, creating) {
   return field && (creating || field !== 'name') ? { [field]: error.message } : {}
 }
 
-// Form changes the stream with this name and etag, which has the settings in saved. Without a name it creates one.
-function Form({ stream, etag, saved, first, reload }) {
+// Form changes the stream with this name and etag, which has the settings in saved. Without a name it creates one. bucket says whether
+// it is a KV bucket at first, and captured has its subjects.
+function Form({ stream, etag, saved, bucket, captured, reload }) {
   const { server, writable } = useContext(Session)
   const creating = stream === undefined
   const [newName, setName] = useState('')
-  const [typed, setTyped] = useState(first)
+  const [typed, setTyped] = useState(creating && bucket ? { keepLatest: '1' } : {})
+  const [kind, setKind] = useState(bucket ? 'store' : saved.keepLatest ? 'compacted' : 'log')
   // The plan is a request that the node has checked. After a failure the change may be made, so the next try has the same requestId.
   const [plan, setPlan] = useState()
   const action = useAction()
@@ -54,7 +56,7 @@ function Form({ stream, etag, saved, first, reload }) {
   useEffect(forget, [etag])
 
   const check = async () => {
-    const { request, fields } = await call('ParseStream', { name, etag, settings: changes })
+    const { request, fields } = await call('ParseStream', { name, etag, settings: changes, bucket: kind === 'store', captured })
     if (fields) throw Object.assign(new Error('some fields are wrong'), { fields })
     const { warning } = await call(method, { ...request, validateOnly: true })
     const checked = { request: { ...request, requestId: newID() }, warning }
@@ -81,10 +83,10 @@ function Form({ stream, etag, saved, first, reload }) {
     error: problems[key],
     hint: !creating && key in changes ? `${hint} Currently: ${saved[key] || unset}.` : hint,
   })
-  const [store, setStore] = useState(Boolean(first.keepLatest || saved.keepLatest))
-  const choose = (kind) => {
-    setStore(kind === 'store')
-    type('keepLatest', kind === 'store' ? '1' : '')
+  const compacted = kind !== 'log'
+  const choose = (chosen) => {
+    setKind(chosen)
+    type('keepLatest', chosen === 'log' ? '' : '1')
   }
   const outdated = action.error?.reason === 'ETAG_MISMATCH'
   return (
@@ -93,13 +95,14 @@ function Form({ stream, etag, saved, first, reload }) {
       <form class="card" ref={box} onSubmit={submit(() => save(false))}>
         <div class="settings">
           {creating && <Field label="Name" placeholder="orders" required value={newName} readOnly={action.busy} error={problems.name} onValue={(text) => { setName(text); forget() }} />}
-          <Field as="select" label="Kind" hint="It cannot change later." disabled={!creating || action.busy} value={store ? 'store' : 'log'} onValue={choose}>
+          <Field as="select" label="Kind" hint="It cannot change later." disabled={!creating || action.busy} value={kind} onValue={choose}>
             <option value="log">a log of all records</option>
             <option value="store">a KV bucket</option>
+            <option value="compacted">a compacted log</option>
           </Field>
-          {store && <Field label="Values of each key" required {...field('keepLatest', 'The bucket keeps the newest ones, at most 64.')} />}
-          <Field label="Subjects" wide placeholder={creating ? `${name || 'NAME'} ${name || 'NAME'}.>` : ''} {...field('subjects', `Filters with blanks between them. They may have * and >.${store ? ' A bucket needs its own name among them.' : ''}`)} />
-          <Field label="Partitions" placeholder={creating ? '1' : ''} {...field('partitions', store ? 'Their number cannot change later.' : 'Their number can only grow.')} />
+          {compacted && <Field label="Values of each key" required {...field('keepLatest', 'The stream keeps the newest ones, at most 64.')} />}
+          <Field label="Subjects" wide placeholder={creating ? `${name || 'NAME'} ${name || 'NAME'}.>` : ''} {...field('subjects', `Filters with blanks between them. They may have * and >.${kind === 'store' ? ' A bucket needs its own name among them.' : ''}`)} />
+          <Field label="Partitions" placeholder={creating ? '1' : ''} {...field('partitions', compacted ? 'Their number cannot change later.' : 'Their number can only grow.')} />
           <Field label="Replicas" placeholder={creating ? '3, or all nodes if fewer' : ''} {...field('replicas', 'The number of nodes that store each partition.')} />
           <Field label="Largest record" placeholder="1MiB" {...field('maxRecordBytes', 'That clients may publish, at most 16MiB.', '1MiB')} />
         </div>
@@ -120,7 +123,7 @@ function Form({ stream, etag, saved, first, reload }) {
         ? <p class="notice problem" role="alert">Somebody has changed the stream since you opened this form, so nothing was saved. <button class="link" onClick={() => { reload(); outcome.current.focus() }}>Load its settings, and keep my changes</button></p>
         : <Failure error={!Object.keys(problems).length && action.error} />}
       {creating || changed.length
-        ? <Command line={streamCommand(server, name || 'NAME', changes, creating ? undefined : saved.subjects.split(' '))} />
+        ? <Command line={streamCommand(server, name || 'NAME', changes, captured)} />
         : <Command verb="stream show" args={[name]} />}
     </>
   )

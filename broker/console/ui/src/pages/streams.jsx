@@ -4,7 +4,7 @@ import { count, counted, rate, size } from '../format.js'
 import { Command } from '../parts/command.jsx'
 import { RoleBadge } from '../parts/mirrors.jsx'
 import { Badge, Field, Loaded, Page } from '../parts/page.jsx'
-import { Table, numbers } from '../parts/table.jsx'
+import { Table, counts, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
 import { growth, totals } from '../rates.js'
 import { href } from '../route.js'
@@ -16,7 +16,7 @@ const columns = [
     sort: (s) => s.name,
     cell: (s) => <><a href={href('stream', { name: s.name })}>{s.name}</a><RoleBadge {...s} />{s.leaderless > 0 && <> <Badge level="problem">{s.leaderless} without a leader</Badge></>}</>,
   },
-  numbers('Records', (s) => s.records, count),
+  counts('Records', (s) => s.records, (s) => s.recordsAtMost),
   numbers('In', (s) => s.rate, rate),
   numbers('Size', (s) => s.bytes, size),
   numbers('Partitions', (s) => s.partitions, count, 'minor'),

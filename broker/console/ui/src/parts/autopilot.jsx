@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { call } from '../api.js'
-import { clock, count, sentence } from '../format.js'
+import { count, moment, sentence } from '../format.js'
 import { usePoll } from '../poll.js'
 import { href } from '../route.js'
 import { Command } from './command.jsx'
@@ -56,7 +56,7 @@ function Steps({ label, all }) {
         <li class={statuses[status]?.level}>
           <Badge level={statuses[status]?.level}>{statuses[status]?.label ?? status}</Badge>
           <div>
-            <p><strong>{reason}</strong> {time && <span class="muted">{clock(time).slice(0, 19)}</span>}</p>
+            <p><strong>{reason}</strong> {time && <span class="muted">{moment(time)}</span>}</p>
             <p><Prose text={change} /></p>
             {moves.length > 0 && <p class="muted">{moves.slice(0, firstMoves).map(move)}{moves.length > firstMoves && ', and more'}</p>}
           </div>

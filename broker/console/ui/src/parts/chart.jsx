@@ -1,6 +1,6 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
-import { clock, sizeRate } from '../format.js'
+import { clock, moment, sizeRate } from '../format.js'
 
 // These colours have enough contrast on light and on dark. The lines also differ in their dashes.
 const colours = ['#1690ad', '#d1700f', '#9a6bdb', '#3a9a4a', '#d4558b']
@@ -86,7 +86,7 @@ export function Chart({ title, times, lines, format, range, marks = [], children
         </span>
       </figcaption>
       <div class="plot" ref={box} aria-hidden="true" />
-      {near.length > 0 && <ul class="marks">{near.slice(0, mostNamed).map((m) => <li>{clock(m.time).slice(11, 19)} <bdi>{m.text}</bdi></li>)}</ul>}
+      {near.length > 0 && <ul class="marks">{near.slice(0, mostNamed).map((m) => <li>{moment(m.time, 11)} <bdi>{m.text}</bdi></li>)}</ul>}
     </figure>
   )
 }

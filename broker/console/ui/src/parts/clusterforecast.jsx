@@ -1,5 +1,5 @@
 import { call } from '../api.js'
-import { clock, counted, foretold, rate, size, sizeRate, span } from '../format.js'
+import { counted, exactSize, exactSpan, foretold, moment, rate, sizeRate } from '../format.js'
 import { byPresentRate } from '../outlook.js'
 import { usePoll } from '../poll.js'
 import { href } from '../route.js'
@@ -62,17 +62,17 @@ function peak(nodes) {
   return (
     <>
       <Badge level={fits ? 'good' : 'warning'}>{fits ? 'fits' : 'not proven'}</Badge> Node {worst.forecast.node} expects {sizeRate(expected)}{' '}
-      {byPresentRate(worst.forecast.stored) ? 'if the present rate continues' : `at ${clock(time).slice(11, 16)}`}, and has stored {sizeRate(proven)} without trouble.
+      {byPresentRate(worst.forecast.stored) ? 'if the present rate continues' : `at ${moment(time, 11, 16)}`}, and has stored {sizeRate(proven)} without trouble.
     </>
   )
 }
 
 // change writes an assumption of a fix.
 function change({ addNodes, addDisk, keep }) {
-  if (addDisk) return `add ${size(addDisk.bytes)} to the disk of node ${addDisk.node}`
-  if (keep?.maxAge) return `keep the records of ${keep.stream} for ${span(parseFloat(keep.maxAge))}`
-  if (keep?.maxBytes > 0) return `keep ${size(Number(keep.maxBytes))} of each partition of ${keep.stream}`
-  if (keep?.localBytes > 0) return `keep ${size(Number(keep.localBytes))} of each partition of ${keep.stream} on disk`
+  if (addDisk) return `add ${exactSize(addDisk.bytes)} to the disk of node ${addDisk.node}`
+  if (keep?.maxAge) return `keep the records of ${keep.stream} for ${exactSpan(keep.maxAge)}`
+  if (keep?.maxBytes > 0) return `keep ${exactSize(keep.maxBytes)} of each partition of ${keep.stream}`
+  if (keep?.localBytes > 0) return `keep ${exactSize(keep.localBytes)} of each partition of ${keep.stream} on disk`
   if (keep) return `lower the limits of ${keep.stream} to ${Math.floor(100 * keep.factor)}%`
   return `add ${counted(addNodes, 'node')}`
 }

@@ -2,13 +2,13 @@ import { count, counted, size, span, until } from '../format.js'
 import { href } from '../route.js'
 import { useTroubles } from './findings.jsx'
 import { Badge } from './page.jsx'
-import { Table, numbers } from './table.jsx'
+import { Table, counts, numbers } from './table.jsx'
 
 export const kindOf = ({ kind }) => (kind === 'positions' ? 'consumer group' : kind)
 
 // lagColumns are for rows with a lag: consumers, or their partitions.
 export const lagColumns = [
-  { ...numbers('Lag', (c) => c.lag?.records, count), cell: (c) => `${c.lag?.atMost ? '≤ ' : ''}${count(c.lag?.records ?? 0)}` },
+  counts('Lag', (c) => c.lag?.records ?? 0, (c) => c.lag?.atMost),
   numbers('Oldest', (c) => (c.lag?.oldest ? -until(c.lag.oldest) : null), span),
   numbers('Lag size', (c) => c.lag?.bytes, size, 'minor'),
 ]

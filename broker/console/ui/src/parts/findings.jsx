@@ -1,6 +1,7 @@
 import { useContext, useState } from 'preact/hooks'
 import { call } from '../api.js'
 import { count } from '../format.js'
+import { withIDs } from '../ids.js'
 import { usePoll } from '../poll.js'
 import { href } from '../route.js'
 import { Session } from '../session.js'
@@ -30,14 +31,14 @@ export function Findings({ all, here }) {
   return (
     <>
       <ul class="findings">
-        {(everything ? all : all.slice(0, first)).map(({ level, about, what, why, remedies }) => (
-          <li class={level}>
+        {withIDs(everything ? all : all.slice(0, first), (f) => `${f.kind} ${f.about}`).map(({ id, level, about, what, why, remedies }) => (
+          <li key={id} class={level}>
             <Badge level={level}>{level}</Badge>
             <div>
               <p><strong>{what}</strong> {!here && <a href={linkTo(about)}>Details</a>}</p>
               {why && <p>{why}</p>}
               {remedies.map(({ text, command }) => (
-                <div class="remedy">
+                <div key={command || text} class="remedy">
                   <p><Prose text={text} /></p>
                   {command && <Command line={withServer(server, command)} />}
                 </div>

@@ -1,9 +1,9 @@
-import { clock, count, foretold, rate, sizeRate } from '../format.js'
+import { foretold, moment, rate, sizeRate } from '../format.js'
 import { byPresentRate, outlook, peak } from '../outlook.js'
 import { href } from '../route.js'
 import { Chart } from './chart.jsx'
 import { Command } from './command.jsx'
-import { Table, numbers } from './table.jsx'
+import { Table, counts, numbers } from './table.jsx'
 
 const diskColumns = [
   { title: 'Node', cell: (f) => f.node },
@@ -17,7 +17,7 @@ const diskColumns = [
 const consumerColumns = [
   { title: 'Consumer', cell: (c) => <a href={href('consumer', { name: c.consumer })}>{c.consumer}</a> },
   { title: 'Stream', class: 'minor', cell: (c) => c.stream },
-  numbers('Lag', (c) => c.leftRecords, count),
+  counts('Lag', (c) => c.leftRecords, (c) => c.leftAtMost),
   numbers('Speed', (c) => c.speed, rate, 'minor'),
   { title: 'Caught up', cell: (c) => foretold(c.caughtUpTime) },
   { title: 'Loses records', cell: (c) => foretold(c.losesTime) },
@@ -54,7 +54,7 @@ function Stored({ node, stored }) {
       lines={[{ label: 'measured', values: values('measured') }, { label: 'expected', values: values('mean') }]}
       range={{ label: '90% range', low: values('low'), high: values('high') }}>
       <small class="basis">
-        {byPresentRate(stored) ? `from the present rate of ${sizeRate(value)}` : `learned: peak of ${sizeRate(value)} at ${clock(time).slice(11, 16)}`}
+        {byPresentRate(stored) ? `from the present rate of ${sizeRate(value)}` : `learned: peak of ${sizeRate(value)} at ${moment(time, 11, 16)}`}
       </small>
     </Chart>
   )

@@ -1,7 +1,7 @@
 import { useContext, useState } from 'preact/hooks'
 import { call } from '../api.js'
 import { brief, fromBase64 } from '../bytes.js'
-import { clock, size } from '../format.js'
+import { clock, moment, size } from '../format.js'
 import { usePoll } from '../poll.js'
 import { Session } from '../session.js'
 import { keyCommand } from '../shell.js'
@@ -47,7 +47,7 @@ export function KeyDialog({ record, cut, onClose }) {
               <Facts of={[
                 ['Key', <code>{brief(key)}</code>],
                 shown && ['Revision', <span role="status">{shown.revision} {isOlder && <Badge level="warning">not the current value</Badge>}</span>],
-                shown && ['Changed', clock(shown.time)],
+                shown && ['Changed', moment(shown.time, 0, 23)],
               ]} />
               <h3>History</h3>
               {history.error

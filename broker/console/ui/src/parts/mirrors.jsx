@@ -1,6 +1,6 @@
 // What the cluster, or one of its streams, is to another cluster. The node judges the mirrors.
 import { call } from '../api.js'
-import { clock, counted } from '../format.js'
+import { clock, counted, moment } from '../format.js'
 import { usePoll } from '../poll.js'
 import { printable } from '../printable.js'
 import { href } from '../route.js'
@@ -14,7 +14,7 @@ const troubles = {
 }
 
 // timeOfDay has the date only if that is not today's.
-const timeOfDay = (time) => clock(time).slice(0, 19).replace(clock(Date.now()).slice(0, 11), '')
+const timeOfDay = (time) => moment(time).replace(clock(Date.now()).slice(0, 11), '')
 const places = (all = []) => printable(all.slice(0, 2).join(', ') + (all.length > 2 ? ' and more' : ''))
 
 // Role is the part of the header that marks a standby, other mirrors, and read-only streams.

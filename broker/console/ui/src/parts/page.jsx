@@ -76,6 +76,16 @@ export function Field({ label, hint, error, as: Control = 'input', wide, onValue
   )
 }
 
+/**
+ * commaHint returns a hint for a field that takes one subject, if the text looks like a list. A subject may have commas.
+ * @param {string} text
+ * @returns {string | undefined}
+ */
+export const commaHint = (text) => (text.includes(',') ? 'This is one subject, with its comma.' : undefined)
+
+// timeRange keeps a datetime-local field within the times that the node takes, in any zone.
+export const timeRange = { min: '1970-01-02T00:00', max: '9999-12-30T00:00' }
+
 // submit makes the handler of a form.
 export const submit = (action) => (event) => {
   event.preventDefault()

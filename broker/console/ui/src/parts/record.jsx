@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks'
 import { call } from '../api.js'
 import { asHex, asJSON, asText, brief, fromBase64 } from '../bytes.js'
-import { clock, size } from '../format.js'
+import { moment, size } from '../format.js'
 import { useAction, usePoll } from '../poll.js'
 import { Dialog, Facts, Failure, Loaded } from './page.jsx'
 
@@ -28,8 +28,8 @@ export function RecordDialog({ record: found, onClose }) {
               ['Subject', <code>{record.subject}</code>],
               record.key && ['Key', <code>{brief(record.key)}</code>],
               record.headers.length > 0 && ['Headers', record.headers.map((h) => <code class="line">{h.name}: {brief(h.value)}</code>)],
-              ['Stored', clock(record.storedTime)],
-              ['Published', clock(record.time)],
+              ['Stored', moment(record.storedTime, 0, 23)],
+              ['Published', moment(record.time, 0, 23)],
             ]} />
           </>
         )}

@@ -4,7 +4,7 @@ import { count, counted, sum } from '../format.js'
 import { useAction } from '../poll.js'
 import { Session } from '../session.js'
 import { Command } from './command.jsx'
-import { Failure, Field, submit } from './page.jsx'
+import { Failure, Field, commaHint, submit } from './page.jsx'
 import { Table, numbers } from './table.jsx'
 
 const step = 200 // dead letters in one call, so that each call ends in time
@@ -55,7 +55,7 @@ export function Redrive({ queue }) {
       <p class="muted">A redrive publishes each dead letter once more, under the subject that it had. The letter stays in the list above, but the preview does not count it any more.</p>
       <form class="fields" onSubmit={submit(preview)}>
         <Field label="Reason contains" placeholder="any" {...field('reason')} />
-        <Field label="Subject" placeholder="any; may have * and >" error={wrongSubject && action.error.message} {...field('subject')} />
+        <Field label="Subject" placeholder="any; may have * and >" hint={commaHint(form.subject)} error={wrongSubject && action.error.message} {...field('subject')} />
         <Field label="At most" placeholder="all" inputMode="numeric" pattern="[1-9][0-9]{0,14}" {...field('count')} />
         <button>Preview the redrive</button>
       </form>

@@ -1,19 +1,19 @@
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
 import { call } from '../api.js'
-import { count, counted, sum } from '../format.js'
+import { atMost, count, counted, sum } from '../format.js'
 import { useAction } from '../poll.js'
 import { Session } from '../session.js'
 import { seekCommand } from '../shell.js'
 import { Command } from './command.jsx'
-import { Failure, Field, submit } from './page.jsx'
-import { Table, numbers } from './table.jsx'
+import { Failure, Field, submit, timeRange } from './page.jsx'
+import { Table, counts, numbers } from './table.jsx'
 
 const columns = [
   { title: 'Partition', cell: (s) => `${s.stream}/${s.partition}` },
   numbers('From', (s) => s.from, count),
   numbers('To', (s) => s.to, count),
-  numbers('Repeated', (s) => s.repeated, count),
-  numbers('Skipped', (s) => s.skipped, count),
+  counts('Repeated', (s) => s.repeated, (s) => s.atMost && s.repeated > 0),
+  counts('Skipped', (s) => s.skipped, (s) => s.atMost && s.skipped > 0),
 ]
 
 const some = (names) => names.slice(0, 5).join(', ') + (names.length > 5 ? ` and ${count(names.length - 5)} more` : '')
@@ -41,6 +41,9 @@ export function Seek({ consumer, onMoved }) {
   // The form may have changed while the node answered.
   const result = JSON.stringify(action.result?.request) === JSON.stringify(request) && action.result
   useEffect(() => void (result?.moved && outcome.current.focus()), [result]) // the button that had the focus is gone
+  const total = (name, format) => atMost(result.seeks.some((s) => s.atMost && s[name] > 0), format(sum(result.seeks, (s) => s[name])))
+  // The chosen partition stays in the list while its leader does not answer.
+  const places = new Set([...consumer.partitionStates.map((p) => `${p.stream}/${p.partition}`), form.place].filter(Boolean))
   return (
     <div class="card">
       <form class="fields" onSubmit={submit(() => seek(request, true))}>
@@ -50,11 +53,11 @@ export function Seek({ consumer, onMoved }) {
           <option value="time">a time</option>
           <option value="offset">an offset</option>
         </Field>
-        {form.to === 'time' && <Field label="Time" type="datetime-local" step="1" required {...field('time')} />}
-        {form.to === 'offset' && <Field label="Offset" inputMode="numeric" pattern="[0-9]+" required {...field('offset')} />}
+        {form.to === 'time' && <Field label="Time" type="datetime-local" step="1" required {...timeRange} {...field('time')} />}
+        {form.to === 'offset' && <Field label="Offset" inputMode="numeric" pattern="[0-9]{1,18}" required {...field('offset')} />}
         <Field as="select" label="In" {...field('place')}>
           <option value="">all partitions</option>
-          {consumer.partitionStates.map((p) => <option value={`${p.stream}/${p.partition}`}>{p.stream}/{p.partition}</option>)}
+          {[...places].map((place) => <option key={place} value={place}>{place}</option>)}
         </Field>
         <button>Preview</button>
       </form>
@@ -63,8 +66,7 @@ export function Seek({ consumer, onMoved }) {
         {result && (
           <p class={`notice ${result.moved ? 'good' : 'warning'}`}>
             {result.moved ? 'The consumer has moved. It repeats' : 'Nothing has changed yet. The consumer would repeat'}
-            {` ${counted(sum(result.seeks, (s) => s.repeated), 'record')} and ${result.moved ? 'skips' : 'skip'} ${count(sum(result.seeks, (s) => s.skipped))}.`}
-            {result.seeks.some((s) => s.atMost) && ' These numbers are upper limits.'}
+            {` ${total('repeated', (n) => counted(n, 'record'))} and ${result.moved ? 'skips' : 'skip'} ${total('skipped', count)}.`}
             {result.silent.length > 0 && ` The numbers lack the partitions that do not answer, which follow the seek when they return: ${some(result.silent)}.`}
           </p>
         )}

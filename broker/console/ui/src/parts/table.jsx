@@ -1,5 +1,5 @@
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
-import { count } from '../format.js'
+import { atMost, count } from '../format.js'
 
 const rowHeight = 36 // px; style.css makes every row this high
 const windowRows = 80 // more than fit into the box of a table, with a reserve on both sides
@@ -101,3 +101,12 @@ function sort(rows, column, down) {
 // numbers makes a column of numbers that can be sorted. of(row) returns null if the number is not known.
 export const numbers = (title, of, format, more = '') =>
   ({ title, class: `number ${more}`, sort: (row) => Number(of(row) ?? -1), cell: (row) => (of(row) == null ? '–' : format(of(row))) })
+
+/**
+ * counts makes a column of numbers of records, some of which are upper limits.
+ * @template Row
+ * @param {string} title
+ * @param {(row: Row) => number | string} of
+ * @param {(row: Row) => boolean | undefined} isUpperLimit
+ */
+export const counts = (title, of, isUpperLimit) => ({ ...numbers(title, of, count), cell: (row) => atMost(isUpperLimit(row), count(of(row))) })
