@@ -59,19 +59,26 @@ func (c *Cluster) losses(ctx context.Context, st *adminv1.Stream) (map[int]offse
 	return lost, err
 }
 
-// lastLimitChange returns when a limit of a stream was last changed or removed, as far as the events of the cluster go back.
+// lastLimitChange returns when a limit of a stream was last changed or removed, or a later time if the cluster may have
+// forgotten that.
 func (c *Cluster) lastLimitChange(ctx context.Context, st *adminv1.Stream) (time.Time, error) {
-	request := &adminv1.ListEventsRequest{Stream: st.Name, Kinds: []string{string(timeline.StreamChanged)}, PageSize: 1000}
+	request := &adminv1.ListEventsRequest{Kinds: []string{string(timeline.StreamChanged)}, PageSize: 1000}
 	got, err := adminv1.NewEventServiceClient(c.Admin).ListEvents(ctx, request)
+	return lastLimitChange(got.GetEvents(), st.Name), err
+}
+
+// lastLimitChange looks through the changes of all streams, the newest first.
+func lastLimitChange(events []*adminv1.Event, stream string) time.Time {
 	hadLimit := func(c *adminv1.FieldChange) bool {
 		return c.Before != "" && slices.Contains([]string{"max_age", "max_bytes", "max_records"}, c.Field)
 	}
-	for _, e := range got.GetEvents() {
-		if slices.ContainsFunc(e.Changes, hadLimit) {
-			return e.Time.AsTime(), nil
+	for i, e := range events {
+		oldestKept := i == timeline.MostOfKind-1
+		if oldestKept || slices.Contains(e.Streams, stream) && slices.ContainsFunc(e.Changes, hadLimit) {
+			return e.Time.AsTime()
 		}
 	}
-	return time.Time{}, err
+	return time.Time{}
 }
 
 // sharedPartition is one partition of a belowFork.
