@@ -18,11 +18,11 @@ type Listing struct {
 	MaxBytes int    // the result ends with the batch that reaches this size
 	Largest  int    // as storage.Reader.Largest. List fails with a *storage.LargeError only if it has not advanced
 
-	Allows func(subject []byte) bool // selects among the subjects that Filter matches; nil: all
+	Subjects interface{ Allows(subject []byte) bool } // selects among the subjects that Filter matches; nil: all
 }
 
 func (l *Listing) wants(subject []byte) bool {
-	return wire.Match(l.Filter, subject) && (l.Allows == nil || l.Allows(subject))
+	return wire.Match(l.Filter, subject) && (l.Subjects == nil || l.Subjects.Allows(subject))
 }
 
 // lister reads records for List.

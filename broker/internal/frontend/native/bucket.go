@@ -10,7 +10,7 @@ import (
 )
 
 // readable selects the subjects of a bucket that a client may read. Listings and watches both use it, so they agree. One
-// goroutine at a time may call allows.
+// goroutine at a time may call Allows.
 type readable struct {
 	guard    *access.Guard
 	who      auth.Identity
@@ -23,8 +23,8 @@ func (s *session) newReadable() *readable {
 	return &readable{guard: s.server.guard, who: s.identity, rules: s.server.guard.Rules()}
 }
 
-// allows leaves refusals out of the audit log, because the client has not asked for these subjects.
-func (r *readable) allows(subject []byte) bool {
+// Allows leaves refusals out of the audit log, because the client has not asked for these subjects.
+func (r *readable) Allows(subject []byte) bool {
 	allowed := r.guard.Decide(&r.answers, &r.who, auth.Read, "", []string{string(subject)}) == nil
 	if !allowed {
 		r.withheld.Add(1)

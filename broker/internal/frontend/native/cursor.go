@@ -97,7 +97,7 @@ func (c *cursor) nextFrame() frames.Frame {
 	}
 	if c.bucket != nil {
 		c.bucket.rules = s.server.guard.Rules()
-		f.Allows = c.bucket.allows
+		f.Allows = c.bucket.Allows
 	}
 	return f
 }

@@ -97,7 +97,8 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
 	named, subjects := q.Filter, s.newReadable()
 	if q.Bucket {
-		what.Filter, what.Allows = ">", subjects.allows
+		what.Filter = ">"
+		what.Subjects = subjects
 	}
 	var runs []wire.Run
 	var next, high uint64
@@ -124,7 +125,7 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			s.refuseRequest(corr, err)
 			return
 		}
-		if what.Allows != nil && subjects.outdated() {
+		if what.Subjects != nil && subjects.outdated() {
 			s.refuseRequest(corr, errRulesChanged)
 			return
 		}
