@@ -32,7 +32,7 @@ func (c *Commands) Bind(b *Bind) {
 	c.b = appendBinding(appendConfig(appendString(appendBool(c.b, b.Fresh), b.Name), &b.Config), b.Binding)
 }
 
-func (s *State) bind(d *decoder) {
+func (s *State) bind(d *decoder, placed func(c, before *Consumer)) {
 	b := Bind{Offset: d.number(), PausedUntil: int64(d.number()), Fresh: d.bool(), Name: d.string(), Config: d.config(),
 		Binding: d.binding()}
 	c := s.byName[b.Name]
@@ -49,6 +49,7 @@ func (s *State) bind(d *decoder) {
 	if c = s.byName[b.Name]; c == nil {
 		c = &Consumer{Name: b.Name, Floor: b.Offset, Binding: b.Binding}
 		s.add(c)
+		placed(c, nil)
 	}
 	c.setConfig(b.Config)
 	c.Binding, c.PausedUntil, c.Since = b.Binding, b.PausedUntil, 0

@@ -313,7 +313,11 @@ func (c *Commands) Lost(id uint64, r Range, count uint64) {
 func (c *Commands) Told(id, below uint64) { c.numbers(opTold, id, below) }
 
 // Apply applies the commands of a control entry. Error: ErrFormat. The state is then useless.
-func (s *State) Apply(data []byte) error {
+func (s *State) Apply(data []byte) error { return s.ApplyPlacing(data, func(_, _ *Consumer) {}) }
+
+// ApplyPlacing is Apply, and calls placed for each consumer that Bind creates or Seek moves. before is the consumer
+// before the seek, which has another ID, or nil.
+func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) error {
 	d := decoder{b: data}
 	if v := d.byte(); v != version {
 		d.fail("commands of version %d, this binary reads %d", v, version)
@@ -350,7 +354,7 @@ func (s *State) Apply(data []byte) error {
 				c.Since = int64(since)
 			}
 		case opBind:
-			s.bind(&d)
+			s.bind(&d, placed)
 		case opFence:
 			s.fence = d.number()
 		case opMark:
@@ -379,6 +383,7 @@ func (s *State) Apply(data []byte) error {
 				s.drop(c)
 				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed,
 					PausedUntil: c.PausedUntil, Since: c.Since, Binding: c.Binding})
+				placed(s.byName[c.Name], c)
 			}
 		case opLost:
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()

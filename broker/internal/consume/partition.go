@@ -73,7 +73,7 @@ func (a *Partition) Apply(data []byte) error {
 	defer a.mu.Unlock()
 	defer a.noteFenceLocked(a.state.Fence())
 	a.noteBeginnersLocked()
-	err := a.state.Apply(data)
+	err := a.state.ApplyPlacing(data, a.notePlacedLocked)
 	for name := range a.follower.due { // no later record may meet the old filters
 		a.currentGroupLocked(name)
 	}

@@ -1,6 +1,7 @@
 package consume
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -49,6 +50,26 @@ func (a *Partition) noteBeginnersLocked() {
 			a.tombstonesLocked(c).Missed(a.part, c.End())
 		}
 	}
+}
+
+// notePlacedLocked notes a consumer that is new or has been moved, wherever it begins. It does not need the tombstones that
+// were dropped so far, unless it was behind them before the seek.
+func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
+	mayReplay := !a.leads && !a.part.DropsTombstones() // after a restart, the command can be older than any drop
+	if a.part.Latest() == nil || mayReplay {
+		return
+	}
+	check := replica.TombstoneCheck{Since: a.consumers.Config().Clock()}
+	if before != nil {
+		was := cmp.Or(a.tombstones[before.ID], new(tombstones))
+		if was.untold != nil { // the next member gets the error again
+			return
+		}
+		if before.End() > a.part.Start() && a.part.Latest().DroppedSince(was.Since) > before.End() {
+			check = was.TombstoneCheck
+		}
+	}
+	a.tombstonesLocked(c).TombstoneCheck = check
 }
 
 // MissedTombstones returns the error that the member must get before the records that it has read from an offset on, or

@@ -196,3 +196,27 @@ func TestReaderIsToldOfMissedTombstones(t *testing.T) {
 		t.Errorf("a subscription from the start that changes its node is told %d times", notices)
 	}
 }
+
+func TestPlacedConsumerIsToldOnlyOfTombstonesThatItHasMissed(t *testing.T) {
+	b := newAgingBucket(t)
+	b.member(wire.KindPositions, "behind", "gone")
+	b.dropTombstone()
+	b.member(wire.KindPositions, "replays", "last")
+	api := Administer(t, b.nodes[0])
+	api.SeekTo("behind", 1)
+	api.SeekTo("replays", 1)
+	for _, name := range []string{"new", "new-at-next-leader"} {
+		group, err := b.c.Consumer(Short(t), name, "users", client.FromOffset(2), client.ManualCommit())
+		b.must(err)
+		b.must(group.Close())
+	}
+	for name, want := range map[string]int{"behind": 1, "replays": 0, "new": 0} {
+		if got := b.member(wire.KindPositions, name, "last"); got != want {
+			t.Errorf("the group %s is told %d times, want %d", name, got, want)
+		}
+	}
+	StopNode(t, LeaderOf(t, b.nodes, b.st))
+	if got := b.member(wire.KindPositions, "new-at-next-leader", "last"); got != 0 {
+		t.Errorf("a new leader tells a group that begins after the drop %d times", got)
+	}
+}
