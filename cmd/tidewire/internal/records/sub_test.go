@@ -14,7 +14,7 @@ import (
 // A partition that nobody serves is not an empty one.
 func TestSubPresentOfWhatIsNotServed(t *testing.T) {
 	st := client.Stream{Name: "s", Subjects: []string{"s"}, Partitions: []client.Partition{{}}}
-	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil) {
+	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil, true) {
 		if err == nil || !strings.Contains(err.Error(), "stream s, partition 0 is not served") {
 			t.Errorf("%v", err)
 		}
@@ -40,7 +40,7 @@ func TestSubPresentLacksTheEnd(t *testing.T) {
 	}
 	st.Partitions[0].HighWatermark = 3 // as a leader has said that is gone now
 	var got []string
-	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil) {
+	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil, true) {
 		got = append(got, fmt.Sprintf("%s %v", r.Value, err))
 	}
 	if want := []string{"one <nil>", " stream s, partition 0: no replica that answers has offsets 1 to 2: try again"}; !slices.Equal(got, want) {

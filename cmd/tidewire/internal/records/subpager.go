@@ -24,7 +24,7 @@ type pager struct {
 	next    uint64       // no offset below it is left to read
 	corrupt int          // checksum errors since the last good page
 
-	tombstones client.TombstoneCheck
+	tombstones *client.TombstoneCheck // nil: the reader needs no tombstones
 }
 
 func (p *pager) seek(offset uint64) { p.next, p.at = offset, client.FromOffset(offset) }
@@ -32,7 +32,7 @@ func (p *pager) seek(offset uint64) { p.next, p.at = offset, client.FromOffset(o
 // fetch returns the next page; the caller then seeks past it. After an error, fetch yields the error, skips any missing
 // records, and returns no page. more reports whether reading can continue.
 func (p *pager) fetch(ctx context.Context, yield func(client.Record, error) bool, opts ...client.FetchOption) (_ *client.Fetched, more bool) {
-	got, err := p.cl.Fetch(ctx, p.stream.Name, p.partition, append(opts, p.at, client.Matching(p.filter), &p.tombstones)...)
+	got, err := p.cl.Fetch(ctx, p.stream.Name, p.partition, append(opts, p.at, client.Matching(p.filter), p.tombstones)...)
 	e, _ := errors.AsType[*client.Error](err)
 	gone := errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrDataLoss)
 	switch {

@@ -58,7 +58,7 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if v.noFollow && !v.until.given() {
 		replaces = func(st *client.Stream) bool { return mayKeepLatest(ctx, v.Connection, st) }
 	}
-	records := present(ctx, cl, streams, filter, from, replaces)
+	records := present(ctx, cl, streams, filter, from, replaces, v.needsTombstones())
 	if v.last > 0 {
 		records = newest(records, int(v.last), v.shortened)
 	}
@@ -72,7 +72,7 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 			fmt.Fprintf(v.App.Err, "the next record of %s/%d gets offset %s; waiting for offset %s\n", st.Name, p.Number, prose.Count(p.HighWatermark), prose.Count(v.until.end-1))
 		}
 		defer v.WatchLeaders(cl.Unreachable)()
-		pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter}
+		pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter, tombstones: new(client.TombstoneCheck)}
 		pages.seek(p.HighWatermark)
 		return v.read(ctx, filter, concat(records, v.until.polled(ctx, pages)), v.sink(write))
 	}
@@ -84,6 +84,13 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		}
 	}
 	return v.follow(ctx, cl, filter, client.FromPositions(ends), records, write)
+}
+
+// needsTombstones reports whether the user is told of tombstones that compaction has removed from the present records.
+// A look at the last records, or at a single one, starts at an offset too, but continues no earlier read.
+func (v *sub) needsTombstones() bool {
+	oneOffset := v.until.end > 0 && v.from == strconv.FormatUint(v.until.end-1, 10)
+	return v.last == 0 && v.from != "last" && !oneOffset
 }
 
 // mayKeepLatest reports whether a stream keeps only the newest records of each key, or no node says whether it does.
@@ -178,13 +185,13 @@ func newest(records iter.Seq2[client.Record, error], n int, shortened func(clien
 // present yields the records of those streams as they are now, one partition after the other. from is where to begin in each. replaces
 // reports whether newer records of a key remove older ones in a stream.
 func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, from func(*client.Stream, uint32) client.Start,
-	replaces func(*client.Stream) bool) iter.Seq2[client.Record, error] {
+	replaces func(*client.Stream) bool, needsTombstones bool) iter.Seq2[client.Record, error] {
 	return func(yield func(client.Record, error) bool) {
 		for i := range streams {
 			st := &streams[i]
 			replaced := sync.OnceValue(func() bool { return replaces(st) })
 			for j := range st.Partitions {
-				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), replaced, yield) {
+				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), replaced, needsTombstones, yield) {
 					return
 				}
 			}
@@ -203,12 +210,15 @@ func errNotServed(st *client.Stream, p *client.Partition) error {
 // A record above the end may replace one below it during the reading, which would then lack that key. So if records are missing from an answer of
 // such a stream, the end moves to where the partition ended at that time. A backup does the same.
 func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string, at client.Start, replaced func() bool,
-	yield func(client.Record, error) bool) bool {
+	needsTombstones bool, yield func(client.Record, error) bool) bool {
 	if p.Leader == 0 {
 		yield(client.Record{}, errNotServed(st, p))
 		return false
 	}
 	pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter, at: at, next: p.LogStart}
+	if needsTombstones {
+		pages.tombstones = new(client.TombstoneCheck)
+	}
 	for end := p.HighWatermark; pages.next < end; {
 		got, more := pages.fetch(ctx, yield)
 		if !more {
