@@ -62,13 +62,14 @@ func TestConsumerCreateAndEdit(t *testing.T) {
 	clitest.Golden(t, "consumeredit.txt", story.String())
 }
 
-// After a rollback, the first member lacks a filter.
+// After a rollback, the first member lacks two filters. The command keeps the one whose records can wait.
 func TestRefusedJoinNamesTheCommand(t *testing.T) {
 	t.Parallel()
 	n := clitest.StartNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.paid", "unread")
-	c.ok("consumer", "create", "billing", "--filter", "orders.new", "--filter", "orders.paid")
+	c.ok("pub", "refunds.new", "waits")
+	c.ok("consumer", "create", "billing", "--filter", "orders.new", "--filter", "orders.paid", "--filter", "refunds.new")
 	cl, err := client.Connect(t.Context(), n.Addr().String())
 	if err != nil {
 		t.Fatal(err)

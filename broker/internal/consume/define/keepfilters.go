@@ -46,7 +46,16 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 		return err
 	}
 	hasNamesakes := len(x.state.Consumers.Named(x.q.Consumer)) > 1
-	return refuse.LeavesOut(x.q, definitions.Uncovered(all, own), mixed[0].Name, hasNamesakes)
+	var lacking, waiting []string
+	for _, f := range definitions.Uncovered(all, own) {
+		skips := func(st *cluster.Stream) bool { return definitions.Widens(own, []string{f}, st.ForConsumers()) }
+		if slices.ContainsFunc(mixed, skips) {
+			lacking = append(lacking, f)
+		} else {
+			waiting = append(waiting, f)
+		}
+	}
+	return refuse.LeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
 }
 
 // filtersAfterJoin returns the filters of the member and of the consumers that it joins. A new filter replaces those

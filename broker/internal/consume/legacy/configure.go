@@ -136,7 +136,7 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 	case p.exists && p.changes != "" && c.OfDoor: // the door would go on with the settings in its note
 		err = refuse.OfNATS(q.Consumer, p.changes)
 	case p.exists && who.Intent == scope.ToJoin && definitions.Widens(q.Config.Filters, has.Filters, st.ForConsumers()):
-		err = refuse.LeavesOut(q, definitions.Uncovered(has.Filters, q.Config.Filters), st.Name, true)
+		err = refuse.LeavesOut(q, definitions.Uncovered(has.Filters, q.Config.Filters), nil, st.Name, true)
 	case !p.ready():
 		err = settings.CheckDeadLetters(d.Catalog.State(), q, who.ByRules, has, &p.config)
 	}

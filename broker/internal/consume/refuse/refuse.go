@@ -3,6 +3,7 @@ package refuse
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/api"
@@ -43,14 +44,14 @@ func OtherFilters(q *wire.Consume, has []string) error {
 		q.Consumer, has, q.Config.Filters)
 }
 
-// LeavesOut refuses a member that lacks filters whose records are in a stream that it reads. withStream says that the
-// name alone does not identify the consumer.
-func LeavesOut(q *wire.Consume, lacking []string, stream string, withStream bool) error {
+// LeavesOut refuses a member that lacks filters whose records are in a stream that it reads. The advised command keeps the
+// filters in waiting, whose records are in other streams. withStream says that the name alone does not identify the consumer.
+func LeavesOut(q *wire.Consume, lacking, waiting []string, stream string, withStream bool) error {
 	command := "tidewire consumer edit " + prose.QuoteArg(q.Consumer)
 	if withStream {
 		command += " --stream " + prose.QuoteArg(stream)
 	}
-	for _, f := range q.Config.Filters {
+	for _, f := range slices.Concat(q.Config.Filters, waiting) {
 		command += " --filter " + prose.QuoteArg(f)
 	}
 	return Exists(q.Consumer, "consumer %q also reads %q in stream %q, and a member with only %q would skip those records: "+
