@@ -32,7 +32,7 @@ func TestSubSaysThatAnOffsetBeyondTheEndHasStoppedIt(t *testing.T) {
 	all := func(yield func(client.Record, error) bool) {
 		yield(client.Record{}, &client.Error{Code: wire.CodeOffsetRange, Value: 1})
 	}
-	if err := v.read(t.Context(), "a", all, nil); !errors.Is(err, client.ErrOffsetRange) {
+	if err := v.read(t.Context(), "a", all, v.sink(nil)); !errors.Is(err, client.ErrOffsetRange) {
 		t.Errorf("sub ends with %v, want the cause", err)
 	}
 }
