@@ -71,6 +71,25 @@ func TestFailbackSavesWhatOutdatedLimitsDelete(t *testing.T) {
 	}
 }
 
+// Both sides have had a lower limit, which was too high to drop any of the records.
+func TestFailbackSavesNoPurgeAfterChangedLimit(t *testing.T) {
+	t.Parallel()
+	a, b, fromA, fromB := twoSites(t)
+	streams := map[string][2]string{"age": {"--max-age 30d", "--max-age 60d"}, "count": {"--max-records 100", "--max-records 200"}}
+	for name, limits := range streams {
+		a.says("stream create " + name + " " + limits[0])
+		a.pubs(name, "1 2 3")
+	}
+	b.says("mirror --once" + fromA)
+	b.says("mirror promote --all --source-lost --yes")
+	for name, limits := range streams {
+		a.says("stream edit " + name + " --yes " + limits[1])
+		b.says("stream edit " + name + " --yes " + limits[1])
+		b.says("stream purge " + name + " --yes --before 2")
+	}
+	a.says("mirror --once --yes"+fromB, "age: no record is only at the target", "count: no record is only at the target")
+}
+
 // The old primary has had higher limits, and holds the messages 0 to 2. The new one gets two more.
 func TestFailbackSavesWhatNATSLimitsDrop(t *testing.T) {
 	type config = jetstream.StreamConfig

@@ -2,12 +2,10 @@ package mirror
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/natssize"
 	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/internal/timeline"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -29,7 +27,7 @@ type belowFork struct {
 	lower       lowerLimits
 	removed     []*savedPartition   // at the source
 	lost        map[int]offsets.Set // at the source, by partition
-	changed     time.Time           // when the source has last changed a limit that it had; zero if it knows of no change
+	former      formerLimits        // of the source
 }
 
 func newBelowFork(ctx context.Context, h *holding, old, theirs history) (b *belowFork, err error) {
@@ -43,7 +41,7 @@ func newBelowFork(ctx context.Context, h *holding, old, theirs history) (b *belo
 	if b.lost, err = h.from.losses(ctx, h.source); err != nil && !tooOld(err) { // the source of a plain mirror may be old
 		return nil, atSource(err)
 	}
-	if b.changed, err = h.from.lastLimitChange(ctx, h.source); err != nil && !tooOld(err) {
+	if b.former, err = h.from.formerLimits(ctx, h.source); err != nil && !tooOld(err) {
 		return nil, atSource(err)
 	}
 	return b, nil
@@ -59,28 +57,6 @@ func (c *Cluster) losses(ctx context.Context, st *adminv1.Stream) (map[int]offse
 	return lost, err
 }
 
-// lastLimitChange returns when a limit of a stream was last changed or removed, or a later time if the cluster may have
-// forgotten that.
-func (c *Cluster) lastLimitChange(ctx context.Context, st *adminv1.Stream) (time.Time, error) {
-	request := &adminv1.ListEventsRequest{Kinds: []string{string(timeline.StreamChanged)}, PageSize: 1000}
-	got, err := adminv1.NewEventServiceClient(c.Admin).ListEvents(ctx, request)
-	return lastLimitChange(got.GetEvents(), st.Name), err
-}
-
-// lastLimitChange looks through the changes of all streams, the newest first.
-func lastLimitChange(events []*adminv1.Event, stream string) time.Time {
-	hadLimit := func(c *adminv1.FieldChange) bool {
-		return c.Before != "" && slices.Contains([]string{"max_age", "max_bytes", "max_records"}, c.Field)
-	}
-	for i, e := range events {
-		oldestKept := i == timeline.MostOfKind-1
-		if oldestKept || slices.Contains(e.Streams, stream) && slices.ContainsFunc(e.Changes, hadLimit) {
-			return e.Time.AsTime()
-		}
-	}
-	return time.Time{}
-}
-
 // sharedPartition is one partition of a belowFork.
 type sharedPartition struct {
 	*belowFork
@@ -91,10 +67,10 @@ type sharedPartition struct {
 	removed    *savedPartition
 
 	// The records below these offsets:
-	ownKept      uint64 // the retention of the target may delete them
-	otherKept    uint64 // that of the source may
-	changedBelow uint64 // they are older than the last change of a limit at the source
-	endangered   uint64 // the lower limits of the source delete them soon
+	ownKept    uint64 // the retention of the target may delete them
+	otherKept  uint64 // that of the source may
+	formerKept uint64 // the former limits of the source may have deleted them
+	endangered uint64 // the lower limits of the source delete them soon
 
 	ownRules, otherRules *causes
 	largest              uint64 // the size of a message, as NATS counts it
@@ -163,10 +139,8 @@ func (p *sharedPartition) survey(ctx context.Context, shared offsets.Range) (err
 	if p.otherKept, err = p.other.keptFrom(ctx); err != nil {
 		return err
 	}
-	if !p.changed.IsZero() {
-		if p.changedBelow, err = p.own.firstSince(ctx, p.changed); err != nil {
-			return err
-		}
+	if p.formerKept, err = p.former.keptFrom(ctx, p.own, p.theirs.Ranges[p.own.number].End); err != nil {
+		return err
 	}
 	if err := p.readCauses(ctx, shared); err != nil {
 		return err
@@ -254,7 +228,7 @@ func (p *sharedPartition) saves(offset uint64, r *wire.Record, f fate) bool {
 		return p.lower.policy || !p.removesSingly()
 	case p.ownRules.leaveNoRoom(p.largest):
 		return false
-	case p.lower.policy, offset < p.changedBelow:
+	case p.lower.policy, offset < p.formerKept:
 		return true
 	case p.consumed.Has(offset) && !p.lower.size && p.removed.deletions == 0: // limits and erasures also mark records as consumed
 		return false
