@@ -41,3 +41,20 @@ func TestRecordCounts(t *testing.T) {
 	c.typing("n\n").mentions("stream rm complete", "Its 3 records (")
 	c.typing("n\n").mentions("stream rm erased", "Its records (at most 3; ")
 }
+
+// Of the four offsets that the consumer has lost, one had no record any more.
+func TestLostRecordsLeaveOutErasedOnes(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
+	c.ok("stream", "create", "users")
+	c.ok("consumer", "create", "audit", "--filter", "users", "--filter", "users.>")
+	for _, subject := range []string{"users", "users.b", "users", "users"} {
+		c.ok("pub", subject, "x")
+	}
+	c.ok("stream", "purge", "users", "--subject", "users.b", "--yes")
+	c.ok("stream", "purge", "users", "--before", "next", "--yes")
+	c.mentions("consumer show audit", "lost at most ")
+	if got := c.run("why", "consumer", "audit").out; !strings.Contains(got, "lost") || strings.Contains(got, "has lost 4 records") {
+		t.Errorf("why says: %s", got)
+	}
+}

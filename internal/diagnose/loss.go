@@ -199,7 +199,7 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	f := found.add(level, "consumer-lost", AboutConsumer(c), "Consumer %s %s%s.", c.Name, what, prose.Plural(c.Lost, "record")).
 		because("%s deleted them before the consumer had processed them.", cause)
 	if atLeast < c.Lost {
-		f.because("Some may not have matched its filters.")
+		f.because("Some may not have matched its filters, or may have been removed before.")
 	}
 	if since >= freshLoss {
 		f.because("That was %s ago.", prose.Roughly(since))

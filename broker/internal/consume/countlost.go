@@ -44,7 +44,7 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 				continue
 			}
 			lost, until := p.Span(r.Start, r.End), r.End
-			if p.Hides() || !env.CoversAll(p.Stream(), c.Filters) {
+			if !a.losesEachOffset(c.Filters) {
 				lost, until = c.Count(r)
 			}
 			p.Count.Lost.Add(lost)
@@ -58,6 +58,12 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 	a.tallies = tallies
 }
 
+// losesEachOffset reports whether a consumer with these filters surely loses a record for each offset that retention deletes.
+func (a *Partition) losesEachOffset(filters []string) bool {
+	st := a.part.Stream()
+	return env.CoversAll(st, filters) && st.KeepLatest == 0 && !a.part.HasRemovals()
+}
+
 // describeLossLocked sets how many records a consumer has lost, and whether a program has yet to learn of that.
 func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 	_, passed := a.sum(c.Left(0, s.Start)) // nobody has come to these yet
@@ -69,7 +75,7 @@ func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 		passed -= min(passed, g.queue.CountHeld(s.Start))
 	}
 	s.Lost = c.Lost + passed
-	if s.LostAtLeast = min(t.wanted, s.Lost); env.CoversAll(a.part.Stream(), c.Config.Filters) {
+	if s.LostAtLeast = min(t.wanted, s.Lost); a.losesEachOffset(c.Config.Filters) {
 		s.LostAtLeast = s.Lost
 	}
 	if passed > 0 || !c.Untold.Empty() {

@@ -15,6 +15,11 @@ func (p *Partition) GapsBelow() uint64 {
 	return 0
 }
 
+// HasRemovals reports whether anything but retention and compaction may ever have removed records, here or at the source of a copy.
+func (p *Partition) HasRemovals() bool {
+	return streamnotes.Copied(p.Stream()) || p.Erasures.Removals() != 0 || p.Hides()
+}
+
 // Gapless reports whether readers surely get a record for each offset that Span counts from Start to High. Otherwise
 // a count from offsets is an upper limit. It does not read the disk.
 func (p *Partition) Gapless() bool {

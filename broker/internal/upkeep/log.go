@@ -6,7 +6,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/streamrules"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -141,8 +140,4 @@ func (l Log) Skipped() offsets.Skipped { return l.p.Skipped() }
 
 func (l Log) Missed(start, end uint64) uint64 { return l.p.Missed(start, end) }
 
-func (l Log) HasGaps() bool {
-	st := l.p.Stream()
-	copied := streamnotes.Copied(st)
-	return copied || l.p.Erasures.Removals() != 0 || l.p.Hides()
-}
+func (l Log) HasGaps() bool { return l.p.HasRemovals() }

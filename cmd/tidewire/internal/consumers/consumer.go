@@ -48,7 +48,7 @@ type consumerJSON struct {
 	Filters       []string                `json:"filters" doc:"the subjects that the consumer gets"`
 	Members       []string                `json:"members" doc:"the members that are connected now"`
 	Lag           lagJSON                 `json:"lag" doc:"the lag in all partitions"`
-	Lost          uint64                  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had processed them"`
+	Lost          uint64                  `json:"lost,omitempty" doc:"retention has deleted at most so many records before the consumer had processed them"`
 	Delayed       uint64                  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key; they are not in lag"`
 	NextDue       float64                 `json:"next_due_s,omitempty" doc:"a queue: seconds until the first of these is due"`
 	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
@@ -136,7 +136,7 @@ type consumerPartitionJSON struct {
 	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that await redelivery, or for an earlier record with the same key"`
 	Delayed   uint64  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key"`
 	Full      bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
-	Lost      uint64  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had processed them"`
+	Lost      uint64  `json:"lost,omitempty" doc:"retention has deleted at most so many records before the consumer had processed them"`
 	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
 	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and committed none of them: perhaps it hangs"`
 	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
@@ -373,7 +373,7 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 		rows = append(rows, []string{"delayed", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
 	}
 	if one.Lost > 0 {
-		rows = append(rows, []string{"lost", prose.Plural(one.Lost, "record") + " that retention deleted first"})
+		rows = append(rows, []string{"lost", "at most " + prose.Plural(one.Lost, "record") + " that retention deleted first"})
 	}
 	for i := range one.Partitions {
 		p := &one.Partitions[i]

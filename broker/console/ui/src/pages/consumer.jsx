@@ -59,7 +59,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   ['Lag', atMost(c.lag?.atMost, counted(c.lag?.records ?? 0, 'record'))],
                   c.lag?.oldest && ['Oldest', age(c.lag.oldest)],
                   c.nextDue && ['Delayed', `${count(c.delayed)}, the next due in ${span(Math.max(until(c.nextDue), 0))}`],
-                  c.lost > 0 && ['Lost to retention', count(c.lost)],
+                  c.lost > 0 && ['Lost to retention', atMost(true, count(c.lost))],
                   c.full && ['Full', 'so many records wait that the queue gives out no later ones'],
                   forecasts.length > 0 && ['Caught up', foretold(latest(forecasts.map((f) => f.caughtUpTime)))],
                   forecasts.length > 0 && ['Loses records', foretold(forecasts.map((f) => f.losesTime).sort()[0])],
