@@ -29,5 +29,8 @@ func TestReadsMetrics(t *testing.T) {
 		if got := p.ReadsMetrics("ann"); got != c.want {
 			t.Errorf("%v: got %t", c.rules, got)
 		}
+		if got := p.Explain("ann", RightRead, MetricsSubject); got.Allowed != c.want {
+			t.Errorf("%v: Explain gives %+v", c.rules, got)
+		}
 	}
 }

@@ -36,12 +36,16 @@ func (p *Policy) Decide(who string, right Right, subject string) Decision {
 }
 
 // Explain is Decide for the subject of a rule, which may end with .**. It names a rule that denies a part of it, if there is one.
+// For read on MetricsSubject, it answers as ReadsMetrics does.
 func (p *Policy) Explain(who string, right Right, subject string) Decision {
 	all := Decision{Allowed: true}
 	for _, filter := range filtersOf(subject) {
 		if d := p.Decide(who, right, filter); all.Allowed || !d.Allowed && all.Rule == nil {
 			all = d
 		}
+	}
+	if all.Allowed && right == RightRead && subject == MetricsSubject && !p.ReadsMetrics(who) {
+		return Decision{}
 	}
 	return all
 }
