@@ -2,6 +2,7 @@ package manage_test
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -87,5 +88,17 @@ func TestEveryPageChecksTheHost(t *testing.T) {
 	}
 	if got := status(admin, "/livez", ""); got != http.StatusOK {
 		t.Errorf("a health check without a host gets %d", got)
+	}
+}
+
+// The error of a write has a path, which may name a stream.
+func TestReadyzHidesTheErrorOfAWrite(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" }))
+	m.Node.Fail(errors.New("write secret/0: input/output error"))
+	status, answer, _ := m.Browse(Stranger).Do(http.MethodGet, "/readyz?verbose", "")
+	if status != http.StatusServiceUnavailable || !strings.Contains(answer, "[-] writes: a write failed") || strings.Contains(answer, "secret") {
+		t.Errorf("%d %s", status, answer)
 	}
 }
