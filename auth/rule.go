@@ -216,11 +216,11 @@ func (all roles) of(who string) []string {
 }
 
 // Concerning returns the rules that concern a principal or role, in their order: its own, those of its roles, and those for Everyone.
-// Denies also count if they concern another spelling of an issuer's name.
+// Denies also count if they concern another spelling of an issuer's name, or a group that Shorten has left out.
 func Concerning(rules []Rule, who string) (found []Rule) {
 	all := rolesIn(rules)
 	exact := all.of(who)
-	anySpelling := all.of(WithSpellings(rules, who))
+	anySpelling := all.of(strings.Join(append(digestedNames(rules, who), WithSpellings(rules, who)), betweenNames))
 	slices.Sort(exact)
 	slices.Sort(anySpelling)
 	for _, r := range rules {

@@ -82,11 +82,16 @@ func (gd *Guard) shutOut(a *cluster.Access, id *auth.Identity) error {
 const mostStored = 1 << 10
 
 // ToStore returns an identity for the catalog, which does not expire with its JWT. Of many groups, it has only those
-// that an ACL or a quota names now.
-func (gd *Guard) ToStore(id auth.Identity) auth.Identity {
+// that an ACL or a quota names now. So it suits a client that shows its token again before it gets records.
+func (gd *Guard) ToStore(id auth.Identity) auth.Identity { return gd.lasting(id, auth.Relevant) }
+
+// AsCreator is ToStore for the creator of a push consumer, which a later deny for any of its groups must stop.
+func (gd *Guard) AsCreator(id auth.Identity) auth.Identity { return gd.lasting(id, auth.Shorten) }
+
+func (gd *Guard) lasting(id auth.Identity, shorten func(string, []auth.Rule, []auth.Quota) string) auth.Identity {
 	if id = issuers.Relayed(id); len(id.WithGroups) > mostStored {
 		a := gd.Catalog.State().CurrentAccess()
-		id.WithGroups = auth.Relevant(id.WithGroups, a.Rules, a.Quotas)
+		id.WithGroups = shorten(id.WithGroups, a.Rules, a.Quotas)
 	}
 	return id
 }

@@ -230,9 +230,15 @@ func TestPushConsumerOutlastsItsToken(t *testing.T) {
 
 // No ACL names the group when the consumer is created.
 func TestPushConsumerHaltsWithItsGroup(t *testing.T) {
+	for _, others := range []int{0, 250} {
+		t.Run(fmt.Sprint(others, " other groups"), func(t *testing.T) { haltsWithItsGroup(t, issuertest.Groups(others)) })
+	}
+}
+
+func haltsWithItsGroup(t *testing.T, others []string) {
 	f := federate(t, 1)
 	AddRules(t, f.nodes[0], Allow("corp:group:web", auth.RightAdmin, "pushed"))
-	f.nats(f.Token("ann", time.Hour, "web", "guests")).Ask("$JS.API.CONSUMER.CREATE.orders.push",
+	f.nats(f.Token("ann", time.Hour, append(others, "web", "guests")...)).Ask("$JS.API.CONSUMER.CREATE.orders.push",
 		`{"stream_name":"orders","config":{"durable_name":"push","deliver_subject":"pushed"}}`, new(struct{}))
 	AddRules(t, f.nodes[0], auth.Rule{Effect: auth.Deny, Who: "corp:group:guests", Rights: []auth.Right{auth.RightRead}, Subject: "orders.secret"})
 	other := f.nats(f.Token("bob", time.Hour, "web"))

@@ -135,7 +135,7 @@ func (c *Caller) admitSaved(ctx context.Context, st *cluster.Stream, data []byte
 // adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a
 // backup. So only an administrator can keep the creator. Any other client becomes the creator itself.
 func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
-	by := new(c.engine.guard.ToStore(c.id))
+	by := new(c.engine.guard.AsCreator(c.id))
 	if keepsCreator && c.Could(auth.ChangeAccess, "") {
 		by = nil
 	}

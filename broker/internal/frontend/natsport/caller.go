@@ -24,7 +24,7 @@ type natsCaller struct {
 func (a natsNode) As(id auth.Identity) nats.Caller { return natsCaller{a.np.engine.As(id), a.np, id} }
 
 // ToStore implements nats.Caller.
-func (c natsCaller) ToStore() auth.Identity { return c.np.guard.ToStore(c.id) }
+func (c natsCaller) ToStore() auth.Identity { return c.np.guard.AsCreator(c.id) }
 
 // CreateStream implements nats.Caller.
 func (a natsCaller) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
