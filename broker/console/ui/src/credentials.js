@@ -62,6 +62,13 @@ class IssuerError extends Error {
 const refusal = (issuer, { error, error_description: description }) =>
   new IssuerError(`the issuer ${issuer.url} has refused`, { said: [error, description].filter(Boolean).join(': '), refused: true })
 
+// refusesForGood reports whether a request with this answer will never give a token. An answer without an OAuth error code may come from a
+// proxy. The commands decide alike, in judgeAnswer of cmd/tidewire/internal/cli.
+function refusesForGood(status, code) {
+  const busy = status >= 500 || [408, 429].includes(status) || ['temporarily_unavailable', 'server_error', 'slow_down'].includes(code)
+  return Boolean(code) && !busy
+}
+
 // listIssuers returns the issuers through which people can sign in.
 export async function listIssuers(signal) {
   const response = await fetch('/sign-in', { signal })
@@ -159,9 +166,9 @@ async function askForToken(issuer, grant) {
     .catch(() => { // the browser does not tell a page which of the two it is
       throw new IssuerError(`the issuer ${issuer.url} does not answer, or does not allow requests from ${location.origin} (CORS)`)
     })
-  const got = (await response.json().catch(() => null)) ?? {}
-  if (response.status === 400 || response.status === 401) throw refusal(issuer, got)
-  if (!response.ok) throw new IssuerError(`the issuer ${issuer.url} has failed with status ${response.status}`)
+  const got = await response.json().catch(() => null)
+  if (refusesForGood(response.status, got?.error)) throw refusal(issuer, got)
+  if (!response.ok || !got || got.error) throw new IssuerError(`the issuer ${issuer.url} has failed with status ${response.status}`, { said: got?.error })
   const token = issuer.token === 'id' ? got.id_token : got.access_token
   const lifetime = lifetimeOf(token)
   if (!(lifetime > 0)) throw new IssuerError(`the issuer ${issuer.url} sent no ${issuer.token === 'id' ? 'ID' : 'access'} token that is a JWT with an expiry`, { refused: true })

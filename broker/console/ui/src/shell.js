@@ -23,8 +23,12 @@ export function command(server, verb, args = [], flags = []) {
   return ['tidewire', verb, ...(dashed ? [...options, '--', ...words] : [...words, ...options])].join(' ')
 }
 
-// withServer adds the address of the node to a command line that the node has written.
-export const withServer = (server, line) => (server === defaultServer || line.includes(' --server ') ? line : `${line} --server ${quote(server)}`)
+// withServer adds the address of the node to a command line that the node has written. After "--", it would be no flag.
+export function withServer(server, line) {
+  const [start, ...operands] = line.split(' -- ')
+  if (server === defaultServer || start.includes(' --server ') || start.startsWith('tidewire explain ')) return line
+  return [`${start} --server ${quote(server)}`, ...operands].join(' -- ')
+}
 
 const mostArgument = 128 << 10 // bytes of one argument on Linux, with its final zero
 
