@@ -49,7 +49,8 @@ func (c *Config) groups(claims map[string]any) ([]string, error) {
 	if !ok {
 		return nil, fmt.Errorf("its claim %s, which groups-claim selects, is neither a string nor a list of strings", c.GroupsClaim)
 	}
-	if len(groups) == 0 && selects(c.GroupsClaim, "groups") && isTrue(claims["hasgroups"]) { // Microsoft Entra ID
+	namesNone := strings.Join(groups, "") == ""
+	if namesNone && selects(c.GroupsClaim, "groups") && isTrue(claims["hasgroups"]) { // Microsoft Entra ID
 		return nil, errGroupsElsewhere
 	}
 	return groups, nil

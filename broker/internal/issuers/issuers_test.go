@@ -173,6 +173,7 @@ func TestClaims(t *testing.T) {
 
 		"hasgroups":           {claims: claims{"hasgroups": true}, want: "only refers"},
 		"hasgroups as text":   {groupsClaim: "/groups", claims: claims{"hasgroups": "True", "groups": []string{}}, want: "only refers"},
+		"hasgroups and blank": {claims: claims{"hasgroups": true, "groups": ""}, want: "only refers"},
 		"hasgroups is false":  {claims: claims{"hasgroups": false}, want: "corp:ann"},
 		"hasgroups and roles": {groupsClaim: "roles", claims: claims{"hasgroups": true}, want: "corp:ann"},
 		"some elsewhere":      {claims: claims{"groups": "web", "_claim_names": claims{"groups": "a"}}, want: "only refers"},
