@@ -49,11 +49,28 @@ func (c *Config) groups(claims map[string]any) ([]string, error) {
 	if !ok {
 		return nil, fmt.Errorf("its claim %s, which groups-claim selects, is neither a string nor a list of strings", c.GroupsClaim)
 	}
+	if text, isString := value.(string); isString && c.joinsGroups(text) {
+		return nil, fmt.Errorf("its claim %s, which groups-claim selects, may have several groups in one string: "+
+			"let the issuer send a list", c.GroupsClaim)
+	}
 	namesNone := strings.Join(groups, "") == ""
 	if namesNone && selects(c.GroupsClaim, "groups") && isTrue(claims["hasgroups"]) { // Microsoft Entra ID
 		return nil, errGroupsElsewhere
 	}
 	return groups, nil
+}
+
+// joinsGroups reports whether a groups claim that is one string looks like a list.
+func (c *Config) joinsGroups(text string) bool {
+	isScope := selects(c.GroupsClaim, "scope") || selects(c.GroupsClaim, "scp") // RFC 8693, 4.2
+	isLDAPName := strings.Contains(text, "=")                                   // CN=web,DC=example
+	switch {
+	case strings.HasPrefix(text, "["):
+		return true
+	case isScope:
+		return strings.Contains(text, " ")
+	}
+	return strings.Contains(text, ",") && !isLDAPName
 }
 
 // audiences returns the services that a token is for. It returns none if the claim is malformed.

@@ -181,6 +181,13 @@ func TestClaims(t *testing.T) {
 		"other elsewhere":     {claims: claims{"_claim_names": claims{"address": "a"}}, want: "corp:ann"},
 		"object":              {claims: claims{"groups": claims{"web": true}}, want: "neither a string nor a list"},
 
+		"joined by commas":  {claims: claims{"groups": "web,leavers"}, want: "several groups in one string"},
+		"list in a string":  {claims: claims{"groups": `["leavers"]`}, want: "several groups in one string"},
+		"several scopes":    {groupsClaim: "scope", claims: claims{"scope": "web leavers"}, want: "several groups in one string"},
+		"one with a space":  {claims: claims{"groups": "web team"}, want: "corp:ann,corp:group:web%20team"},
+		"one name of LDAP":  {claims: claims{"groups": "CN=a,DC=b"}, want: "corp:ann,corp:group:CN=a%2CDC=b"},
+		"comma in the list": {claims: claims{"groups": []string{"a,b"}}, want: "corp:ann,corp:group:a%2Cb"},
+
 		"dots":            {groupsClaim: "realm.roles", claims: claims{"realm": claims{"roles": "a"}}, want: "has one at /realm/roles"},
 		"dots in a step":  {groupsClaim: "$.kubernetes.io.namespace", claims: claims{"kubernetes.io": claims{"namespace": "a"}}, want: "/kubernetes.io/namespace"},
 		"no first slash":  {groupsClaim: "realm/roles", claims: claims{"realm": claims{"roles": "a"}}, want: "has one at /realm/roles"},
