@@ -119,7 +119,7 @@ func TestPubRefused(t *testing.T) {
 	c.fails(problem.ExitUsage, []string{"pub", "a b", "x"}, "space")
 	c.fails(problem.ExitUsage, []string{"pub", "orders.*", "x"}, "wildcard")
 	c.fails(problem.ExitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "max_record_bytes", "stream edit a --max-record-bytes")
-	c.fails(problem.ExitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject ümlaut.x")
+	c.fails(problem.ExitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject 'ümlaut.x'")
 	// Too long for any stream, and just too long with what a record needs besides.
 	limit := wire.MaxBatch - (wire.SizeOf("a", nil, make([]byte, wire.MaxBatch), nil).Batch - wire.MaxBatch)
 	for n, why := range map[int]string{wire.MaxRecord + 1: "line 2 is longer than 16,777,216 bytes", limit + 1: "line 2 is too long: the record has"} {
@@ -173,7 +173,7 @@ func TestPubFromJSON(t *testing.T) {
 
 	to.typing(printed+"hello\n"+printed).fails(problem.ExitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
 		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; continue from line 4")
-	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(problem.ExitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
+	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(problem.ExitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject 'ümlaut.x'")
 	if got := to.ok("sub", "c", "--no-follow", "--quiet"); got != "\xff\x00\nplain\nold\n" {
 		t.Errorf("stored is %q", got)
 	}

@@ -116,7 +116,7 @@ func TestConsoleCalls(t *testing.T) {
 		put := func(key, value string) client.Message {
 			return client.Message{Subject: "users", Key: []byte(key), Value: []byte(value)}
 		}
-		want := map[string]string{"\x00\xff": "\xfe", "empty": "", "user-007": "new"}
+		want := map[string]string{"\x00\xff": "\xfe", "empty": "", "foreign": "", "user-007": "new"}
 		publish(t, put("\x00\xff", "\xfe"), put("empty", ""), put("gone", "old"), put("expired", "old"), put("erased", "old"), put("user-007", strings.Repeat("x", 1000)),
 			client.Message{Subject: "users", Key: []byte("expired"), Value: []byte("short"), TTL: time.Millisecond},
 			client.Message{Subject: "users", Key: []byte("gone"), Headers: []client.Header{{Name: wire.DeletedHeader}}},
