@@ -113,7 +113,7 @@ func (b *agingBucket) member(kind wire.ConsumerKind, name, until string) (notice
 		group, err := b.c.Consumer(ctx, name, "users", client.FromFirst())
 		b.must(err)
 		notices = b.noticesUntil(until, keysOf(group.All(ctx)))
-		b.must(errors.Join(group.Commit(ctx), group.Close()))
+		b.must(errors.Join(group.CommitAll(ctx), group.Close()))
 		return notices
 	}
 	queue, err := b.c.Queue(ctx, name, "users", client.FromFirst())
