@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 )
 
@@ -192,7 +193,7 @@ func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, e
 		switch {
 		case cn != nil:
 			return cn, nil
-		case result.running():
+		case result.running(), dialTimedOut(err):
 			err = fmt.Errorf("tidewire: %s: %w", addr, errSilent)
 		case err == nil && result.cn.welcome.Node == node:
 			return result.cn, nil // already out of use, as the caller finds out
@@ -210,6 +211,12 @@ func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, e
 }
 
 var errSilent = errors.New("no answer")
+
+// dialTimedOut reports whether an attempt has given up on an address that stayed silent.
+func dialTimedOut(err error) bool {
+	failed, ok := errors.AsType[*net.OpError](err)
+	return ok && failed.Op == "dial" && failed.Timeout()
+}
 
 // connWithTimeout returns the connection to the node that advertises an address. If the client knows no such node, any
 // node that answers there will do. It waits at most nodeTimeout.
