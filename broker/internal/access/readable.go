@@ -7,9 +7,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Readable returns the widest filters within wanted that a client may read, sorted. A filter cannot leave subjects out, so
-// a permission that a deny overlaps gives none. The result is nil if the client may read all of wanted, or if the ACLs do
-// not decide. It audits nothing: each read is still authorized.
+// Readable returns the widest filters within wanted that a client may read, sorted. The result is nil if the client may
+// read all of wanted, or if the ACLs do not decide. It is also nil if a deny takes only a part of a permission, because no
+// filter can say what is left. It audits nothing: each read is still authorized.
 func (gd *Guard) Readable(id *auth.Identity, wanted []string) []string {
 	known := new(Answers)
 	mayRead := func(filters ...string) bool { return gd.Decide(known, id, auth.Read, "", filters) == nil }
@@ -23,6 +23,9 @@ func (gd *Guard) Readable(id *auth.Identity, wanted []string) []string {
 				continue
 			}
 			part := wire.Intersection(ruled, filter)
+			if known.deniedInPart(part) {
+				return nil
+			}
 			covers := func(other string) bool { return wire.Covers(other, part) }
 			if !slices.ContainsFunc(parts, covers) && mayRead(part) {
 				parts = slices.DeleteFunc(parts, func(other string) bool { return wire.Covers(part, other) })
@@ -32,4 +35,13 @@ func (gd *Guard) Readable(id *auth.Identity, wanted []string) []string {
 	}
 	slices.Sort(parts)
 	return parts
+}
+
+// deniedInPart reports whether a deny takes some subjects of a filter from a reader, but not all.
+func (a *Answers) deniedInPart(filter string) bool {
+	d := a.decision(auth.RightRead, filter)
+	if d.Allowed || d.Rule == nil {
+		return false
+	}
+	return !slices.ContainsFunc(d.Rule.Filters(), func(denied string) bool { return wire.Covers(denied, filter) })
 }

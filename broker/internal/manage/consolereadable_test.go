@@ -19,7 +19,7 @@ func TestConsoleSearchesPermittedSubjects(t *testing.T) {
 	setConsole(t, m.Node, env.ConsoleWrite, "")
 	deny := Allow(NobodyKnown, auth.RightRead, "orders.asia.secret")
 	deny.Effect = auth.Deny
-	AddRules(t, m.Node, deny, Allow(NobodyKnown, auth.RightRead, "orders.asia.>"), Allow(NobodyKnown, auth.RightPublish, "orders.us.>"),
+	AddRules(t, m.Node, deny, Allow(NobodyKnown, auth.RightPublish, "orders.us.>"),
 		Allow(NobodyKnown, auth.RightRead, "orders.eu.>"), Allow(NobodyKnown, auth.RightRead, "orders.*.paid"))
 	admin, guest := m.Browse(Administrator), m.Browse(NobodyKnown)
 	for _, subject := range []string{"eu.new", "us.new", "us.paid", "asia.secret", "eu.paid", "eu.new"} {
@@ -43,4 +43,9 @@ func TestConsoleSearchesPermittedSubjects(t *testing.T) {
 	for _, filter := range []string{"orders.us.new", "orders.asia.secret"} {
 		guest.Call("Search", fmt.Sprintf(`{"stream": "orders", "filter": %q, "limit": 1}`, filter), http.StatusForbidden)
 	}
+
+	// Filters cannot say what the deny leaves of this permission, so the search would lack permitted records.
+	AddRules(t, m.Node, Allow(NobodyKnown, auth.RightRead, "orders.asia.>"))
+	guest.Call("Search", `{"stream": "orders", "limit": 1}`, http.StatusForbidden)
+	guest.Call("Search", `{"stream": "orders", "filter": "orders.eu.>", "limit": 1}`, http.StatusOK)
 }

@@ -35,7 +35,7 @@ var nativeDoor = &adapter[*native]{
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
 			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES HEALTH",
-			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED CONTINUE ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED RAFT",
+			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED CONTINUE ACK DUPLICATES RECORDS DELIVER SETTLED SETTINGS DISTANCE BACKLOG STORED CLAIMED REMOVALS RAFT",
 			"it describes, and returns no record":        "LAG PAUSED POLL",
 		},
 	},
