@@ -10,13 +10,22 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
+// keepHighest does what a node does with the versions that it hears. An older one can come late on another connection.
+func keepHighest(heard *atomic.Uint64) func(uint64) {
+	return func(version uint64) {
+		for old := heard.Load(); old < version && !heard.CompareAndSwap(old, version); {
+			old = heard.Load()
+		}
+	}
+}
+
 func TestVersionComesFirst(t *testing.T) {
 	n := newMuxNet(t, false)
 	var asker, answerer struct{ own, heard atomic.Uint64 }
 	changes := make(chan Link, 16)
-	a := n.add("1.1", links(changes), func(c *Config) { c.Version, c.HeardVersion = asker.own.Load, asker.heard.Store })
+	a := n.add("1.1", links(changes), func(c *Config) { c.Version, c.HeardVersion = asker.own.Load, keepHighest(&asker.heard) })
 	n.add("2.1", func(c *Config) {
-		c.Version, c.HeardVersion = answerer.own.Load, answerer.heard.Store
+		c.Version, c.HeardVersion = answerer.own.Load, keepHighest(&answerer.heard)
 		c.Ask = func(context.Context, rpc.ServerID, uint8, []byte) ([]byte, error) {
 			answerer.own.Add(10)
 			return binary.LittleEndian.AppendUint64(nil, answerer.heard.Load()), nil
