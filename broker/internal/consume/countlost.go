@@ -75,7 +75,8 @@ func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 		passed -= min(passed, g.queue.CountHeld(s.Start))
 	}
 	s.Lost = c.Lost + passed
-	if s.LostAtLeast = min(t.wanted, s.Lost); a.losesEachOffset(c.Config.Filters) {
+	s.LostAtLeast = min(t.wanted, s.Lost)
+	if a.losesEachOffset(c.Config.Filters) {
 		s.LostAtLeast = s.Lost
 	}
 	if passed > 0 || !c.Untold.Empty() {

@@ -52,8 +52,8 @@ func (a *Partition) noteBeginnersLocked() {
 	}
 }
 
-// notePlacedLocked notes a consumer that is new or has been moved, wherever it begins. It does not need the tombstones that
-// were dropped so far, unless it was behind them before the seek.
+// notePlacedLocked notes a new consumer, or one after a seek. Earlier drops of tombstones do not concern it. The exception
+// is a consumer that has already missed a tombstone before its seek.
 func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
 	mayReplay := !a.leads && !a.part.DropsTombstones() // after a restart, the command can be older than any drop
 	if a.part.Latest() == nil || mayReplay {
