@@ -78,7 +78,8 @@ func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64, a amount)
 	f.Body = bytes.Clone(f.Body)
 	s.inFlight += size
 	p.waiting++
-	if s.slowed = append(s.slowed, slowed{p, f, a, left}); len(s.slowed) == 1 {
+	s.slowed = append(s.slowed, slowed{p, f, a, left})
+	if len(s.slowed) == 1 {
 		s.serveSlowedAfter(s.meter.Delay(quota.Store))
 	}
 	return true
