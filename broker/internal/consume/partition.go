@@ -48,7 +48,8 @@ type Partition struct {
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 
-	tombstones map[uint64]*tombstones // by the ID of the consumer
+	tombstones     map[uint64]*tombstones // by the ID of the consumer
+	beginnersNoted time.Time              // see noteBeginnersLocked
 
 	takeover time.Time // when workers last had to join again without their fault
 	rosters  []*group  // their rosters have changed since the last entry

@@ -40,11 +40,12 @@ func (a *Partition) tombstonesLocked(c *consumers.Consumer) *tombstones {
 }
 
 // noteBeginnersLocked notes the consumers that have finished no record yet. Followers do that too, so a new leader
-// knows that the tombstones which were dropped before do not concern them.
+// knows that the tombstones which were dropped before do not concern them. It visits the consumers once after each drop.
 func (a *Partition) noteBeginnersLocked() {
-	if a.leads || !a.part.DropsTombstones() {
+	if a.leads || a.part.Latest() == nil || a.part.Latest().DroppedSince(a.beginnersNoted) == 0 {
 		return
 	}
+	a.beginnersNoted = a.consumers.Config().Clock()
 	for c := range a.state.All() {
 		if c.End() <= a.part.Start() {
 			a.tombstonesLocked(c).Missed(a.part, c.End())
