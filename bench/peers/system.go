@@ -172,7 +172,7 @@ func leaveOutMissing(cases []*Case) (said []string) {
 	for _, c := range cases {
 		c.Entries = slices.DeleteFunc(slices.Clone(c.Entries), func(e Entry) bool { return e.System == name })
 	}
-	return []string{"RabbitMQ is left out, because rabbitmq-server is not on the PATH: docs/benchmarks.md says how to install it"}
+	return []string{"RabbitMQ is left out, because rabbitmq-server is not on the PATH: bench/README.md says how to install it"}
 }
 
 func splitAddress(address string) (host string, port int, err error) {
