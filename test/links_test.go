@@ -45,26 +45,22 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// The Go code in these guides is code that tests run.
-func TestGuidesHaveTheirExamples(t *testing.T) {
+func TestTestingGuideHasItsExample(t *testing.T) {
 	t.Parallel()
+	const page, source = "docs/guides/testing.md", "test/example/orders_test.go"
 	files := repository(t)
-	for _, c := range []struct{ page, source, after string }{
-		{"docs/guides/testing.md", "test/example/orders_test.go", "\npackage example\n\n"},
-		{"docs/guides/traces.md", "docs/examples/traces/main.go", ".\n"},
-	} {
-		_, code, _ := strings.Cut(textOf(t, files, c.source), c.after)
-		if code == "" || !strings.Contains(textOf(t, files, c.page), "```go\n"+code+"```\n") {
-			t.Errorf("%s and %s differ", c.page, c.source)
-		}
+	_, code, _ := strings.Cut(textOf(t, files, source), "\npackage example\n\n")
+	if code == "" || !strings.Contains(textOf(t, files, page), "```go\n"+code+"```\n") {
+		t.Errorf("%s and %s differ", page, source)
 	}
 }
 
 func TestGoClientGuideHasTestedCode(t *testing.T) {
 	t.Parallel()
 	files := repository(t)
-	source := strings.ReplaceAll(textOf(t, files, "test/example/goclient_test.go"), "\t", "")
-	guides := textOf(t, files, "docs/guides/go-client.md") + textOf(t, files, "docs/guides/go-consumers.md")
+	source := textOf(t, files, "test/example/goclient_test.go") + textOf(t, files, "docs/examples/traces/main.go")
+	source = strings.ReplaceAll(source, "\t", "")
+	guides := textOf(t, files, "docs/guides/go-client.md") + textOf(t, files, "docs/guides/consumers.md")
 	for _, rest := range strings.Split(guides, "```go\n")[1:] {
 		if code, _, _ := strings.Cut(rest, "```"); !strings.Contains(source, strings.ReplaceAll(code, "\t", "")) {
 			t.Errorf("no test runs this example:\n%s", code)

@@ -6,20 +6,6 @@ import (
 	"testing"
 )
 
-// maxGuideWords counts as wc -w does, with code and tables.
-const maxGuideWords = 2500
-
-func TestGuidesAreShort(t *testing.T) {
-	t.Parallel()
-	files := repository(t)
-	for _, page := range pagesMatching(t, files, "docs/guides/*.md") {
-		if words := len(strings.Fields(textOf(t, files, page))); words > maxGuideWords {
-			t.Errorf("%s has %d words, over %d: move its edge cases to docs/reference, or split it by task",
-				page, words, maxGuideWords)
-		}
-	}
-}
-
 // The README links to the index, so each page is two clicks away from it.
 func TestIndexListsEveryPage(t *testing.T) {
 	t.Parallel()

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/client/go/admin"
 )
 
-// TestGoClientGuide runs the code of docs/guides/go-client.md and go-consumers.md on three nodes.
+// TestGoClientGuide runs the code of docs/guides/go-client.md and consumers.md on three nodes.
 // Each step builds on those before it.
 func TestGoClientGuide(t *testing.T) {
 	nodes := brokertest.Start(t, brokertest.WithNodes(3))
@@ -24,7 +24,7 @@ func TestGoClientGuide(t *testing.T) {
 	nodes.CreateStream(t, client.StreamConfig{Name: "users", KeepLatest: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	steps := []step{manage, publishMany, publishOnce, spread, ownOffsets, watch, batches, rebalance, lowLatency}
+	steps := []step{manage, publishMany, publishOnce, spread, ownOffsets, watch, join, removeGroup, batches, rebalance, lowLatency}
 	if err := errors.Join(connect(ctx, nodes.Address(), steps), measure(ctx, nodes.Address())); err != nil {
 		t.Fatal(err)
 	}
@@ -163,6 +163,31 @@ func fill(ctx context.Context, c *client.Client, cache map[string][]byte, ready 
 		}
 	}
 	return errors.New("the watch has ended")
+}
+
+func join(ctx context.Context, c *client.Client) error {
+	bill := func(order client.Record) error { return cmp.Or(expect(nil, string(order.Value), "1"), errDone) }
+	orders, err := c.Consumer(ctx, "billing", "orders.>")
+	if err != nil {
+		return err
+	}
+	defer orders.Close()
+	for order, err := range orders.All(ctx) {
+		if err != nil {
+			return err
+		}
+		if err := bill(order); err != nil {
+			return err // this order is redelivered
+		}
+	}
+	return errors.New("the group has ended")
+}
+
+// removeGroup frees the name for the next step, which uses other filters.
+func removeGroup(ctx context.Context, c *client.Client) error {
+	a := admin.New(c)
+	defer a.Close()
+	return a.DeleteConsumer(ctx, "billing")
 }
 
 func batches(ctx context.Context, c *client.Client) error {

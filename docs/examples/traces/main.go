@@ -1,4 +1,4 @@
-// Traces publishes an order and works on it, in one trace. It is the program of the guide "Trace records", and needs `tidewire dev`.
+// Traces publishes an order and works on it, in one trace. It needs `tidewire dev`.
 package main
 
 import (
