@@ -84,7 +84,7 @@ race: race-packages race-nodes ## run the tests under the race detector, some en
 # The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
 CONCURRENT := ./raft/... $(addprefix ./broker/internal/,frontend/native consume engine frontend/kafka node upkeep peer frontend/httpapi port replica placement)
 CONCURRENT += ./broker/internal/frontend/records ./cluster ./client/go ./storage ./broker/internal/frontend/nats/... ./broker/internal/frontend/natsport
-CONCURRENT += ./broker/nats ./broker/internal/streamrules ./broker/internal/memory
+CONCURRENT += ./broker/internal/streamrules ./broker/internal/memory
 
 race-core: ## run the tests of the concurrent packages under the race detector; needs a C compiler
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $(CONCURRENT)

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"archive/tar"
+	"compress/gzip"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -150,4 +151,19 @@ func (f *fixture) same(what string, got, want any) {
 		return
 	}
 	f.t.Errorf("%s: got %v, want %v", what, got, want)
+}
+
+// unzip opens a compressed file in testdata.
+func unzip(t *testing.T, name string) io.Reader {
+	t.Helper()
+	f, err := os.Open(filepath.Join("testdata", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	r, err := gzip.NewReader(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
 }
