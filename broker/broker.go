@@ -28,7 +28,7 @@ type Node struct{ parts *node.Node }
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	parts, err := node.Start(ctx, sys.OS{}, env.Config(cfg), Built)
 	if err != nil {
-		return nil, public(err)
+		return nil, err
 	}
 	return &Node{parts}, nil
 }
@@ -41,8 +41,7 @@ func (n *Node) Stop(ctx context.Context) error { return n.parts.Stop(ctx) }
 // of those that differ but need a restart; these keep their values. It does not look at fields that the program sets and not its user
 // (Logger, Authorizer, Clock, Fatal). Safe for concurrent use.
 func (n *Node) Reconfigure(cfg Config) (changed, restart []string, err error) {
-	changed, restart, err = n.parts.Reconfigure(env.Config(cfg))
-	return changed, restart, public(err)
+	return n.parts.Reconfigure(env.Config(cfg))
 }
 
 // Addr is the address the node listens on.
@@ -68,7 +67,7 @@ func (n *Node) Syncs() int { return n.parts.Syncs() }
 
 type (
 	// DiskState is the state of the disk.
-	DiskState disk.DiskState
+	DiskState = disk.DiskState
 	// Recovery says what a cluster keeps if it goes on from one node.
 	Recovery = node.Recovery
 	// RecoveredPartition is what the survivor has of a partition.
@@ -81,5 +80,5 @@ type (
 //
 // Errors: that of confirm; *DataDirError, also while another node of the cluster runs; those of storage and raft for data that cannot be read.
 func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) error {
-	return public(node.Recover(ctx, dir, confirm))
+	return node.Recover(ctx, dir, confirm)
 }

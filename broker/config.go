@@ -1,6 +1,9 @@
 package broker
 
 import (
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/api"
 	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -9,14 +12,33 @@ import (
 // Config sets up a node. A zero field means its default. For the fields, follow the link to env.Config.
 type Config env.Config
 
-// Issuer is an OIDC issuer in Config.Issuers.
-type Issuer = issuers.Config
+// The types that the fields of Config need.
+type (
+	// Issuer is an OIDC issuer in Config.Issuers.
+	Issuer = issuers.Config
+
+	// Authorizer decides what a client may do, in place of the ACLs.
+	Authorizer = auth.Authorizer
+	// Identity is the client about which an Authorizer decides.
+	Identity = auth.Identity
+	// Action is what the client wants to do.
+	Action = auth.Action
+
+	// Settings is the source of a node's configuration, for the admin API.
+	Settings = api.Settings
+	// Setting is one entry of Settings.
+	Setting = api.Setting
+)
 
 // WithDefaults returns c with its zero fields set to their defaults.
 func (c Config) WithDefaults() Config { return Config(env.Config(c).WithDefaults()) }
 
 // Validate reports every bad field at once, each as a *FieldError. Zero fields count as their defaults.
-func (c Config) Validate() error { return public(env.Config(c).Validate()) }
+func (c Config) Validate() error { return env.Config(c).Validate() }
+
+// Placeholders returns an error for each secret that is an unexpanded placeholder, such as ${NAME}. A new node refuses
+// to start with one.
+func (c Config) Placeholders() []*FieldError { return access.Placeholders((*env.Config)(&c)) }
 
 const (
 	// DefaultPort is the port where clients expect a node.

@@ -3,12 +3,10 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -32,10 +30,5 @@ func TestErrorsHavePublicTypes(t *testing.T) {
 	_, err = Start(t.Context(), cfg)
 	if e, ok := err.(*DataDirError); !ok || e.Pid != os.Getpid() || !errors.Is(err, ErrDataDir) || ErrorID(err) != explain.DataDirInUse {
 		t.Errorf("a directory that is in use: %#v", err)
-	}
-
-	inner := fmt.Errorf("stream: %w", &env.DataDirError{ID: explain.DataDirDamaged, Dir: "d", Reason: "r"})
-	if e, ok := errors.AsType[*DataDirError](public(inner)); !ok || e.Dir != "d" || public(inner).Error() != inner.Error() {
-		t.Errorf("a wrapped error: %v", public(inner))
 	}
 }

@@ -3,24 +3,24 @@ package config
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker"
 )
 
 // Admin returns the source in the form that the admin API needs.
-func (s *Source) Admin() api.Settings { return forAdmin{s} }
+func (s *Source) Admin() broker.Settings { return forAdmin{s} }
 
 type forAdmin struct{ source *Source }
 
-// Settings implements api.Settings.
-func (a forAdmin) Settings() (all []api.Setting) {
+// Settings implements broker.Settings.
+func (a forAdmin) Settings() (all []broker.Setting) {
 	for _, v := range a.source.Settings() {
-		all = append(all, api.Setting{Key: v.Key, Value: v.Value, Origin: v.Origin, Default: v.DefaultText(), Doc: v.doc(),
+		all = append(all, broker.Setting{Key: v.Key, Value: v.Value, Origin: v.Origin, Default: v.DefaultText(), Doc: v.doc(),
 			Reloadable: v.Reloadable, Secret: v.Secret})
 	}
 	return all
 }
 
-// Reload implements api.Settings.
+// Reload implements broker.Settings.
 func (a forAdmin) Reload(ctx context.Context) (changed, needRestart []string, err error) {
 	done, err := a.source.Reload(ctx)
 	for _, c := range done.Changed {

@@ -15,8 +15,6 @@ import (
 	"github.com/knadh/koanf/v2"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
@@ -128,8 +126,8 @@ func Load(o Options) (*Loaded, error) {
 		problems.add(idConflict, where, "%s", why)
 	}
 	if o.RefusePlaceholders {
-		for _, err := range access.Placeholders(&env.Config{Secret: l.Secret, Token: l.Token, Certs: l.Certs, DataDir: l.DataDir}) {
-			where, why := l.invalid((*broker.FieldError)(err))
+		for _, err := range l.Placeholders() {
+			where, why := l.invalid(err)
 			problems.add(idType, where, "%s", why)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/config"
-	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -153,5 +152,5 @@ func (v *server) consoleLine(address string) string {
 	if v.certs != "" {
 		scheme = "https"
 	}
-	return fmt.Sprintf("  console  %s://%s%s\n", scheme, address, web.ConsolePath)
+	return fmt.Sprintf("  console  %s://%s/console\n", scheme, address)
 }
