@@ -1,7 +1,7 @@
-// Package hostcheck protects an HTTP server without TLS against DNS rebinding.
+// Package hostcheck protects an HTTP server from the pages of other sites: it checks host names and parses origins.
 //
-// A site can point its own name at the server's address. A browser then takes the server for a part of that site, and lets the
-// site read its answers. With TLS this cannot happen, as the server's certificate lacks that name.
+// A site can point its own name at the server's address (DNS rebinding). A browser then takes the server for a part of that
+// site, and lets the site read its answers. With TLS this cannot happen, as the server's certificate lacks that name.
 package hostcheck
 
 import (

@@ -13,11 +13,11 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/cgroup"
+	"github.com/tidewire/tidewire/internal/hostcheck"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -398,7 +398,7 @@ func (c Config) Validate() error {
 	if strings.ContainsAny(c.ConsoleHosts, ":/*") {
 		bad("ConsoleHosts", "console hosts %q: give complete host names without a port, such as broker.example.org", c.ConsoleHosts)
 	}
-	if _, err := httprules.Origins(c.HTTPOrigins); err != nil {
+	if _, err := hostcheck.Origins(c.HTTPOrigins); err != nil {
 		bad("HTTPOrigins", "%v", err)
 	}
 	if c.TieringStore != "" {

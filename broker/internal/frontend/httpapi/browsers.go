@@ -44,7 +44,7 @@ func (x *exchange) namedOrigin() bool {
 	if origin == "" {
 		return false
 	}
-	named, _ := httprules.Origins(x.env.Config().HTTPOrigins) // the node has validated them
+	named, _ := hostcheck.Origins(x.env.Config().HTTPOrigins) // the node has validated them
 	return slices.Contains(named, origin)
 }
 

@@ -1,4 +1,4 @@
-package httprules
+package hostcheck
 
 import (
 	"fmt"
