@@ -4,7 +4,7 @@ SHELL      := bash
 GO         ?= go
 BIN        := build/tidewire
 VERSION    := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
-SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum deploy/monitoring/alerts.yaml $(wildcard broker/console/dist/*)
+SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum deploy/monitoring/alerts.yaml $(wildcard broker/internal/frontend/console/dist/*)
 # Unlike go tool, go run and go build take the compiler's flags from GOFLAGS, so the tools share compiled packages with the tests.
 GOTEST     := $(GO) run gotest.tools/gotestsum --format pkgname --
 FUZZTIME   ?= 30s
@@ -41,7 +41,7 @@ tools: ## install the programs that test-system needs; needs root
 # lint runs go vet, so the tests do without it: theirs would analyse all dependencies again.
 # Most tests wait for disks or elections, so more packages run at once than there are cores, and the slowest begin first.
 SLOW := ./cmd/tidewire ./raft/... ./storage ./broker/internal/frontend/native ./broker/internal/replica
-SLOW += ./broker/internal/frontend/natsport ./broker/internal/frontend/records ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/manage ./cluster ./broker/internal/engine
+SLOW += ./broker/internal/frontend/natsport ./broker/internal/frontend/records ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/node/manage ./internal/catalog ./broker/internal/engine
 
 unit: build ## run the Go tests without a build tag, which include the short end-to-end tests [TAGS=curl: also the HTTP guide]
 	$(GOTEST) -vet=off -tags "$(TAGS)" -p 4 -timeout 20m ./test $(SLOW) ./...
@@ -67,24 +67,24 @@ faults-core: ## run one test each of kills, power cuts and network partitions in
 	TIDEWIRE_KILLS=4 TIDEWIRE_POWER_CUTS=4 $(GOTEST) -count 1 -vet=off -tags $(SYSTEM_TAGS) -run '^TestCluster(Kill|PowerCut|Partition)$$' ./test
 
 sim: ## run clusters in virtual time: scripted tests and fixed seeds; or [SEEDS=n] [SEED=s] [RUN=regexp] [PKG=regexp] [REPLAY=1] [ARGS=flags]
-	@$(GO) run ./broker/internal/sim/run $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(SEED),-seed '$(SEED)') $(if $(RUN),-run '$(value RUN)') \
+	@$(GO) run ./broker/internal/testing/sim/run $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(SEED),-seed '$(SEED)') $(if $(RUN),-run '$(value RUN)') \
 		$(if $(PKG),-pkg '$(value PKG)') $(if $(REPLAY),-replay='$(REPLAY)') -- $(ARGS)
 
 sim-crashes: ## crash a node at every disk step of a start, a join, a replacement and a removal; sim takes every fourth
-	@$(GO) run ./broker/internal/sim/run -pkg sim -run '^TestCrash' -seed 1 -seeds 4
+	@$(GO) run ./broker/internal/testing/sim/run -pkg sim -run '^TestCrash' -seed 1 -seeds 4
 
 sim-planted: ## check that the simulator finds five planted faults
-	@$(GO) run ./broker/internal/sim/run -planted
+	@$(GO) run ./broker/internal/testing/sim/run -planted
 
 series: ## check the forecasts and the detector of unusual traffic against real series: make series TIDEWIRE_SERIES=/absolute/path
-	$(GO) test -count 1 -vet=off -tags series -v -run '^Test(Real|HeldOut)' ./forecast ./broker/internal/unusual
+	$(GO) test -count 1 -vet=off -tags series -v -run '^Test(Real|HeldOut)' ./internal/forecast ./broker/internal/observe/unusual
 
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
 CONCURRENT := ./raft/... $(addprefix ./broker/internal/,frontend/native consume engine frontend/kafka node upkeep peer frontend/httpapi port replica placement)
-CONCURRENT += ./broker/internal/frontend/records ./cluster ./client/go ./storage ./broker/internal/frontend/nats/... ./broker/internal/frontend/natsport
-CONCURRENT += ./broker/internal/streamrules ./broker/internal/memory
+CONCURRENT += ./broker/internal/frontend/records ./internal/catalog ./client/go ./storage ./broker/internal/frontend/nats/... ./broker/internal/frontend/natsport
+CONCURRENT += ./broker/internal/replica/streamrules ./broker/internal/base/memory
 
 race-core: ## run the tests of the concurrent packages under the race detector; needs a C compiler
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $(CONCURRENT)
@@ -210,7 +210,7 @@ generate: ## generate the Go code and the references from the .proto files
 	cd proto/gen && $(GO) run .
 	$(GO) test ./proto/admin/v1 -update
 
-CONSOLE := broker/console/ui
+CONSOLE := broker/internal/frontend/console/ui
 
 # npm writes this file last, so an install that has failed runs again.
 $(CONSOLE)/node_modules/.package-lock.json: $(CONSOLE)/package-lock.json

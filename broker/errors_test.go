@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/text/explain"
 )
 
 // A program finds the errors of this package in what its functions return, however the parts have wrapped them.

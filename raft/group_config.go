@@ -10,7 +10,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/internal/bulk"
+	"github.com/tidewire/tidewire/internal/pacing/bulk"
 	"github.com/tidewire/tidewire/raft/internal/ballots"
 	"github.com/tidewire/tidewire/raft/internal/hclogger"
 	"github.com/tidewire/tidewire/raft/internal/rpc"

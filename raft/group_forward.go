@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/internal/pacing/atleader"
 )
 
 // Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no leader can be

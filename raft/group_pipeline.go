@@ -7,7 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	netlink "github.com/tidewire/tidewire/internal/link"
+	netlink "github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )

@@ -6,7 +6,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"github.com/tidewire/tidewire/internal/bulk"
+	"github.com/tidewire/tidewire/internal/pacing/bulk"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )

@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/internal/bulk"
+	"github.com/tidewire/tidewire/internal/pacing/bulk"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )

@@ -3,8 +3,8 @@ package storage_test
 import (
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // opensFS counts the files that are opened.

@@ -5,7 +5,7 @@ package storage_test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/storage/crashfs"
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 )
 
 func TestCrash(t *testing.T) {

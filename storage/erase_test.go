@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 var secret = []byte("SECRET-4711")

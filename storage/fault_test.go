@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // TestFaults lets every single write, sync, create, rename and directory sync of the scenario fail, one in each run. The log must then

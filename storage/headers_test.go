@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // readCounter is a file system that counts the bytes that are read.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 const firstSegment = "log/00000000000000000001.seg"

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 func openMem(t *testing.T, change func(*storage.Config)) (*storage.Log, *crashfs.FS) {

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // Records are removed from the segment that is being written, while a reader holds its file. When the reader has left, no file has them.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // peer returns a Fill that adds the entries of the model for which has returns true.

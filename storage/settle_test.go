@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // settledLog returns a scenario whose log has a compacted segment, and the name of that segment's file.

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // live appends, makes checkpoints and closes the WAL, until something fails.

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 // provenWAL has the last entries of the logs 0 to 2 in the blocks 1 to 4 of wal/1. Those of log 0 begin a term, and have

@@ -8,7 +8,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestBackupUnderLoad backs up a cluster under load, also while a node is killed. A single node gets the backup and has all records that were

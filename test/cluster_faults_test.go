@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // machines is a cluster whose nodes each have a disk and a network connection that can fail.

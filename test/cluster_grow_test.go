@@ -20,9 +20,9 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // growth is a stream that gets more partitions while programs use it. Each record has the value "KEY NUMBER". One program publishes all records

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestClusterKill kills nodes with SIGKILL under load: usually a leader, sometimes a follower, several nodes or all. While more than half

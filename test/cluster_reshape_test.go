@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestClusterReshape changes the nodes of a cluster under load, with the commands that an operator types. Three nodes become five, one of them

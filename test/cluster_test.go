@@ -8,7 +8,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // testCluster is a cluster with one replicated stream. Under load, clients publish through all faults, and one Fetcher reads from each

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // history is what the members of a consumer have seen. Each record has a key, and its number among the records of the key.

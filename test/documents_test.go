@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // withCurl adds the pages that use curl to TestDocuments. The build tag curl sets it.

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestErase erases the records of one person after the other with `tidewire stream purge`. Each time a follower is down or the leader is killed

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestFailover measures the time from SIGKILL of a leader to the next acknowledgement, under load and with the default settings.

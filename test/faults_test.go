@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestFailedWrite makes every fsync, or every write, of the log fail from a moment on when nothing is in flight. The node must acknowledge

@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestForward has workers move amounts between accounts, while they and the leaders are killed. At the end, each transfer has exactly two entries

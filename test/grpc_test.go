@@ -3,7 +3,7 @@ package test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // orders is what each example in docs/examples/grpcorders prints.

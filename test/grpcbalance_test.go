@@ -19,8 +19,8 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // balanced is a cluster with a gRPC client that balances.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestHealthyBursts: bursts are no trouble. Publishers send as fast as they can for 1 to 15 seconds, and then pause for up to a minute. A consumer and

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestIDs kills the leader while a producer publishes, and then the producer, which has no answer for most of its records. Its successor

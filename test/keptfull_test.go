@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // keepFull fills a volume, and then takes all that becomes free, at an interval. stop gives the space back.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // minInFlight is how many batches must be in flight when the node is killed.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestClusterKV kills the leader of a key-value store with SIGKILL, twice, while programs count in one key and create others. No count is lost or

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // fileClient exchanges a file through the stream files. Its writes are retried, and stored once.

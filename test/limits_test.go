@@ -15,8 +15,8 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // TestOutOfFiles opens more than two thousand connections to a node that may have 256 open files, and keeps hundreds of them. The node must

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // longContext returns a context for a step that handles a million records.

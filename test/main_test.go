@@ -14,7 +14,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 func TestMain(m *testing.M) {

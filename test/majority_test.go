@@ -15,8 +15,8 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // stallLimit is when a client counts as stalled. Clients go on within 5 s on a machine that has time for them; the test reports how long they

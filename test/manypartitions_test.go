@@ -10,7 +10,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestManyPartitionsFewFiles gives a node more partitions than its logs may have open files. It publishes to all of them and reads all of them,

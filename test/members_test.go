@@ -11,7 +11,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // worker processes records until ctx ends, or until it has left after some of them. It notes those that it knows to be settled.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // million is how many lines TestMillion uses. The race detector makes each line about ten times as expensive.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestPowerCut cuts the power of a node's disk again and again, under load. After each cut it reads everything back. A file system has

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestPythonExamples runs the Python producer and consumer against a real node and the Go client. They were written from docs/protocol.md

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestClusterRecover loses two of three disks while the third node is behind. The cluster goes on from that node with all that it has, refuses

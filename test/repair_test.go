@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	"github.com/tidewire/tidewire/storage"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // TestClusterRepair changes bytes in the segments of two of three nodes under load, on one of them while it runs. Clients then read from

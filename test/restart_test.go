@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // TestRestart kills a node that has 2 GiB of records, and starts it again, with a warm and with a cold page cache. It measures the time

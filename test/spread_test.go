@@ -11,7 +11,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestClusterSpread uses a cluster in which no node has all partitions, while nodes are killed and restarted. A subscription and Fetch must

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // drill runs the commands of docs/guides/standby.md.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // partitionID names a partition.

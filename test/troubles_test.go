@@ -24,8 +24,8 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // ward is three nodes, each with a disk and a network of its own, and a client that publishes to the stream orders and reads it.

@@ -18,7 +18,7 @@ import (
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // previousRelease is the commit of version 0.2.0.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestVanishedClients cuts the connection between a node and some of its clients: a subscriber, a silent client, and one that has sent half

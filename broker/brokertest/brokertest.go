@@ -27,11 +27,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/broker/internal/frontend/port"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	client "github.com/tidewire/tidewire/client/go"
 )
 

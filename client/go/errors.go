@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/bearer"
+	"github.com/tidewire/tidewire/internal/auth/bearer"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/link"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

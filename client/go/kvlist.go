@@ -5,7 +5,7 @@ import (
 	"errors"
 	"maps"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tidewire/tidewire/internal/keyorder"
+	"github.com/tidewire/tidewire/internal/record/keyorder"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/localname"
+	"github.com/tidewire/tidewire/internal/network/localname"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -3,7 +3,7 @@ package client
 import (
 	"time"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 const (

@@ -3,7 +3,7 @@ package client
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

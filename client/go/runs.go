@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

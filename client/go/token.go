@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/bearer"
+	"github.com/tidewire/tidewire/internal/auth/bearer"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/issuertest"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/testing/issuertest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/errortext"
+	"github.com/tidewire/tidewire/internal/text/errortext"
 )
 
 // ErrUnreachable means that the client finds the leader of a partition at no address. The client keeps trying, so this

@@ -3,7 +3,7 @@ package client
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 // Each new session of a subscription cuts the shares of the others, which then grow again.

@@ -25,15 +25,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/diagnose/diagnosetest"
 )
 
 // advisers are the packages that make findings. Their own tests compare the scripts in their testdata with what they say.
-var advisers = []string{"../../internal/diagnose", "../../broker/internal/steps"}
+var advisers = []string{"../../internal/diagnose", "../../broker/internal/observe/steps"}
 
 // adviceCalls are the functions that take a text and then a command, with the position of the text.
 var adviceCalls = map[string]int{"Advice": 0, "do": 0, "adviseSkip": 2}

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // TestCert is what an administrator does with certificates, and what goes wrong.

@@ -8,7 +8,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestClientCommands(t *testing.T) {

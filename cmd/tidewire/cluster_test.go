@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestClusterUsage(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestCanStopOneNode(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestClusterUpgrade(t *testing.T) {

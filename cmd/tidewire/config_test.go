@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestConfigCheckRefusesPlaceholders(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/deaf"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestUnreachable(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestConsumerWithoutAStream(t *testing.T) {
@@ -107,7 +107,7 @@ func TestConsumerWhosePartitionsAreDown(t *testing.T) {
 
 // importedGroups upgrades two groups with one name, whose filters both reach a third stream.
 func (p *patient) importedGroups() {
-	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = p.t.TempDir(), cluster.FormatUpgrade-1 })
+	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = p.t.TempDir(), catalog.FormatUpgrade-1 })
 	p.do("stream create c --subject a.2 --subject b.2", "stream rm c --yes") // it can return
 	p.typing("streams: {a: {subjects: [a.1]}, b: {subjects: [b.1]}}\nconsumers: {billing: [{filter: a.*}, {filter: b.*}]}").ok(applying()...)
 	p.restart(func(c *broker.Config) { c.MaxFormat = 0 })
@@ -129,7 +129,7 @@ func TestImportedStaleCopyBlocksNoStream(t *testing.T) {
 	t.Parallel()
 	p := &patient{shell: newCLI(t, nil)}
 	p.grow(1)
-	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = t.TempDir(), cluster.FormatUpgrade-1 })
+	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = t.TempDir(), catalog.FormatUpgrade-1 })
 	p.do("stream create logs", "stream create eu --subject orders.eu", "pub logs 1", "pub orders.eu 1", "sub > --as app --count 2")
 	join := func(filter string) {
 		if err := sure(p.connect().Consumer(t.Context(), "app", filter, client.JoinAll())).Close(); err != nil {

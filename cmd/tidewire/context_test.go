@@ -17,8 +17,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/deaf"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 func TestContexts(t *testing.T) {

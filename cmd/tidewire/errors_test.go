@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/deaf"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 // sources are the files of this package and of those that make problems for it, without their tests.
@@ -26,10 +26,7 @@ func sources(t *testing.T) (*token.FileSet, map[string]*ast.File) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	internal, err := filepath.Glob("../../internal/*/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	internal := slices.Concat(sure(filepath.Glob("../../internal/diagnose/*.go")), sure(filepath.Glob("../../internal/text/*/*.go")))
 	commands := sure(filepath.Glob("internal/*/*.go"))
 	set, files := token.NewFileSet(), map[string]*ast.File{}
 	for _, name := range slices.Concat(own, commands, internal) {
@@ -111,7 +108,7 @@ func TestNoUnusedEntries(t *testing.T) {
 		})
 	}
 	for _, name := range []string{"connection.go", "command.go", "cert.go"} {
-		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join("..", "..", "internal", "explain", name), nil, 0)
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join("..", "..", "internal", "text", "explain", name), nil, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 // A new node says from when it will answer. It already checks the values of --if, and they are completed.

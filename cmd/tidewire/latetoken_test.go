@@ -12,8 +12,8 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/issuertest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/issuertest"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

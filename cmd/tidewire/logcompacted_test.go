@@ -12,8 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -50,13 +49,14 @@ func compactedLog(t *testing.T, dir string) {
 		must(part.Publish(&raft.Pending{Count: 1}, b.Finish(uint64(i), false)))
 		must(<-done)
 	}
-	keeper, err := latest.New(part, latest.Config{})
-	must(err)
-	result, err := keeper.Pass()
-	must(err)
-	if result.Removed < 100 {
-		t.Fatalf("the pass removed %+v", result)
+	must(part.Settle(time.Hour, nil))
+	settled := log.Settled()
+	if len(settled) == 0 || settled[len(settled)-1].End < 105 {
+		t.Fatalf("too few records are settled: %+v", settled)
 	}
+	hasOwnKey := func(offset storage.Offset, _ *wire.Record) bool { return offset < 5 }
+	_, err = part.Rewrite(settled, raft.Thinning{Keep: hasOwnKey}, nil)
+	must(err)
 	part.Close()
 	must(errors.Join(log.Close(), stable.Close()))
 }

@@ -17,8 +17,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/issuertest"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/issuertest"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 // company is a secure node and its issuer, which has the device flow and refresh tokens that are valid once.

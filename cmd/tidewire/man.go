@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra/doc"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 // manCommand writes the manual pages, for packages.

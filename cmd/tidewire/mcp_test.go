@@ -25,8 +25,8 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/mcp"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 // assistant is the SDK's client, connected to `tidewire mcp`.

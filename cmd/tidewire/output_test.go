@@ -20,8 +20,8 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/deaf"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
+	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
 // Every verb that shows things, in every format.

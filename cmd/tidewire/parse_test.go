@@ -12,7 +12,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/internal/record/recordjson"
 )
 
 func TestRecordJSON(t *testing.T) {

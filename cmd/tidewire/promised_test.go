@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -17,11 +18,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/tidewire/tidewire/broker/config"
-	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -109,9 +109,7 @@ func nodeNames() (names []string) {
 			names = append(names, fmt.Sprintf("setting %s may be %s", s.Key, value))
 		}
 	}
-	for _, m := range telemetry.Catalogue() {
-		names = append(names, fmt.Sprintf("metric %s{%s}: %s of %s", m.Name, strings.Join(m.Labels, ","), m.Kind, m.Unit))
-	}
+	names = append(names, metricNames()...)
 	for _, e := range explain.All() {
 		names = append(names, fmt.Sprintf("error %s: %s", e.ID, e.Name))
 	}
@@ -159,5 +157,16 @@ func grpcNames() (names []string) {
 		}
 		return true
 	})
+	return names
+}
+
+// metricNames reads the metrics from their reference page, which a test of the node keeps equal to its code.
+func metricNames() (names []string) {
+	page := string(sure(os.ReadFile("../../docs/reference/metrics.md")))
+	row := regexp.MustCompile("(?m)^\\| `(tidewire_\\w+)` \\| (\\w+) \\| ([^|]*) \\| ([^|]*) \\|")
+	for _, cells := range row.FindAllStringSubmatch(page, -1) {
+		labels := strings.NewReplacer("`", "", " ", "").Replace(cells[4])
+		names = append(names, fmt.Sprintf("metric %s{%s}: %s of %s", cells[1], labels, cells[2], cells[3]))
+	}
 	return names
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/internal/record/recordjson"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

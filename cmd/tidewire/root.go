@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/access"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/apply"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
@@ -23,9 +22,10 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/records"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/serve"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streams"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/spelling"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/spelling"
 )
 
 // run does what args say and returns the exit code.

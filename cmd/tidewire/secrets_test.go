@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/deaf"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
 )
 
 // TestSecretsStaySecret plants a token, the cluster's secret and private keys, and searches for them in everything that a node and commands

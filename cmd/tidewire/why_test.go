@@ -17,10 +17,10 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/forecast"
-	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/forecast"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -18,5 +18,5 @@ until (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do
 done
 cd ../..
 export OBJECTS_TEST_URL="s3://tidewire/test?endpoint=http://127.0.0.1:$port"
-go test -count 1 -run '^(TestStore|TestPutNew|TestList|TestNames|TestWrongSecret)$' ./objects
+go test -count 1 -run '^(TestStore|TestPutNew|TestList|TestNames|TestWrongSecret)$' ./internal/backup/objects
 go test -count 1 -tags faults -run '^TestTiering$' ./broker/internal/upkeep

@@ -36,7 +36,7 @@ for manual in "$dir/root/usr/share/doc/tidewire" "$dir/archive"; do
 done
 [ "$(find "$dir/root" -type f -printf '%T@\n' | sort -u | wc -l)" = 1 ] || fail "not every file has the time of the commit, so two builds differ"
 # The SBOM has exactly those libraries of npm whose licences the console shows.
-diff <(sed -n 's|^Source: .*/package/\(.*\)/v/\(.*\)|\1@\2|p' ../../broker/console/dist/licences.txt | sort) \
+diff <(sed -n 's|^Source: .*/package/\(.*\)/v/\(.*\)|\1@\2|p' ../../broker/internal/frontend/console/dist/licences.txt | sort) \
 	<(sed -n 's|.*"purl": "pkg:npm/\(.*\)".*|\1|p' "$dir"/release/*_sbom.cdx.json | sed 's/%40/@/' | sort) || fail "the SBOM and the console differ"
 dpkg-deb -I "$dir"/release/*.deb conffiles | grep -qx /etc/tidewire/tidewire.yaml || fail "the settings are not a conffile"
 "$dir/root/usr/bin/tidewire" config check "$dir/root/etc/tidewire/tidewire.yaml"

@@ -246,7 +246,7 @@ func (r *release) licences(libraries []*library) error {
 	for _, l := range libraries {
 		fmt.Fprintf(&b, "%s\n%s %s\nSource: https://pkg.go.dev/%s\n\n%s", strings.Repeat("=", 80), l.Path, l.Version, l.Path, l.licence)
 	}
-	console, err := os.ReadFile(filepath.Join(r.root, "broker/console/dist/licences.txt"))
+	console, err := os.ReadFile(filepath.Join(r.root, "broker/internal/frontend/console/dist/licences.txt"))
 	if err != nil {
 		return err
 	}
@@ -261,7 +261,7 @@ type consolePackage struct {
 
 // consolePackages returns the npm packages inside the console, by their directories in node_modules.
 func (r *release) consolePackages() (map[string]consolePackage, error) {
-	text, err := os.ReadFile(filepath.Join(r.root, "broker/console/ui/package-lock.json"))
+	text, err := os.ReadFile(filepath.Join(r.root, "broker/internal/frontend/console/ui/package-lock.json"))
 	if err != nil {
 		return nil, err
 	}

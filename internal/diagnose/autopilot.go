@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/health"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

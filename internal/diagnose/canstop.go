@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // enoughReplicas is how many replicas a group needs to commit without any one of them.

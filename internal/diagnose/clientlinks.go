@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // MostHosts is how many hosts of clients a node reports.

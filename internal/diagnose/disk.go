@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/health"
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/units"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
+	"github.com/tidewire/tidewire/internal/text/prose"
+	"github.com/tidewire/tidewire/internal/text/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

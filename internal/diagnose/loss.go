@@ -5,8 +5,8 @@ import (
 	"sort"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/units"
+	"github.com/tidewire/tidewire/internal/text/prose"
+	"github.com/tidewire/tidewire/internal/text/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -31,7 +31,7 @@ func mirrorTrouble(m *adminv1.Mirror, now time.Time) string {
 	switch {
 	case m.GetReportTime() == nil && !m.GetStandby(): // its process may be too old to report
 		return ""
-	case m.ReportTime != nil && now.Sub(m.ReportTime.AsTime()) > cluster.MirrorSilence:
+	case m.ReportTime != nil && now.Sub(m.ReportTime.AsTime()) > catalog.MirrorSilence:
 		return mirrorStopped
 	case m.CompleteTime == nil:
 		return mirrorCopying
@@ -233,7 +233,7 @@ func (s *Snapshot) explainMirrors(found *Findings, kind string, streams []*Strea
 
 // examineUnmirrored adds the streams that a mirror process could not create.
 func (s *Snapshot) examineUnmirrored(found *Findings) {
-	current := slices.DeleteFunc(slices.Clone(s.Unmirrored), func(u Unmirrored) bool { return s.Now.Sub(u.Heard) > cluster.MirrorSilence })
+	current := slices.DeleteFunc(slices.Clone(s.Unmirrored), func(u Unmirrored) bool { return s.Now.Sub(u.Heard) > catalog.MirrorSilence })
 	if len(current) == 0 {
 		return
 	}

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tidewire/tidewire/internal/health"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // examineDelays finds a node that lacks CPU time, or else one whose network is slow to all other nodes.

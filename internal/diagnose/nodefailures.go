@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Restart is a start of a node on a data directory that had run before.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Reached is a limit of a quota that has slowed down or refused a client in the last minute.

@@ -3,7 +3,7 @@ package diagnose
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Loss is the offsets [Start, End) of a partition whose records are lost, until an operator dismisses that.

@@ -1,6 +1,6 @@
 package diagnose
 
-import "github.com/tidewire/tidewire/internal/prose"
+import "github.com/tidewire/tidewire/internal/text/prose"
 
 // ConnectionLoad is how many connections of clients a node has.
 type ConnectionLoad struct {

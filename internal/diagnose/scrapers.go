@@ -3,7 +3,7 @@ package diagnose
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Nodes with ACLs count the requests for /metrics as failures of these kinds. Only findings use them.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // MostClockSpread is how far the clocks of the nodes may differ. Beyond that, nothing is deleted for its age.

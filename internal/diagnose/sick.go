@@ -3,8 +3,8 @@ package diagnose
 import (
 	"fmt"
 
-	"github.com/tidewire/tidewire/internal/health"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // verdict returns what package health says about a node.

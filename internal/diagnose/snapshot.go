@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/catchup"
-	"github.com/tidewire/tidewire/internal/health"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/diagnose/catchup"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -1,7 +1,7 @@
 package diagnose
 
 import (
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // unmatchedSteps is for how many steps the consumers of a stream must have wanted none of the sampled records.

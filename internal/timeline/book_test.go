@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 var noon = time.Date(2020, 1, 5, 12, 0, 0, 0, time.UTC)

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // Event is one thing that has happened. It never has a secret, nor a key, subject or other part of a record. An event in

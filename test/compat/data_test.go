@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestFirstFormats opens the data of a single node of 9d583a4.
@@ -215,7 +215,7 @@ func (f *fixture) checkFormat(isNew bool) {
 	got := decode[struct {
 		Previous int `json:"previous_format"`
 	}](f, "cluster", "upgrade", "--yes")
-	f.same("the use of format 21 before the command", got.Previous >= cluster.FormatUpgrade, isNew)
+	f.same("the use of format 21 before the command", got.Previous >= catalog.FormatUpgrade, isNew)
 	f.same("the consumers after the upgrade", f.consumers(), before)
 }
 

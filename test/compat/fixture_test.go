@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // fixture is the files of a released build, unpacked, and the nodes of this build that run on them.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // releases are the builds whose Go names and cluster data are in testdata.

@@ -14,8 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	native "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // TestFaults kills leaders and the coordinator, and cuts them from the other nodes, while idempotent producers and a group of franz-go work.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // exceptions are the tests of franz-go that cannot pass, as patterns of go test -skip. Those of share groups, the new protocol of groups, SCRAM

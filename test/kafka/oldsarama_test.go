@@ -11,7 +11,7 @@ import (
 
 	"github.com/Shopify/sarama"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // oldSarama is sarama 1.38 with a Kafka version. It chooses the versions of its requests by that, and ignores ApiVersions.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // These clients are programs. KafkaJS has other codecs only with plugins. Debian's packages for Python are for /usr/bin/python3.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // proxy stands before the brokers, which advertise its ports. It can lose the answer to a Produce request.

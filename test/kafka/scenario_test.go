@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 func TestGoClients(t *testing.T) { testClients(t, franzGo, saramaGo, kafkaGo) }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // TestOtherWatermill runs the tests of Watermill's adapter for Kafka, which include its suite for every Pub/Sub.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

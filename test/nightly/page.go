@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // write writes the page: the machine, the figures of the tests, and the result of each step.

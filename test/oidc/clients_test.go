@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
 // publishFunc publishes a record, and waits for the ack.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

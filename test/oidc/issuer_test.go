@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/proto/creds"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 // issuer runs js/issuer.js.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
 var userCode = regexp.MustCompile(`the code (\S+)`)

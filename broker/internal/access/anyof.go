@@ -3,8 +3,8 @@ package access
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // AnyOf returns a function that reports whether one of these principals may do something with all of the subjects. It audits nothing. Only one
@@ -32,7 +32,7 @@ func (a *Rules) AnyPublishes(names, filters []string) bool {
 }
 
 // PublishesTo reports whether a client may publish to some subject of a stream. A Config.Authorizer is not asked.
-func (gd *Guard) PublishesTo(id *auth.Identity, st *cluster.Stream) bool {
+func (gd *Guard) PublishesTo(id *auth.Identity, st *catalog.Stream) bool {
 	if !gd.ByRules() || gd.Decide(new(Answers), id, auth.Publish, st.Name, st.Subjects) == nil {
 		return true
 	}

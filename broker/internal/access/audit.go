@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap/zapcore"
 	"golang.org/x/time/rate"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // AuditEntry is one line of the audit log: an administrative act, or a refusal.

@@ -10,11 +10,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -42,7 +42,7 @@ func New(nodeEnv *env.Env) *Guard {
 
 // Rules is who may do what, as the catalog said at one time. It never changes.
 type Rules struct {
-	*cluster.Access
+	*catalog.Access
 	policy *auth.Policy
 }
 
@@ -321,19 +321,19 @@ func (a *Answers) decision(right auth.Right, subject string) auth.Decision {
 
 // Sees returns a function that reports whether a client may know of a stream. Only one goroutine at a time may call it. A Config.Authorizer
 // is not asked, as it has decided about the list as a whole.
-func (gd *Guard) Sees(id *auth.Identity) func(*cluster.Stream) bool {
+func (gd *Guard) Sees(id *auth.Identity) func(*catalog.Stream) bool {
 	if !gd.ByRules() {
-		return func(*cluster.Stream) bool { return true }
+		return func(*catalog.Stream) bool { return true }
 	}
 	known := new(Answers)
-	return func(st *cluster.Stream) bool {
+	return func(st *catalog.Stream) bool {
 		return gd.Decide(known, id, auth.Describe, st.Name, st.AllSubjects()) == nil
 	}
 }
 
 // SubjectsOf returns all subjects of a living stream. If there is none of that name, it returns what a new one would capture: only clients
 // with a right to that learn that the stream does not exist.
-func SubjectsOf(state *cluster.State, name string) []string {
+func SubjectsOf(state *catalog.State, name string) []string {
 	if st := state.Stream(name); st != nil {
 		return st.AllSubjects()
 	}

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // An expired token is like a revoked one.
 func TestExpiredToken(t *testing.T) {
 	now := time.Now()
-	a := &cluster.Access{Tokens: []cluster.Token{{ID: "a", Expires: now.UnixMilli()}}}
+	a := &catalog.Access{Tokens: []catalog.Token{{ID: "a", Expires: now.UnixMilli()}}}
 	for id, valid := range map[string]bool{"": true, "a": false, "b": false} {
 		if err := validIn(a, &auth.Identity{Token: id}, now); (err == nil) != valid {
 			t.Errorf("%q: %v", id, err)

@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/internal/plaintext"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 // OpenCerts reads the node's certificates, if there are any, and the cluster's secret beside them.

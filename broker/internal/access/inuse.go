@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/proto/creds"
 )
 
 const (
@@ -58,13 +58,13 @@ func (u *used) note(id *auth.Identity, life *diagnose.Certificate, hash []byte) 
 	one.Host, one.last = id.Remote.Addr(), time.Now()
 }
 
-func (gd *Guard) noteToken(from *auth.Identity, t *cluster.Token) {
+func (gd *Guard) noteToken(from *auth.Identity, t *catalog.Token) {
 	gd.used.note(&auth.Identity{Name: t.Name, Token: t.ID, Remote: from.Remote},
 		&diagnose.Certificate{Begins: time.UnixMilli(t.Created), Ends: time.UnixMilli(t.Expires)}, t.Hash)
 }
 
 // pruned returns the expired token that credentials prove, if the catalog has dropped it while it was in use.
-func (u *used) pruned(credentials string) *cluster.Token {
+func (u *used) pruned(credentials string) *catalog.Token {
 	given, err := creds.ParseCredentials(credentials)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -72,7 +72,7 @@ func (u *used) pruned(credentials string) *cluster.Token {
 	if err != nil || one == nil || time.Now().Before(one.Ends) {
 		return nil
 	}
-	a := cluster.Access{Tokens: []cluster.Token{{ID: one.Token, Name: one.User, Hash: one.hash, Created: one.Begins.UnixMilli(),
+	a := catalog.Access{Tokens: []catalog.Token{{ID: one.Token, Name: one.User, Hash: one.hash, Created: one.Begins.UnixMilli(),
 		Expires: one.Ends.UnixMilli()}}}
 	return a.Verify(given, time.Time{})
 }
@@ -103,14 +103,14 @@ func (gd *Guard) InUse() []diagnose.Credential {
 }
 
 // current forgets the credentials that are not in use, and returns the others unless they are revoked.
-func (u *used) current(catalog *cluster.Catalog) (all []diagnose.Credential) {
+func (u *used) current(cat *catalog.Catalog) (all []diagnose.Credential) {
 	u.mu.Lock()
 	seen := make(map[credentialID]use, len(u.all))
 	for id, one := range u.all {
 		seen[id] = *one
 	}
 	u.mu.Unlock()
-	a := catalog.State().CurrentAccess() // not older than seen
+	a := cat.State().CurrentAccess() // not older than seen
 	tokens, newest := make(map[string]bool, len(a.Tokens)), int64(0)
 	for i := range a.Tokens {
 		tokens[a.Tokens[i].ID], newest = true, max(newest, a.Tokens[i].Created)

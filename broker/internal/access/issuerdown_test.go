@@ -10,14 +10,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/issuertest"
+	"github.com/tidewire/tidewire/internal/testing/issuertest"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -6,9 +6,9 @@ import (
 	"net"
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -31,7 +31,7 @@ func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, er
 	}
 	// An older node would ignore the groups in the identity that a gateway sends it, and with them the ACLs that deny.
 	state := gd.Catalog.State()
-	if err := state.AllRead(cluster.FormatIssuers); err != nil && gd.Rules() == nil {
+	if err := state.AllRead(catalog.FormatIssuers); err != nil && gd.Rules() == nil {
 		return errNoRules
 	} else if err != nil {
 		return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailNeedsUpgrade,
@@ -47,14 +47,14 @@ func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, er
 
 // shutNames are the names that some ACLs shut out.
 type shutNames struct {
-	of    *cluster.Access
+	of    *catalog.Access
 	names []string
 	rules []uint64 // the ACL for each name
 }
 
 // shutOut returns an error if an ACL denies everything to the holder of a JWT. This takes the place of a revocation,
 // which could not stop the issuer from making the next token.
-func (gd *Guard) shutOut(a *cluster.Access, id *auth.Identity) error {
+func (gd *Guard) shutOut(a *catalog.Access, id *auth.Identity) error {
 	shut := gd.shut.Load()
 	if shut == nil || shut.of != a {
 		shut = &shutNames{of: a}

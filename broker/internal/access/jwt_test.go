@@ -24,16 +24,16 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/errorinfo"
-	"github.com/tidewire/tidewire/internal/issuertest"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/testing/issuertest"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -56,7 +56,7 @@ func federate(t *testing.T, nodes int, change ...func(*env.Config)) *federation 
 	f.nodes = StartSecureCluster(t, f.ca, nodes, append(change, Trusts(f.Issuer), ServeNATS, func(c *env.Config) { c.KafkaEnabled = true })...)
 	f.admin = f.ca.Client("admin")
 	AddRules(t, f.nodes[0], Allow("corp:group:web", auth.RightAdmin, "orders.**"))
-	CreateOn(t, f.nodes[0], cluster.StreamSpec{Name: "orders"})
+	CreateOn(t, f.nodes[0], catalog.StreamSpec{Name: "orders"})
 	return f
 }
 
@@ -309,8 +309,8 @@ func TestLocalAdministratorStays(t *testing.T) {
 	f := federate(t, 1)
 	n := f.nodes[0]
 	AddRules(t, n, Allow("corp:group:ops", auth.RightAdmin, ">"))
-	by := cluster.ByIssuer("corp:ann,corp:group:ops")
-	if _, err := n.Catalog.RemoveRules(t.Context(), []uint64{1}, by); !errors.Is(err, cluster.ErrLockout) {
+	by := catalog.ByIssuer("corp:ann,corp:group:ops")
+	if _, err := n.Catalog.RemoveRules(t.Context(), []uint64{1}, by); !errors.Is(err, catalog.ErrLockout) {
 		t.Errorf("removing the only local administrator: %v", err)
 	}
 	AddRules(t, n, Allow("emergency", auth.RightAdmin, ">"))
@@ -342,7 +342,7 @@ func TestQuotaOfAGroup(t *testing.T) {
 		t.Errorf("a user of another group gets %v", code)
 	}
 	AddRules(t, n, Allow("corp:group:web", auth.RightCreate, "more.**"))
-	_, err := n.Engine.As(f.identify(n, f.Token("ann", time.Hour, "web"))).CreateStream(t.Context(), cluster.StreamSpec{Name: "more"}, false)
+	_, err := n.Engine.As(f.identify(n, f.Token("ann", time.Hour, "web"))).CreateStream(t.Context(), catalog.StreamSpec{Name: "more"}, false)
 	if !errors.Is(err, &wire.Error{Code: wire.CodeLimit}) {
 		t.Errorf("a second stream gets %v", err)
 	}
@@ -390,7 +390,7 @@ func TestThrottledNATSPublisherEndsWithItsToken(t *testing.T) {
 // The owner of the offsets is away, and has its permissions only from a group.
 func TestKafkaOffsetsOfAGroupMemberAreProtected(t *testing.T) {
 	f := federate(t, 1)
-	CreateOn(t, f.nodes[0], cluster.StreamSpec{Name: "pay"})
+	CreateOn(t, f.nodes[0], catalog.StreamSpec{Name: "pay"})
 	AddRules(t, f.nodes[0], Allow("corp:group:pay", auth.RightRead, "pay.**"))
 	f.publish("one")
 	poll := func(token string, topics ...string) error {

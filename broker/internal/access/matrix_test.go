@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -457,7 +457,7 @@ func keyCalls(allowed []Role, request func(store string) proto.Message) []call {
 	in := func(store string) func(*Matrix) proto.Message {
 		return func(m *Matrix) proto.Message {
 			if m.Node.Catalog.State().Stream(store) == nil {
-				if _, err := Operator(m.Node).CreateStream(m.T.Context(), cluster.StreamSpec{Name: store, KeepLatest: 1}, false); err != nil {
+				if _, err := Operator(m.Node).CreateStream(m.T.Context(), catalog.StreamSpec{Name: store, KeepLatest: 1}, false); err != nil {
 					m.T.Fatal(err)
 				}
 			}

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/saved"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -25,8 +25,8 @@ func TestMirrorCallsCheckEachStream(t *testing.T) {
 		}
 	}
 	standby := func(name, subject string) uint64 {
-		st, err := Operator(m.Node).CreateStream(ctx, cluster.StreamSpec{Name: name, Subjects: []string{subject}, Restoring: true,
-			Mirror: &cluster.Mirror{Source: "elsewhere", Standby: true}}, false)
+		st, err := Operator(m.Node).CreateStream(ctx, catalog.StreamSpec{Name: name, Subjects: []string{subject}, Restoring: true,
+			Mirror: &catalog.Mirror{Source: "elsewhere", Standby: true}}, false)
 		check(err)
 		return st.ID
 	}

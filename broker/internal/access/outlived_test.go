@@ -15,12 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -41,7 +41,7 @@ func (f *federation) renewingKafka() *kgo.Broker {
 func (f *federation) storeLarge() {
 	n := f.nodes[0]
 	AddRules(f.t, n, Allow("corp:group:web", auth.RightRead, "large.**"))
-	CreateOn(f.t, n, cluster.StreamSpec{Name: "large", Subjects: []string{"large"}, KeepLatest: 1, RecordLimit: wire.MaxRecord})
+	CreateOn(f.t, n, catalog.StreamSpec{Name: "large", Subjects: []string{"large"}, KeepLatest: 1, RecordLimit: wire.MaxRecord})
 	c, err := client.Connect(f.t.Context(), n.Addr().String(), client.WithCertificates(f.admin))
 	if err == nil {
 		defer c.Close()

@@ -10,9 +10,9 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 func TestPlaceholderSpellings(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

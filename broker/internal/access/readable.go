@@ -3,7 +3,7 @@ package access
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -5,17 +5,17 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // The records share batches, and several batches are in flight.
 func TestDeniedRecordsFailAlone(t *testing.T) {
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", KeepLatest: 1})
 	AddRules(t, n, Allow("shop", auth.RightPublish, "a.allowed"))
 	c, err := client.Connect(t.Context(), n.Addr().String(), client.WithCertificates(ca.Client("shop")), client.WithMaxBatchRecords(23))
 	if err != nil {

@@ -5,14 +5,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // revoked returns an error if the certificate that a client or node has shown is revoked. Every door and the connections between nodes end here.
-func revoked(a *cluster.Access, id *auth.Identity) error {
+func revoked(a *catalog.Access, id *auth.Identity) error {
 	r := a.Revocation(id.Key)
 	if r == nil {
 		return nil

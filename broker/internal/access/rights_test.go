@@ -18,13 +18,13 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -183,7 +183,7 @@ func TestFetchOfGrowingStream(t *testing.T) {
 	p.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromNext}, MaxBytes: 1, MaxWait: time.Minute}).AppendTo(nil, p.Next()))
 	p.Send(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
 	p.Recv(wire.OpPong)
-	if _, err := Operator(m.Node).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Subjects: []string{"orders.>", "bills.>"}}, false); err != nil {
+	if _, err := Operator(m.Node).UpdateStream(t.Context(), "orders", catalog.StreamUpdate{Subjects: []string{"orders.>", "bills.>"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	p.RecvError(wire.CodeDenied)

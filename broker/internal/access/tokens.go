@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -20,12 +20,12 @@ var ErrToken = &wire.Error{Code: wire.CodeAuth,
 	Message: "this token is not valid here: it is mistyped, has expired, was revoked, or belongs to another cluster"}
 
 // Token returns the token that credentials prove (creds.Token.Credentials). node says whether a node wants to join with it.
-func (gd *Guard) Token(credentials string, node bool) (*cluster.Token, error) {
+func (gd *Guard) Token(credentials string, node bool) (*catalog.Token, error) {
 	return usable(gd.proven(credentials), node)
 }
 
 // proven returns the token that credentials prove, also if it has expired; nil if there is none.
-func (gd *Guard) proven(credentials string) *cluster.Token {
+func (gd *Guard) proven(credentials string) *catalog.Token {
 	given, err := creds.ParseCredentials(credentials)
 	if err != nil {
 		return nil
@@ -33,7 +33,7 @@ func (gd *Guard) proven(credentials string) *cluster.Token {
 	return gd.Catalog.State().CurrentAccess().Verify(given, time.Time{})
 }
 
-func usable(t *cluster.Token, node bool) (*cluster.Token, error) {
+func usable(t *catalog.Token, node bool) (*catalog.Token, error) {
 	switch {
 	case t == nil:
 		return nil, ErrToken
@@ -47,7 +47,7 @@ func usable(t *cluster.Token, node bool) (*cluster.Token, error) {
 	return t, nil
 }
 
-func errExpired(t *cluster.Token) error {
+func errExpired(t *catalog.Token) error {
 	return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailTokenExpired, Message: fmt.Sprintf(
 		"the token %s expired on %s UTC: make a new one with `tidewire token create`",
 		t.ID, time.UnixMilli(t.Expires).UTC().Format(time.DateTime))}
@@ -101,7 +101,7 @@ func (gd *Guard) Valid(id *auth.Identity, now time.Time) error {
 	return validIn(a, id, now)
 }
 
-func validIn(a *cluster.Access, id *auth.Identity, now time.Time) error {
+func validIn(a *catalog.Access, id *auth.Identity, now time.Time) error {
 	if err := revoked(a, id); err != nil {
 		return err
 	}

@@ -5,15 +5,15 @@ package consume_test
 import (
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestUnchangedJoinAndCommitAppendNothing(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	orders := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	orders := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	st, group := wire.StreamInfo{ID: orders.ID}, ReplicaOn(t, n, orders).Raft.Group()
 	Publish(t, n, orders, Values("orders", 2, "%d")...)
 	commit := func(from uint64) {
@@ -34,7 +34,7 @@ func TestUnchangedJoinAndCommitAppendNothing(t *testing.T) {
 func TestUnchangedCommitNeedsMajority(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	orders := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	orders := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 	leader, st := LeaderOf(t, nodes, orders), wire.StreamInfo{ID: orders.ID}
 	Publish(t, leader, orders, Values("orders", 1, "%d")...)
 	p := ConnectConsumer(t, leader)

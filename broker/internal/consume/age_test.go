@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // After one record from a clock that was a year ahead, delays and TTLs work on every replica and with a new leader.
@@ -18,7 +18,7 @@ func TestDelayAndTTLAfterWrongTime(t *testing.T) {
 	t.Parallel()
 	var clock WrongClock
 	nodes := StartCluster(t, 3, clock.Use)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
 	leader := LeaderOf(t, nodes, st)
 	others := slices.DeleteFunc(slices.Clone(nodes), func(n *node.Node) bool { return n == leader })
 	j := connectJobs(t, others[0])

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 )
 
 const (

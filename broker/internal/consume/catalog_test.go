@@ -7,17 +7,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -57,7 +57,7 @@ func TestCatalogChangesOnlyWhatIsAuthorized(t *testing.T) {
 // Each of the consumers has the id of a stream, and the guest may not see the last of these.
 func TestRemovalByIDNeedsNoOtherPermission(t *testing.T) {
 	s := startTeams(t)
-	hidden := CreateOn(t, s.node, cluster.StreamSpec{Name: "hidden"})
+	hidden := CreateOn(t, s.node, catalog.StreamSpec{Name: "hidden"})
 	for i := range hidden.ID {
 		PutConsumer(t, s.node, s.jobs.ID, fmt.Sprint("c", i+1), Positions("jobs.public"))
 	}
@@ -86,7 +86,7 @@ func TestJoinWithoutAStreamNeedsPermissions(t *testing.T) {
 func TestConsumerSurvivesAnOlderCatalog(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	Publish(t, n, st, Values("jobs", 5, "%d")...)
 	lost := consumers.Bind{Definition: 7, Revision: 8, Name: "workers", Config: queueOf("jobs"), Offset: 3}
 	lost.Config.MaxDeliveries = 9
@@ -107,8 +107,8 @@ func TestConsumerSurvivesAnOlderCatalog(t *testing.T) {
 func TestStoppedConsumerIsToldOfLossInANewStream(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	PutConsumer(t, n, CreateOn(t, n, cluster.StreamSpec{Name: "eu"}).ID, "billing", Positions("*"))
-	us := CreateOn(t, n, cluster.StreamSpec{Name: "us"})
+	PutConsumer(t, n, CreateOn(t, n, catalog.StreamSpec{Name: "eu"}).ID, "billing", Positions("*"))
+	us := CreateOn(t, n, catalog.StreamSpec{Name: "us"})
 	Publish(t, n, us, Values("us", 5, "%d")...)
 	DeleteBelow(t, n, us.ID, 5)
 	Eventually(t, "the records are deleted", func() bool { return ReplicaOn(t, n, us).Start() == 5 })
@@ -129,7 +129,7 @@ func TestStoppedConsumerIsToldOfLossInANewStream(t *testing.T) {
 func TestOnlyTheFirstJoinWritesToTheCatalog(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs", Partitions: 8})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs", Partitions: 8})
 	ctx, c := goClient(t, n)
 	for range 2 {
 		Publish(t, n, st, Values("jobs", 1, "%d")...)
@@ -149,7 +149,7 @@ func TestOnlyTheFirstJoinWritesToTheCatalog(t *testing.T) {
 func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	source := CreateOn(t, n, cluster.StreamSpec{Name: "source"})
+	source := CreateOn(t, n, catalog.StreamSpec{Name: "source"})
 	PutConsumer(t, n, source.ID, "billing", Positions("*"))
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
@@ -160,7 +160,7 @@ func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
 	}
 	run := wire.Run{Epoch: 1, Time: 1767225600000, Batches: b.Finish(0, false)}
 	for name, first := range map[string]api.Restore{"empty": {End: 50}, "batch": {Runs: run.AppendTo(nil)}} {
-		st := CreateOn(t, n, cluster.StreamSpec{Name: name, Mirror: &cluster.Mirror{Source: "127.0.0.1:7420"}})
+		st := CreateOn(t, n, catalog.StreamSpec{Name: name, Mirror: &catalog.Mirror{Source: "127.0.0.1:7420"}})
 		first.Stream, first.Start = st.ID, 50
 		if _, err := Operator(n).Restore(t.Context(), first); err != nil {
 			t.Fatal(err)
@@ -174,7 +174,7 @@ func TestConsumerLosesNothingBeforeTheStartOfAMirror(t *testing.T) {
 // restoring creates a stream that is being restored, with the consumer "w" at offset 5. The result ends the restore, and
 // returns that consumer.
 func restoring(t *testing.T, n *node.Node, name string, config wire.ConsumerConfig) (end func() consume.State) {
-	st := CreateOn(t, n, cluster.StreamSpec{Name: name, Restoring: true})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: name, Restoring: true})
 	_, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, End: 9})
 	if c := (saved.Consumer{Name: "w", Config: config, Floor: 5}); err == nil {
 		_, err = Operator(n).RestoreConsumer(t.Context(), st.ID, 0, c.Encode())
@@ -183,7 +183,7 @@ func restoring(t *testing.T, n *node.Node, name string, config wire.ConsumerConf
 		t.Fatal(err)
 	}
 	return func() consume.State {
-		if _, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false); err != nil {
+		if _, err := Operator(n).UpdateStream(t.Context(), name, catalog.StreamUpdate{Restored: true}, false); err != nil {
 			t.Fatal(err)
 		}
 		Eventually(t, "the catalog has the consumer", func() bool { return stateOf(n, st.ID, "w").Definition != 0 })
@@ -194,7 +194,7 @@ func restoring(t *testing.T, n *node.Node, name string, config wire.ConsumerConf
 func TestRestoredOffsetsMustFitTheConsumer(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	PutConsumer(t, n, CreateOn(t, n, cluster.StreamSpec{Name: "live"}).ID, "w", Positions("*.x"))
+	PutConsumer(t, n, CreateOn(t, n, catalog.StreamSpec{Name: "live"}).ID, "w", Positions("*.x"))
 	for name, x := range map[string]struct {
 		saved wire.ConsumerConfig
 		want  uint64
@@ -208,7 +208,7 @@ func TestRestoredOffsetsMustFitTheConsumer(t *testing.T) {
 func TestRestoredOffsetsLackOnlyAnAddedFilter(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	live := CreateOn(t, n, cluster.StreamSpec{Name: "live"}).ID
+	live := CreateOn(t, n, catalog.StreamSpec{Name: "live"}).ID
 	reading := func(filters ...string) wire.ConsumerConfig {
 		return wire.ConsumerConfig{Kind: wire.KindPositions, Filters: filters}
 	}
@@ -250,7 +250,7 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 	if b := restoring(t, n, "b", Positions("b.y"))(); b.Floor != 5 || b.Config.Filters[0] != "b.y" {
 		t.Errorf("b has %q at %d", b.Config.Filters, b.Floor)
 	}
-	later := CreateOn(t, n, cluster.StreamSpec{Name: "later"})
+	later := CreateOn(t, n, catalog.StreamSpec{Name: "later"})
 	if got := stateOf(n, a, "w"); got.Floor != 5 || n.Catalog.State().Consumers.Reading("w", later.ForConsumers()) == nil {
 		t.Errorf("a has %q at %d, or the consumer does not read a new stream", got.Config.Filters, got.Floor)
 	}

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestClaimsReachOnlyRecordsOfTheQueue(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs", Subjects: []string{"jobs.>"}, Partitions: 1})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs", Subjects: []string{"jobs.>"}, Partitions: 1})
 	info := wire.StreamInfo{ID: st.ID}
 	for _, subject := range []string{"jobs.a", "jobs.other", "jobs.a"} {
 		Publish(t, n, st, Values(subject, 1, "%d")...)

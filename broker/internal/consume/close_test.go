@@ -3,16 +3,16 @@ package consume_test
 import (
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A worker that closes its queue and ends at once is not lost, so the deliveries that it has not answered do not count.
 func TestClosedWorkerIsNotLost(t *testing.T) {
 	t.Parallel()
 	n, ctx := StartNode(t, t.TempDir()), t.Context()
-	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	for worker := range 100 {
 		c, err := client.Connect(ctx, n.Addr().String())
 		if err != nil {

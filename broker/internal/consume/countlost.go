@@ -3,9 +3,9 @@ package consume
 import (
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume/scan"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/storage"
 )
 

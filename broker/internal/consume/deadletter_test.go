@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -29,8 +29,8 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			n := StartNode(t, t.TempDir())
-			jobs := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-			CreateOn(t, n, cluster.StreamSpec{Name: "dead", Partitions: 4})
+			jobs := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+			CreateOn(t, n, catalog.StreamSpec{Name: "dead", Partitions: 4})
 			ctx, c := goClient(t, n)
 			if _, err := c.Publish(ctx, m); err != nil {
 				t.Fatal(err)
@@ -89,8 +89,8 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			n := StartNode(t, t.TempDir())
-			jobs := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-			dead := CreateOn(t, n, cluster.StreamSpec{Name: "dead", KeepLatest: 1})
+			jobs := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+			dead := CreateOn(t, n, catalog.StreamSpec{Name: "dead", KeepLatest: 1})
 			ctx, c := goClient(t, n)
 			q, err := c.Queue(ctx, "workers", "jobs", client.DeadLetter("dead.jobs"))
 			if err != nil {
@@ -141,9 +141,9 @@ func TestDeadLetterIsStoredOnce(t *testing.T) {
 			} else {
 				nodes = StartCluster(t, 3)
 			}
-			jobs := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+			jobs := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
 			n := LeaderOf(t, nodes, jobs)
-			dead := CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+			dead := CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 			LeaderOf(t, nodes, dead)
 			Publish(t, n, jobs, Values("jobs", 2, "%d")...)
 			PutConsumer(t, n, jobs.ID, "workers", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs"}, DeadLetter: "dead"})

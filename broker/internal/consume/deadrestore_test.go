@@ -5,23 +5,23 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // restoreEmpty replaces a stream by an empty one with the same number, as a restore does.
-func restoreEmpty(t *testing.T, n *node.Node, st *cluster.Stream) *cluster.Stream {
+func restoreEmpty(t *testing.T, n *node.Node, st *catalog.Stream) *catalog.Stream {
 	t.Helper()
 	_, c := goClient(t, n)
 	if err := c.DeleteStream(t.Context(), st.Name, true); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the number is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil })
-	CreateOn(t, n, cluster.StreamSpec{Name: st.Name, ID: st.ID, Restoring: true})
-	again, err := Operator(n).UpdateStream(t.Context(), st.Name, cluster.StreamUpdate{Restored: true}, false)
+	CreateOn(t, n, catalog.StreamSpec{Name: st.Name, ID: st.ID, Restoring: true})
+	again, err := Operator(n).UpdateStream(t.Context(), st.Name, catalog.StreamUpdate{Restored: true}, false)
 	if err != nil || again.ID != st.ID {
 		t.Fatalf("restored %+v, %v; want number %d", again, err, st.ID)
 	}
@@ -35,9 +35,9 @@ func TestDeadLettersAfterRestore(t *testing.T) {
 		t.Run(restored, func(t *testing.T) {
 			t.Parallel()
 			n := StartNode(t, t.TempDir())
-			streams := make(map[string]*cluster.Stream)
+			streams := make(map[string]*catalog.Stream)
 			for _, name := range []string{"jobs", "dead"} {
-				streams[name] = CreateOn(t, n, cluster.StreamSpec{Name: name})
+				streams[name] = CreateOn(t, n, catalog.StreamSpec{Name: name})
 			}
 			rejectAndRedrive := func(value string) {
 				t.Helper()

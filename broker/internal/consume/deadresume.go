@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // A leader may stop after it has published a dead letter, and before it has finished the record. The next leader

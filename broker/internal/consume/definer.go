@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,11 +22,11 @@ type Definer interface {
 	// in words. It must not be called on a loop.
 	Configure(ctx context.Context, a *Partition, q *wire.Consume, who Applicant) (changed string, err error)
 	// Declare creates or updates a consumer of these streams without joining it. It is idempotent.
-	Declare(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, who Applicant) error
+	Declare(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who Applicant) error
 	// Holders returns the consumers that hold the name of q in a stream, also if no partition there has them.
-	Holders(ctx context.Context, st *cluster.Stream, q *wire.Consume, who Applicant) ([]wire.ConsumerConfig, error)
+	Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume, who Applicant) ([]wire.ConsumerConfig, error)
 	// MayCapture returns an error if a stream with these added subjects would make one consumer of two.
-	MayCapture(ctx context.Context, st *cluster.Stream, added []string) error
+	MayCapture(ctx context.Context, st *catalog.Stream, added []string) error
 }
 
 // CatalogDefiner is the Definer of package define.
@@ -38,9 +38,9 @@ type CatalogDefiner interface {
 	// Change seeks, pauses or removes the consumer with c.ID. After a seek, it returns the partitions that have answered.
 	Change(ctx context.Context, c *api.ConsumerChange, who Applicant) ([]api.ConsumerState, error)
 	// Leave removes a stream from the consumer that reads it under this name, if there is one.
-	Leave(ctx context.Context, name string, st *cluster.Stream) error
+	Leave(ctx context.Context, name string, st *catalog.Stream) error
 	// FitKafka makes that consumer read all of the stream, and never expire. changed says in words what it has changed.
-	FitKafka(ctx context.Context, name string, st *cluster.Stream) (changed string, err error)
+	FitKafka(ctx context.Context, name string, st *catalog.Stream) (changed string, err error)
 }
 
 // LegacyDefiner is the Definer of package legacy.
@@ -85,7 +85,7 @@ func (a *Partition) definer(name string) Definer {
 }
 
 // MayCapture is Definer.MayCapture for all subjects that a stream is to have.
-func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subjects []string) error {
+func (cs *Consumers) MayCapture(ctx context.Context, st *catalog.Stream, subjects []string) error {
 	added := slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(st.AllSubjects(), s) })
 	if len(added) == 0 {
 		return nil
@@ -101,7 +101,7 @@ type Applicant struct {
 	ReadsAll bool // the client may read every subject
 
 	// MayShare returns an error if the client must not use the name in a stream because of a Kafka group. It may be nil.
-	MayShare func(name string, st *cluster.Stream) error
+	MayShare func(name string, st *catalog.Stream) error
 	// Reserve is engine.Caller.Reserve. It may be nil.
 	Reserve func(ctx context.Context, l auth.Limit, name string) (made func(), err error)
 	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
@@ -111,7 +111,7 @@ type Applicant struct {
 }
 
 // CheckShare is MayShare for several streams.
-func (who *Applicant) CheckShare(name string, streams ...*cluster.Stream) (err error) {
+func (who *Applicant) CheckShare(name string, streams ...*catalog.Stream) (err error) {
 	for i := 0; i < len(streams) && err == nil && who.MayShare != nil; i++ {
 		err = who.MayShare(name, streams[i])
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
 // skew returns how far the time of queues is ahead of the clock that gives records their time (Config.Clock), in ms.

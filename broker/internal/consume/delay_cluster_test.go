@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,7 +23,7 @@ import (
 func TestDelay(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
 	leader := LeaderOf(t, nodes, st)
 	nodes = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
 	j := connectJobs(t, nodes[0])
@@ -60,19 +60,19 @@ func TestDelay(t *testing.T) {
 func TestDelayRefused(t *testing.T) {
 	t.Parallel()
 	nodes := StartUpgradedCluster(t, 2)
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Retention: wire.Retention{MaxAge: time.Hour}})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs", Retention: wire.Retention{MaxAge: time.Hour}})
 	j := connectJobs(t, nodes[0])
 	header := func(value string) []client.Header {
 		return []client.Header{{Name: wire.DelayHeader, Value: []byte(value)}}
 	}
-	Announce(t, nodes, cluster.FormatDelays-1)
+	Announce(t, nodes, catalog.FormatDelays-1)
 	if _, err := j.Publish(j.ctx, client.Message{Subject: "jobs", Delay: time.Minute}); !errors.Is(err, client.ErrUnsupported) {
 		t.Errorf("with an older node: %v", err)
 	}
-	if _, err := nodes[0].Catalog.UpdateStream(j.ctx, "jobs", cluster.StreamUpdate{IDWindow: new(time.Hour)}); !errors.Is(err, cluster.ErrUnsupported) {
+	if _, err := nodes[0].Catalog.UpdateStream(j.ctx, "jobs", catalog.StreamUpdate{IDWindow: new(time.Hour)}); !errors.Is(err, catalog.ErrUnsupported) {
 		t.Errorf("a window for ids with an older node: %v", err)
 	}
-	Announce(t, nodes, cluster.FormatDelays)
+	Announce(t, nodes, catalog.FormatDelays)
 	cases := []struct {
 		m    client.Message
 		want string

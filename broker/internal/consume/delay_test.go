@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -45,7 +45,7 @@ func (j *jobs) add(key, value string, delay time.Duration) {
 		j.t.Fatal(err)
 	}
 	if delay > 0 {
-		Eventually(j.t, "the catalog knows that there are delays", func() bool { return j.node.Catalog.State().Uses(cluster.FormatDelays) })
+		Eventually(j.t, "the catalog knows that there are delays", func() bool { return j.node.Catalog.State().Uses(catalog.FormatDelays) })
 	}
 }
 
@@ -77,8 +77,8 @@ func TestDelayIsOver(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) }
 	})
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-	CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 	j := connectJobs(t, n)
 	j.add("", "due", time.Hour)
 	behind.Store(0)
@@ -104,7 +104,7 @@ func TestDelayIsOver(t *testing.T) {
 func TestDelayOfErasedJob(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	j := connectJobs(t, n)
 	j.add("anna", "remind", time.Hour)
 	j.add("ben", "remind", time.Hour)
@@ -129,7 +129,7 @@ func TestDelayHoldsNoProgress(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) }
 	})
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	j := connectJobs(t, n)
 	j.add("", "later", 24*time.Hour)
 	j.add("", "first", 0)
@@ -151,7 +151,7 @@ func TestDelayHoldsNoProgress(t *testing.T) {
 func TestDelayWithoutWorker(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	PutConsumer(t, n, st.ID, "workers", queueOf("jobs"))
 	j := connectJobs(t, n)
 	j.add("anna", "later", time.Hour)
@@ -174,7 +174,7 @@ func TestDelayWithoutWorker(t *testing.T) {
 func TestDelaysFillQueue(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	j := connectJobs(t, n)
 	for range consumers.MaxOpen {
 		if err := j.PublishAsync(j.ctx, client.Message{Subject: "jobs", Delay: time.Hour}, nil); err != nil {

@@ -9,13 +9,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -274,7 +274,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		if ofDoor(p.Stream(), c) {
 			s.addDoor(StoredScope(p.Stream(), c), a.uses[c.Name])
 		} else {
-			s.delays = c.Config.Kind == wire.KindQueue && a.consumers.Catalog.State().Uses(cluster.FormatDelays)
+			s.delays = c.Config.Kind == wire.KindQueue && a.consumers.Catalog.State().Uses(catalog.FormatDelays)
 		}
 		all = append(all, s)
 	}
@@ -327,11 +327,11 @@ func (a *answers) described() (all []api.ConsumerState) {
 func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (got answers, err error) {
 	answered := make(map[uint64]bool)
 	got.answered = answered
-	catalog := cs.Catalog.State()
+	state := cs.Catalog.State()
 	if !request.Routine {
-		request.Stamp = StampOf(catalog)
+		request.Stamp = StampOf(state)
 	}
-	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(catalog), peer.AskConsumers, request) {
+	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(state), peer.AskConsumers, request) {
 		if r.Err != nil {
 			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
 			continue
@@ -345,7 +345,7 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 				answered[group] = true
 			}
 		} else { // an older version does not say what it leads
-			for _, st := range catalog.Streams {
+			for _, st := range state.Streams {
 				for _, p := range st.Partitions {
 					answered[p.Group] = answered[p.Group] || slices.Contains(p.Nodes, r.Node)
 				}
@@ -353,7 +353,7 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 		}
 		got.states = slices.Grow(got.states, len(r.Reply))
 		for _, s := range r.Reply {
-			if s.Stream = catalog.Streams[s.StreamID]; s.Stream != nil {
+			if s.Stream = state.Streams[s.StreamID]; s.Stream != nil {
 				got.states = append(got.states, s)
 			}
 		}
@@ -378,7 +378,7 @@ func (cs *Consumers) Consumers(ctx context.Context, name string) ([]api.Consumer
 
 // askPatiently asks all nodes. If all nodes answer and none leads a partition, that partition is usually new or
 // changes its leader. It then asks again, for up to peer.StatusTime in all.
-func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest, streams []*cluster.Stream) (answers, []api.SilentPartition) {
+func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest, streams []*catalog.Stream) (answers, []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	found, silent, err := cs.describe(ctx, request, streams)
@@ -406,11 +406,11 @@ func (cs *Consumers) Routine(ctx context.Context) (found []api.ConsumerState, si
 }
 
 // OfStream is Routine for one stream. It waits only for the leaders of that stream, and reports whether all answered.
-func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []api.ConsumerState, complete bool) {
+func (cs *Consumers) OfStream(ctx context.Context, st *catalog.Stream) (found []api.ConsumerState, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	all := func(answered map[uint64]bool) bool {
-		return !slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] })
+		return !slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return !answered[p.Group] })
 	}
 	got, _ := cs.askEveryone(ctx, consumersRequest{Routine: true}, all)
 	return slices.DeleteFunc(got.described(), func(c api.ConsumerState) bool { return c.Stream.ID != st.ID }), all(got.answered)
@@ -418,16 +418,16 @@ func (cs *Consumers) OfStream(ctx context.Context, st *cluster.Stream) (found []
 
 // describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
 // error names the nodes that did not answer; the other results are valid with it.
-func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*cluster.Stream) (got answers, silent []api.SilentPartition, err error) {
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*catalog.Stream) (got answers, silent []api.SilentPartition, err error) {
 	got, err = cs.askEveryone(ctx, r, nil)
 	return got, cs.unanswered(streams, got.answered), err
 }
 
 // unanswered returns the partitions of streams that still exist, except those of the answered groups.
-func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]bool) (silent []api.SilentPartition) {
-	catalog := cs.Catalog.State()
+func (cs *Consumers) unanswered(streams []*catalog.Stream, answered map[uint64]bool) (silent []api.SilentPartition) {
+	state := cs.Catalog.State()
 	for _, st := range streams {
-		if now := catalog.Streams[st.ID]; now == nil || now.Deleted != 0 {
+		if now := state.Streams[st.ID]; now == nil || now.Deleted != 0 {
 			continue
 		}
 		for i, p := range st.Partitions {
@@ -440,7 +440,7 @@ func (cs *Consumers) unanswered(streams []*cluster.Stream, answered map[uint64]b
 }
 
 // CheckRoom returns an error if full disks would keep a partition of the stream from storing a change.
-func (cs *Consumers) CheckRoom(st *cluster.Stream, c *api.ConsumerChange) error {
+func (cs *Consumers) CheckRoom(st *catalog.Stream, c *api.ConsumerChange) error {
 	for n := range uint32(len(st.Partitions)) {
 		changed := !c.Check && (c.Partition == nil || *c.Partition == n)
 		if err := cs.peers.CheckRoom(st, n); changed && err != nil {
@@ -453,12 +453,12 @@ func (cs *Consumers) CheckRoom(st *cluster.Stream, c *api.ConsumerChange) error 
 // ChangeConsumer implements admin.Consumers.
 func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	if change.Reject != nil { // an older version would move the consumer
-		if err := cs.Catalog.State().AllRead(cluster.FormatReject); err != nil {
+		if err := cs.Catalog.State().AllRead(catalog.FormatReject); err != nil {
 			return nil, err
 		}
 	}
 	if change.PauseUntil != nil { // an older version would move it too
-		if err := cs.Catalog.State().AllRead(cluster.FormatPauses); err != nil {
+		if err := cs.Catalog.State().AllRead(catalog.FormatPauses); err != nil {
 			return nil, err
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 )
 
 func TestConsumerProgress(t *testing.T) {

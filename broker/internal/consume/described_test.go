@@ -3,14 +3,14 @@ package consume
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestDeposedLeaderDoesNotDoubleTheLag(t *testing.T) {
 	state := func(partition uint32, high uint64) State {
-		return State{StreamID: 1, Stream: &cluster.Stream{ID: 1}, Name: "n", Partition: partition, High: high}
+		return State{StreamID: 1, Stream: &catalog.Stream{ID: 1}, Name: "n", Partition: partition, High: high}
 	}
 	got := (&answers{states: []State{state(0, 4), state(1, 7), state(0, 5), state(1, 6)}}).described()
 	if len(got) != 2 || got[0].High != 5 || got[1].High != 7 {
@@ -25,7 +25,7 @@ func TestStatesMustFitTheCatalog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	catalog := &cluster.State{Consumers: table, Streams: map[uint64]*cluster.Stream{read: {ID: read, Subjects: []string{"a"}},
+	state := &catalog.State{Consumers: table, Streams: map[uint64]*catalog.Stream{read: {ID: read, Subjects: []string{"a"}},
 		unread: {ID: unread, Subjects: []string{"b"}}, deleted: {ID: deleted, Subjects: []string{"a"}, Deleted: 1}}}
 	for name, x := range map[string]struct {
 		stream, definition uint64
@@ -38,7 +38,7 @@ func TestStatesMustFitTheCatalog(t *testing.T) {
 		"deleted stream":   {deleted, 1, 0, 0},
 	} {
 		got := answers{states: []State{{StreamID: x.stream, Definition: x.definition, Name: "n"}}}
-		if silent := got.fit(catalog, nil); len(got.states) != x.kept || len(silent) != x.silent {
+		if silent := got.fit(state, nil); len(got.states) != x.kept || len(silent) != x.silent {
 			t.Errorf("%s: %d states and %d silent partitions, want %d and %d", name, len(got.states), len(silent), x.kept, x.silent)
 		}
 	}

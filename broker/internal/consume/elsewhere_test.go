@@ -5,11 +5,11 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -19,13 +19,13 @@ func TestStartIsNotForLaterStreams(t *testing.T) {
 	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
 		s := startTeams(t, format)
 		team := s.client("team")
-		publish := func(st *cluster.Stream) {
+		publish := func(st *catalog.Stream) {
 			if _, err := team.Publish(Short(t), client.Message{Subject: st.Name + ".new"}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		filter := "jobs.new"
-		beginsAt := func(st *cluster.Stream, want uint64) {
+		beginsAt := func(st *catalog.Stream, want uint64) {
 			t.Helper()
 			a, q := consume.Of(ReplicaOn(t, s.node, st)), &wire.Consume{Consumer: "wide", Config: queueOf(filter), Start: wire.Start{From: wire.FromNext}}
 			if _, err := a.Configure(t.Context(), q, consume.Applicant{May: Operator(s.node).MayIndirectly}); err != nil {
@@ -40,14 +40,14 @@ func TestStartIsNotForLaterStreams(t *testing.T) {
 		beginsAt(s.jobs, 1)
 		filter = "*.new"
 		beginsAt(s.jobs, 1)
-		later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
+		later := CreateOn(t, s.node, catalog.StreamSpec{Name: "later"})
 		publish(later)
 		beginsAt(s.dead, 1)
 		beginsAt(later, 0)
 
-		last := CreateOn(t, s.node, cluster.StreamSpec{Name: "last"})
+		last := CreateOn(t, s.node, catalog.StreamSpec{Name: "last"})
 		publish(last)
-		for _, st := range []*cluster.Stream{s.jobs, s.dead, later} {
+		for _, st := range []*catalog.Stream{s.jobs, s.dead, later} {
 			ReplicaOn(t, s.node, st).Raft.Close()
 		}
 		if s.node.Catalog.State().Consumers != nil {
@@ -68,11 +68,11 @@ func TestNewSubjectUnitesNoConsumers(t *testing.T) {
 	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
 		s := startTeams(t, format)
 		for _, name := range []string{"a", "b"} {
-			st := CreateOn(t, s.node, cluster.StreamSpec{Name: name, Subjects: []string{name + ".x"}})
+			st := CreateOn(t, s.node, catalog.StreamSpec{Name: name, Subjects: []string{name + ".x"}})
 			PutConsumer(t, s.node, st.ID, "workers", queueOf(name+".>"))
 		}
 		for subject, refused := range map[string]bool{"a.y": true, "b.y": false, "c": false} {
-			_, err := Operator(s.node).UpdateStream(t.Context(), "b", cluster.StreamUpdate{Subjects: []string{"b.x", subject}}, true)
+			_, err := Operator(s.node).UpdateStream(t.Context(), "b", catalog.StreamUpdate{Subjects: []string{"b.x", subject}}, true)
 			if (err != nil) != refused || refused && !errors.Is(err, &wire.Error{Code: wire.CodeConsumerExists}) {
 				t.Errorf("stream b gets %s: %v", subject, err)
 			}

@@ -3,8 +3,8 @@ package consume
 import (
 	"sync"
 
-	"github.com/tidewire/tidewire/broker/internal/prefetch"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/consume/prefetch"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 func (cs *Consumers) ConsumersHere(r consumersRequest) ([]State, error) { return cs.consumersHere(r) }

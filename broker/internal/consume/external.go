@@ -10,15 +10,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -87,10 +87,10 @@ func (a *Partition) Notes() map[string]string {
 }
 
 // ofDoor reports whether a door has made the consumer.
-func ofDoor(st *cluster.Stream, c *consumers.Consumer) bool { return doorNote(st, c) != "" }
+func ofDoor(st *catalog.Stream, c *consumers.Consumer) bool { return doorNote(st, c) != "" }
 
 // doorNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
-func doorNote(st *cluster.Stream, c *consumers.Consumer) string {
+func doorNote(st *catalog.Stream, c *consumers.Consumer) string {
 	if c.Note != "" || c.Definition != 0 {
 		return c.Note
 	}
@@ -109,7 +109,7 @@ func doorNote(st *cluster.Stream, c *consumers.Consumer) string {
 }
 
 // CountOfDoor asks the leader of a stream with one partition how many consumers the door has stored there.
-func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *cluster.Stream) (int, error) {
+func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *catalog.Stream) (int, error) {
 	var found []State
 	if err := replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID, Count: true}, &found); err != nil {
 		return 0, err
@@ -122,13 +122,13 @@ func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *cluster.St
 
 // TakesNotes returns nil if Keep and Store may be called, because all nodes read what they write.
 func (a *Partition) TakesNotes() error {
-	return a.consumers.Catalog.State().AllRead(cluster.FormatConsumerNotes)
+	return a.consumers.Catalog.State().AllRead(catalog.FormatConsumerNotes)
 }
 
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
 // there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
-	if err := a.consumers.UseFormat(cluster.FormatConsumerNotes); err != nil {
+	if err := a.consumers.UseFormat(catalog.FormatConsumerNotes); err != nil {
 		return 0, err
 	}
 	defer a.Changed(name)
@@ -171,7 +171,7 @@ func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consu
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
 func (a *Partition) Store(name string, id uint64, p *external.Progress) error {
-	if err := a.consumers.UseFormat(cluster.FormatConsumerNotes); err != nil {
+	if err := a.consumers.UseFormat(catalog.FormatConsumerNotes); err != nil {
 		return err
 	}
 	return a.commandFor(name, id, func(c *consumers.Consumer, out *consumers.Commands) {

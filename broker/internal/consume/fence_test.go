@@ -8,12 +8,12 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // commitAs commits an offset in partition 0. confirm stands for the coordinator, which has accepted lower offsets first.
-func commitAs(t *testing.T, n *node.Node, st *cluster.Stream, name, fence string, offset uint64, confirm func() error) error {
+func commitAs(t *testing.T, n *node.Node, st *catalog.Stream, name, fence string, offset uint64, confirm func() error) error {
 	o := &kafkaoffsets.Offset{Stream: st, Next: offset}
 	g := kafkaoffsets.Generation{Fence: fence, Number: offset, Confirm: func(context.Context, []*kafkaoffsets.Offset) error { return confirm() }}
 	n.Engine.Offsets.Commit(t.Context(), name, g, []*kafkaoffsets.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
@@ -25,7 +25,7 @@ func isCurrent() error { return nil }
 func TestLateCommitIsFenced(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
 	Publish(t, n, st, Values("orders", 100, "%d")...)
 	part, errOver := consume.Of(ReplicaOn(t, n, st)), errors.New("the generation is over")
 	isOver := func() error { return errOver }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -30,7 +30,7 @@ type follower struct {
 // catalogView is what the catalog says about one stream. table is nil if there is nothing to follow.
 type catalogView struct {
 	table  *definitions.Table
-	stream *cluster.Stream
+	stream *catalog.Stream
 }
 
 // CatalogChanged wakes FollowCatalog. It does not block.
@@ -276,7 +276,7 @@ type Stamp struct {
 }
 
 // StampOf returns the stamp of a catalog.
-func StampOf(state *cluster.State) Stamp {
+func StampOf(state *catalog.State) Stamp {
 	if state.Consumers == nil {
 		return Stamp{}
 	}

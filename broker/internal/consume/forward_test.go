@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A job that comes again stores only the results that are missing, as long as their stream remembers the ids.
@@ -22,9 +22,9 @@ func TestForwardWithinWindow(t *testing.T) {
 	}
 	dir := t.TempDir()
 	n := StartNode(t, dir, clock, ServeNATS)
-	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-	CreateOn(t, n, cluster.StreamSpec{Name: "usual"})
-	CreateOn(t, n, cluster.StreamSpec{Name: "long", IDWindow: time.Hour})
+	CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "usual"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "long", IDWindow: time.Hour})
 	j := connectJobs(t, n)
 	j.add("", "job", 0)
 	j.join()

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // group is a consumer with members in one partition. Partition.mu guards it.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // Groups returns the consumer groups and queues with a name, or all for "", at least once for each stream. The states have only their

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // Many Kafka applications choose a new group for each run, and leave thousands behind. If a node has that many idle groups,

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // inheritance is how a partition that a stream has got later takes over the stream's consumers. Partition.mu guards it.

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

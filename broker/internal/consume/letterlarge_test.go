@@ -8,13 +8,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,8 +37,8 @@ func TestLargeRecordIsDeadLetteredAndRedriven(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes := StartCluster(t, 2)
-			jobs := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 1, RecordLimit: wire.MaxRecord})
-			dead := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "dead", Replicas: 1})
+			jobs := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs", Replicas: 1, RecordLimit: wire.MaxRecord})
+			dead := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead", Replicas: 1})
 			source, sink := LeaderOf(t, nodes, jobs), LeaderOf(t, nodes, dead)
 			if source == sink {
 				t.Fatal("one node leads both streams")
@@ -48,7 +48,7 @@ func TestLargeRecordIsDeadLetteredAndRedriven(t *testing.T) {
 			if _, err := cl.Publish(ctx, m); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := Operator(source).UpdateStream(ctx, "jobs", cluster.StreamUpdate{RecordLimit: new(wire.RecordLimit(100))}, false); err != nil {
+			if _, err := Operator(source).UpdateStream(ctx, "jobs", catalog.StreamUpdate{RecordLimit: new(wire.RecordLimit(100))}, false); err != nil {
 				t.Fatal(err)
 			}
 			q, err := cl.Queue(ctx, "workers", "jobs", client.DeadLetter("dead.jobs"))
@@ -111,8 +111,8 @@ func TestLargeRecordIsDeadLetteredAndRedriven(t *testing.T) {
 func TestRedriveOfLargeLettersTakesSeveralCalls(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-	CreateOn(t, n, cluster.StreamSpec{Name: "dead", RecordLimit: wire.MaxRecord})
+	CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "dead", RecordLimit: wire.MaxRecord})
 	ctx, c := goClient(t, n)
 	for _, size := range []int{wire.MaxRecord / 2, wire.MaxRecord / 2, 1} {
 		if _, err := c.Publish(ctx, client.Message{Subject: "dead.jobs", Value: make([]byte, size),

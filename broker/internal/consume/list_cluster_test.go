@@ -13,12 +13,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 )
 
 func TestListAtANodeWhoseCatalogLags(t *testing.T) {
@@ -56,7 +56,7 @@ func TestListAtANodeWhoseCatalogLags(t *testing.T) {
 		return complete
 	}
 	both := nodetest.Positions("old", "orders")
-	old := nodetest.CreateOn(t, nodes[lagging], cluster.StreamSpec{Name: "old"})
+	old := nodetest.CreateOn(t, nodes[lagging], catalog.StreamSpec{Name: "old"})
 	nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, old), old.ID, "audit", both)
 	nodetest.Eventually(t, "the node lists the first consumer", func() bool { return lists(1) })
 
@@ -64,7 +64,7 @@ func TestListAtANodeWhoseCatalogLags(t *testing.T) {
 	release := sync.OnceFunc(holds[lagging].Unlock)
 	defer release()
 	nodetest.AddRules(t, nodes[0], nodetest.Allow(nodetest.Reader, auth.RightRead, "orders"))
-	orders := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	orders := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 	nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, orders), orders.ID, "billing", nodetest.Positions("orders"))
 	nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, orders), orders.ID, "audit", both)
 

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A new stream is in the catalog before its partitions have leaders.
 func TestListWhileStreamsAreCreatedAndDeleted(t *testing.T) {
 	n := nodetest.StartNode(t, t.TempDir())
-	orders := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	orders := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	nodetest.PutConsumer(t, n, orders.ID, "billing", nodetest.Positions("orders"))
 	nodetest.Eventually(t, "no list times out", func() bool { return !listDuringChanges(t, n) })
 }
@@ -41,7 +41,7 @@ func listDuringChanges(t *testing.T, n *node.Node) bool {
 		}
 	})
 	for range 5 {
-		st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprint("new", len(n.Catalog.State().Streams)), Partitions: 2})
+		st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: fmt.Sprint("new", len(n.Catalog.State().Streams)), Partitions: 2})
 		nodetest.Grow(t, n, st.Name, 4)
 		api.Delete(st.Name)
 	}

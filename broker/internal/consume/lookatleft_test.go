@@ -5,12 +5,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,7 +37,7 @@ func oldestOf(t *testing.T, n *node.Node, name string) string {
 func TestOldestFailure(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
 	leader := LeaderOf(t, nodes, st)
 	Publish(t, leader, st, Message{Subject: "jobs.other"}, Message{Subject: "jobs.mail", Key: "customer-7"}, Message{Subject: "jobs.mail", Key: "customer-8"})
 	p := ConnectConsumer(t, leader)
@@ -96,7 +96,7 @@ func TestNATSConsumerFails(t *testing.T) {
 func TestLossIsCounted(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "events"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "events"})
 	part := consume.Of(ReplicaOn(t, n, st))
 	for _, name := range []string{"a", "b"} {
 		if err := part.Command(func(c *consumers.Commands) { c.Configure(name, 0, new(Positions("events."+name))) }); err != nil {

@@ -6,9 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,7 +23,7 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	}
 	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
-	if a.consumers.UseFormat(cluster.FormatLosses) == nil {
+	if a.consumers.UseFormat(catalog.FormatLosses) == nil {
 		a.commands.Lost(c.ID, r, count)
 	}
 }
@@ -47,7 +47,7 @@ func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
 
 // noteToldLocked notes that somebody knows of the lost records below an offset.
 func (a *Partition) noteToldLocked(id, below uint64) {
-	if a.consumers.UseFormat(cluster.FormatLosses) == nil {
+	if a.consumers.UseFormat(catalog.FormatLosses) == nil {
 		a.commands.Told(id, below)
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -57,7 +57,7 @@ func TestStoppedConsumerIsToldOfLossOnce(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			n := StartNode(t, dir)
-			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+			st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 			Publish(t, n, st, Values("orders", 20, "%d")...)
 			ctx, c := goClient(t, n)
 			finishOne(ctx, t, c, kind, ">")
@@ -99,7 +99,7 @@ func TestStoppedConsumerIsToldOfLossOnce(t *testing.T) {
 // The same reaches a client of gRPC as a problem, before the next record.
 func TestLogServiceTellsOfLoss(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	Publish(t, n, st, Values("orders", 5, "%d")...)
 	for name, kind := range bothKinds {
 		PutConsumer(t, n, st.ID, name, wire.ConsumerConfig{Kind: kind, Filters: []string{"orders"}})
@@ -160,9 +160,9 @@ func TestRejectedRecordIsLost(t *testing.T) {
 }
 
 // natsBilling makes the stream orders with 20 records, and its durable consumer billing.
-func natsBilling(t *testing.T, n *node.Node) (*NatsClient, *cluster.Stream) {
+func natsBilling(t *testing.T, n *node.Node) (*NatsClient, *catalog.Stream) {
 	t.Helper()
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	Publish(t, n, st, Values("orders", 20, "%d")...)
 	c := ConnectNATS(t, n, "", nil)
 	c.Expect("PONG")

@@ -11,14 +11,14 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -242,7 +242,7 @@ func TestConsumeRefuses(t *testing.T) {
 func TestConsumersSurviveTheLeader(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
 	leader := LeaderOf(t, nodes, st)
 	info := wire.StreamInfo{ID: st.ID}
 	Publish(t, leader, st, Values("jobs", 20, "%d")...)
@@ -267,7 +267,7 @@ func TestConsumersSurviveTheLeader(t *testing.T) {
 func TestConsumersAreMoved(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
 	leader := LeaderOf(t, nodes, st)
 	info := wire.StreamInfo{ID: st.ID}
 	Publish(t, leader, st, Values("jobs", 20, "%d")...)
@@ -415,7 +415,7 @@ func BenchmarkIdleConsumers(b *testing.B) {
 func TestDeadLettersReachOtherLeaders(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	jobs, dead := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
+	jobs, dead := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"})
 	leader := LeaderOf(t, nodes, jobs)
 	other := nodes[(slices.Index(nodes, leader)+1)%3]
 	if old := LeaderOf(t, nodes, dead); old != other {
@@ -554,7 +554,7 @@ func TestSlowMembers(t *testing.T) {
 
 func TestJoinRemovesNoFilterBeforeTheUpgrade(t *testing.T) {
 	n := StartNode(t, OldDir(t))
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Subjects: []string{"orders.*"}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Subjects: []string{"orders.*"}})
 	ConnectConsumer(t, n).Consume(wire.StreamInfo{ID: st.ID}, 0, "billing", "m", Positions("orders.new", "orders.paid"))
 	fewer := &wire.Consume{Stream: st.ID, Consumer: "billing", Member: "m", Config: Positions("orders.new"), Credit: 1 << 20}
 	if code := ConnectConsumer(t, n).Ask(fewer); code != wire.CodeConsumerExists {

@@ -3,10 +3,10 @@ package consume
 import (
 	"math"
 
-	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,7 +37,7 @@ func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 
 // notesHolders reports whether every leader of the partition notes who gets it. All versions can read these notes.
 func (a *Partition) notesHolders() bool {
-	return a.consumers.Catalog.State().AllRead(cluster.FormatHolders) == nil
+	return a.consumers.Catalog.State().AllRead(catalog.FormatHolders) == nil
 }
 
 // grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when the commits of the
@@ -130,14 +130,14 @@ func (o *owners) of(g *group) *Member {
 	}
 	slices.Sort(names)
 	a := g.partition
-	catalog, members, filters := a.consumers.Catalog.State(), strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")
+	state, members, filters := a.consumers.Catalog.State(), strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	k := o.known[g.consumer.Name]
-	if k == nil || k.streams != catalog.MapVersion || k.members != members || k.filters != filters {
-		k = &owned{catalog.MapVersion, members, filters, make(map[replica.Key]string)}
+	if k == nil || k.streams != state.MapVersion || k.members != members || k.filters != filters {
+		k = &owned{state.MapVersion, members, filters, make(map[replica.Key]string)}
 		var parts []wire.PartitionRef
-		for _, st := range catalog.Living() {
+		for _, st := range state.Living() {
 			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return env.Overlaps(st, f) }) {
 				for i := range st.Partitions {
 					parts = append(parts, wire.PartitionRef{Stream: st.ID, Partition: uint32(i)})

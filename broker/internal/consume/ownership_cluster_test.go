@@ -6,9 +6,9 @@ import (
 	"slices"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -16,7 +16,7 @@ import (
 func TestCommitAfterNewLeader(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 	Publish(t, LeaderOf(t, nodes, st), st, Values("orders", 3, "%d")...)
 	ctx, c := goClient(t, nodes...)
 	orders, err := c.Consumer(ctx, "billing", "orders", client.ManualCommit())

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -100,8 +100,8 @@ func TestQueueKeepsToTheFilterOfItsMembers(t *testing.T) {
 func TestQueueKeepsDeadLettersFromNarrowerClient(t *testing.T) {
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
-	st := wire.StreamInfo{ID: CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}).ID}
-	CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+	st := wire.StreamInfo{ID: CreateOn(t, n, catalog.StreamSpec{Name: "jobs"}).ID}
+	CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 	AddRules(t, n, Allow("guest", auth.RightRead, "jobs.public"), Allow("guest", auth.RightPublish, "dead.guest"),
 		Allow("team", auth.RightRead, "jobs.>"), Allow("team", auth.RightPublish, "dead.>"))
 	as := func(name string) *ConsumerPeer {
@@ -129,7 +129,7 @@ func TestQueueKeepsDeadLettersFromNarrowerClient(t *testing.T) {
 func TestLogServiceRefusesPositionOfEarlierCopy(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "prices"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "prices"})
 	Publish(t, LeaderOf(t, []*node.Node{n}, st), st, Values("prices", 5, "%d")...)
 	s := ConsumeStream(t, LogClient(t, n), &logv1.ConsumeStreamRequest{Filter: "prices", Consumer: "copy"})
 	finish := func(r *logv1.Record) *logv1.ConsumeStreamResponse {

@@ -4,13 +4,13 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Page is Consumers for a range. Each node describes only its first names in the range.
 func (cs *Consumers) Page(ctx context.Context, r api.ConsumerRange) api.ConsumerPage {
-	streams := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return !r.HasStream(st.ID) })
+	streams := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *catalog.Stream) bool { return !r.HasStream(st.ID) })
 	got, silent := cs.askPatiently(ctx, consumersRequest{Name: r.Name, Range: r}, streams)
 	page := api.ConsumerPage{Catalog: cs.Catalog.State(), Through: got.through, Kafka: make(map[api.ConsumerIn]bool)}
 	page.Silent = got.fit(page.Catalog, silent)
@@ -26,19 +26,19 @@ func (cs *Consumers) Page(ctx context.Context, r api.ConsumerRange) api.Consumer
 // fit removes the states that contradict a catalog, because one of the two is newer. Otherwise the rest of a deleted
 // consumer would pass for a local one, and a change would create it again. If another consumer of that name reads the
 // stream, fit adds the partition to silent.
-func (a *answers) fit(catalog *cluster.State, silent []api.SilentPartition) []api.SilentPartition {
+func (a *answers) fit(state *catalog.State, silent []api.SilentPartition) []api.SilentPartition {
 	a.states = slices.DeleteFunc(a.states, func(s State) bool {
-		st := catalog.Streams[s.StreamID]
+		st := state.Streams[s.StreamID]
 		if st == nil || st.Deleted != 0 {
 			return true
 		}
 		if s.Definition == 0 || st.Standby() {
 			return false
 		}
-		if catalog.Consumers == nil {
+		if state.Consumers == nil {
 			return true
 		}
-		c := catalog.Consumers.Reading(s.Name, st.ForConsumers())
+		c := state.Consumers.Reading(s.Name, st.ForConsumers())
 		replaced := c != nil && !c.Owns(s.Definition)
 		if p := (api.SilentPartition{Stream: st, Partition: s.Partition}); replaced && !slices.Contains(silent, p) {
 			silent = append(silent, p)

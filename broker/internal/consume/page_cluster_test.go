@@ -7,13 +7,13 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // Each node ends its part of a page at another name, and a caller may see only some of the names.
@@ -26,7 +26,7 @@ func TestPagesOfConsumers(t *testing.T) {
 		var all []string
 		in := make(map[string][]string)
 		for name, every := range map[string]int{"a": 1, "b": 2, "c": 7} {
-			st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: name})
+			st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: name})
 			for i := 0; i < count; i += every {
 				in[name] = append(in[name], fmt.Sprintf("g%02d", i))
 				nodetest.PutConsumer(t, nodetest.LeaderOf(t, nodes, st), st.ID, fmt.Sprintf("g%02d", i), nodetest.Positions(name))

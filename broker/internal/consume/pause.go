@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -16,7 +16,7 @@ import (
 
 // pausedUntil returns when the pause of a consumer ends, in Unix ms. It returns 0 if the consumer is not paused now. A
 // NATS consumer has its pause in its settings, where NATS clients see and change it.
-func pausedUntil(st *cluster.Stream, c *consumers.Consumer) int64 {
+func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 	until := c.PausedUntil
 	if note := doorNote(st, c); strings.Contains(note, `"pause_until"`) {
 		until = notedSettings(note).PauseUntil.UnixMilli()
@@ -36,7 +36,7 @@ func (a *Partition) pause(name string, until int64) error {
 		if c.PausedUntil == until || ofDoor(a.part.Stream(), c) {
 			return
 		}
-		if refused = a.consumers.UseFormat(cluster.FormatPauses); refused == nil {
+		if refused = a.consumers.UseFormat(catalog.FormatPauses); refused == nil {
 			out.Pause(name, until)
 		}
 	})
@@ -63,7 +63,7 @@ func (a *Partition) pauseExternal(name string, until int64) error {
 
 // InheritPause adds the command that gives a new consumer the pause that it has in another partition.
 func (a *Partition) InheritPause(out *consumers.Commands, from *api.ConsumerState) {
-	if from.PausedUntil != 0 && a.consumers.UseFormat(cluster.FormatPauses) == nil {
+	if from.PausedUntil != 0 && a.consumers.UseFormat(catalog.FormatPauses) == nil {
 		out.Pause(from.Name, from.PausedUntil)
 	}
 }

@@ -9,15 +9,15 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -48,7 +48,7 @@ func TestPauseOfGroupLasts(t *testing.T) {
 }
 
 // savesPause checks what a backup gets.
-func (s *shop) savesPause(st *cluster.Stream, want int64) {
+func (s *shop) savesPause(st *catalog.Stream, want int64) {
 	s.t.Helper()
 	page, err := s.nodes[0].Engine.Saver.Save(s.ctx, st, 0, "")
 	s.is(err, nil)
@@ -165,7 +165,7 @@ func TestChangeIsRetriableIfANodeIsGone(t *testing.T) {
 
 // An older leader would take the request for a seek.
 func TestPauseNeedsItsFormat(t *testing.T) {
-	s := openShop(t, func(c *env.Config) { c.MaxFormat = cluster.FormatPauses - 1 })
+	s := openShop(t, func(c *env.Config) { c.MaxFormat = catalog.FormatPauses - 1 })
 	s.join()
 	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
 	s.is(s.admin.ResumeConsumer(s.ctx, "billing"), nil)

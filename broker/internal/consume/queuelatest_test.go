@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,8 +23,8 @@ import (
 func TestQueueOfNewestRecords(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes = 64 << 10 })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", KeepLatest: 1})
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", KeepLatest: 1})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"})
 	first := LeaderOf(t, nodes, st)
 	const keys = 40
 	info := wire.StreamInfo{ID: st.ID, MapVersion: st.MapVersion}

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -26,7 +26,7 @@ func TestQueueFinishesExpiredJobs(t *testing.T) {
 			n := StartNode(t, t.TempDir(), func(c *env.Config) {
 				c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 			})
-			jobs, dead := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+			jobs, dead := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"}), CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 			c, err := client.Connect(t.Context(), n.Addr().String())
 			if err != nil {
 				t.Fatal(err)

@@ -3,7 +3,7 @@ package consume
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

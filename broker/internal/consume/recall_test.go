@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -85,7 +85,7 @@ func TestRebalanceTimeout(t *testing.T) {
 
 func TestPauseKeepsLongBatchOfOldClient(t *testing.T) {
 	s := openShop(t)
-	var st *cluster.Stream
+	var st *catalog.Stream
 	Eventually(t, "the stream", func() bool { st = s.nodes[0].Catalog.State().Stream("orders"); return st != nil })
 	s.put("orders.new", 0, "a")
 	info, old := wire.StreamInfo{ID: st.ID}, ConnectConsumer(t, LeaderOf(t, s.nodes, st))

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,7 +19,7 @@ import (
 func TestRedrive(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	jobs, dead := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
+	jobs, dead := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"})
 	leader := LeaderOf(t, nodes, jobs)
 	Publish(t, leader, jobs, Values("jobs.new", 6, "%d")...)
 	Publish(t, LeaderOf(t, nodes, dead), dead, Message{Subject: "dead.jobs", Key: "", Value: "no letter"})
@@ -81,14 +81,14 @@ func TestRedrive(t *testing.T) {
 func TestRedriveTellsOfLostLetters(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.HotMemory = 1 })
-	jobs, dead := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+	jobs, dead := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"}), CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 	Publish(t, n, jobs, Values("jobs.new", 4, "job %d")...)
 	config := queueOf("jobs.>")
 	config.DeadLetter = "dead.jobs"
 	p := ConnectConsumer(t, n)
 	corr := p.Consume(wire.StreamInfo{ID: jobs.ID}, 0, "workers", "a", config)
 	p.Delivered(corr, 4)
-	harm := func(st *cluster.Stream, value string) {
+	harm := func(st *catalog.Stream, value string) {
 		if err := ReplicaOn(t, n, st).Raft.Log().Roll(); err != nil {
 			t.Fatal(err)
 		}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // After an election, the members of a consumer join the new leader one after the other. If the first one got the partition, it would have to return

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,7 +19,7 @@ func ScopeOf(c *wire.ConsumerConfig) *scope.Consumer {
 }
 
 // StoredScope returns what a stored consumer reads and writes; nil if c is nil.
-func StoredScope(st *cluster.Stream, c *consumers.Consumer) *scope.Consumer {
+func StoredScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 	if c == nil {
 		return nil
 	}

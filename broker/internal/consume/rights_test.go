@@ -18,18 +18,18 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/scope"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -40,8 +40,8 @@ type teams struct {
 	t     *testing.T
 	ca    *TestCA
 	node  *node.Node
-	jobs  *cluster.Stream
-	dead  *cluster.Stream
+	jobs  *catalog.Stream
+	dead  *catalog.Stream
 	audit string
 }
 
@@ -49,7 +49,7 @@ func startTeams(t *testing.T, change ...func(*env.Config)) *teams {
 	t.Parallel()
 	s := &teams{t: t, ca: NewCA(t), audit: filepath.Join(t.TempDir(), "audit")}
 	s.node = StartSecure(t, s.ca, append(change, ServeNATS, func(c *env.Config) { c.AuditLog = s.audit })...)
-	s.jobs, s.dead = CreateOn(t, s.node, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, s.node, cluster.StreamSpec{Name: "dead"})
+	s.jobs, s.dead = CreateOn(t, s.node, catalog.StreamSpec{Name: "jobs"}), CreateOn(t, s.node, catalog.StreamSpec{Name: "dead"})
 	LeaderOf(t, []*node.Node{s.node}, s.jobs)
 	LeaderOf(t, []*node.Node{s.node}, s.dead)
 	AddRules(t, s.node, Allow("team", auth.RightAdmin, ">"), Allow("reader", auth.RightRead, "jobs.**"),
@@ -181,7 +181,7 @@ func TestQueueInLaterStream(t *testing.T) {
 		if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
 			t.Errorf("a stream with a token as its name: %v", err)
 		}
-		later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
+		later := CreateOn(t, s.node, catalog.StreamSpec{Name: "later"})
 		AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
 		if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
 			t.Errorf("the guest takes the name: %v", err)
@@ -274,7 +274,7 @@ func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
 // The guest has the rights to the consumer in one partition only, so it changes nothing in that stream.
 func TestConsumerNeedsTheRightsInAllPartitions(t *testing.T) {
 	s := startTeams(t, BeforeUpgrade)
-	st := CreateOn(t, s.node, cluster.StreamSpec{Name: "two", Partitions: 2})
+	st := CreateOn(t, s.node, catalog.StreamSpec{Name: "two", Partitions: 2})
 	AddRules(t, s.node, Allow("guest", auth.RightRead, "two.public"))
 	for number, filter := range []string{"two.public", "two.>"} {
 		Eventually(t, "the partition has the consumer", func() bool {

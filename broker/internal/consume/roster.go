@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Which worker holds which record is not replicated, because that would cost a write for each delivery. Only the roster
@@ -91,7 +91,7 @@ func (g *group) admitLocked(m *Member) {
 			r.claiming = append(r.claiming, m)
 			return
 		}
-	} else if a.consumers.Catalog.State().AllRead(cluster.FormatConsumerNotes) == nil && !ofDoor(a.part.Stream(), g.consumer) {
+	} else if a.consumers.Catalog.State().AllRead(catalog.FormatConsumerNotes) == nil && !ofDoor(a.part.Stream(), g.consumer) {
 		m.listing.ticket = rand.Uint64() | 1
 	}
 	m.claims.refuseRest()
@@ -152,7 +152,7 @@ func (g *group) storeRosterLocked() {
 // addRostersLocked adds the commands for the rosters that have changed.
 func (a *Partition) addRostersLocked() {
 	for _, g := range a.rosters {
-		if g.roster.changed = false; g.consumer.Counters() == "" && a.consumers.UseFormat(cluster.FormatConsumerNotes) == nil {
+		if g.roster.changed = false; g.consumer.Counters() == "" && a.consumers.UseFormat(catalog.FormatConsumerNotes) == nil {
 			a.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
 		}
 	}

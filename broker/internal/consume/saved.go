@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // NamesAfter returns the sorted names of the consumers that follow a name, including dormant ones.

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -64,7 +64,7 @@ func TestSeekInQueue(t *testing.T) {
 func TestRejectRecord(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	jobs, dead := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
+	jobs, dead := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"})
 	leader, info := LeaderOf(t, nodes, jobs), wire.StreamInfo{ID: jobs.ID}
 	Publish(t, leader, jobs, Message{Subject: "jobs.mail", Key: "k", Value: "0"}, Message{Subject: "jobs.mail", Key: "k", Value: "1"}, Message{Subject: "jobs.mail", Key: "k", Value: "2"}, Message{Subject: "jobs.secret", Key: "", Value: "3"})
 	config := queueOf("jobs.mail")

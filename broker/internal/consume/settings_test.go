@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -35,8 +35,8 @@ func fetchJobs(t *testing.T, q *client.Queue, n int) []client.Delivery {
 func TestOneOptionResetsNoOther(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	jobs := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-	CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+	jobs := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 	ctx, c := goClient(t, n)
 	join := func(want string, opts ...client.QueueOption) {
 		t.Helper()
@@ -82,7 +82,7 @@ func TestOnlyTriedJobsUseUpDeliveries(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			n := StartNode(t, t.TempDir())
-			jobs, dead := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+			jobs, dead := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"}), CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 			Publish(t, n, jobs, Values("jobs", 6, "%d")...)
 			ctx, other := goClient(t, n)
 			conn, err := net.Dial("tcp", n.Addr().String())

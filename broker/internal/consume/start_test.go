@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -66,7 +66,7 @@ func (s *shop) tick() {
 	Eventually(s.t, "the next millisecond", func() bool { return time.Since(then) > time.Millisecond })
 }
 
-func (s *shop) stream(name string) *cluster.Stream {
+func (s *shop) stream(name string) *catalog.Stream {
 	for _, n := range s.nodes {
 		s.is(n.Catalog.Confirm(s.ctx), nil)
 	}
@@ -190,7 +190,7 @@ func TestRemovalMakesNoUnjoinedStream(t *testing.T) {
 }
 
 func TestSinceNeedsItsFormat(t *testing.T) {
-	for format, stored := range map[int]bool{cluster.FormatStarts - 1: false, cluster.FormatStarts: true} {
+	for format, stored := range map[int]bool{catalog.FormatStarts - 1: false, catalog.FormatStarts: true} {
 		s := openShop(t, func(c *env.Config) { c.MaxFormat = format })
 		if since := s.joinPartly("orders", 0); (since != 0) != stored {
 			t.Errorf("with format %d, the partition stores %d", format, since)

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -29,7 +29,7 @@ func batchWithTimes(t *testing.T, times ...int64) []byte {
 func TestImpossibleTimesAreRefused(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
 	j := connectJobs(t, n)
 	for _, ms := range []int64{math.MinInt64, wire.MinTime - 2, wire.MaxTime + 1, math.MaxInt64} {
 		p := Connect(t, n)
@@ -55,8 +55,8 @@ func TestImpossibleTimesAreRefused(t *testing.T) {
 func TestImpossibleTimesStopNoReader(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS)
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs", Restoring: true})
-	dead := CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "jobs", Restoring: true})
+	dead := CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 	Eventually(t, "the stream has a leader", ReplicaOn(t, n, st).Raft.IsLeader)
 	for _, run := range []wire.Run{
 		{Base: 0, Time: 0, Batches: batchWithTimes(t, math.MinInt64)},
@@ -67,7 +67,7 @@ func TestImpossibleTimesStopNoReader(t *testing.T) {
 			t.Fatalf("restoring the stored time %d: %v", run.Time, err)
 		}
 	}
-	if _, err := Operator(n).UpdateStream(t.Context(), "jobs", cluster.StreamUpdate{Restored: true}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "jobs", catalog.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	for _, r := range Next(t, ConsumeStream(t, LogClient(t, n), &logv1.ConsumeStreamRequest{Filter: "jobs", Start: FromFirst()}), 2) {

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,7 +23,7 @@ import (
 type agingBucket struct {
 	t     *testing.T
 	nodes []*node.Node
-	st    *cluster.Stream
+	st    *catalog.Stream
 	c     *client.Client
 	ahead atomic.Int64
 }
@@ -35,7 +35,7 @@ func newAgingBucket(t *testing.T) *agingBucket {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(b.ahead.Load())) }
 		c.ClockSettle = time.Second
 	})
-	b.st = CreateOn(t, b.nodes[0], cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	b.st = CreateOn(t, b.nodes[0], catalog.StreamSpec{Name: "users", KeepLatest: 1})
 	var err error
 	b.c, err = client.Connect(t.Context(), b.nodes[0].Address+","+b.nodes[1].Address+","+b.nodes[2].Address)
 	b.must(err)

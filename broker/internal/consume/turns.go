@@ -1,6 +1,6 @@
 package consume
 
-import "github.com/tidewire/tidewire/consumers"
+import "github.com/tidewire/tidewire/internal/consumers"
 
 // A worker with a Share has one budget for all its partitions, so the queue needs a turn for each frame to it.
 

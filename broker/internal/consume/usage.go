@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // lastUses remembers when consumers with an expiry last had a member at this node, also in partitions that are gone.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidewire/tidewire/storage/crashfs"
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 )
 
 var twoCommits = []Commit{{1, 2, 3, 4, 5, 6}, {7, 8, 9, 10, 11, 12}}

@@ -9,9 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/filecache"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/disk/filecache"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -91,15 +91,15 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 	if dk.catalogStable, err = raft.OpenCatalogStableRetrying(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry); err != nil {
 		return nil, err
 	}
-	stable, err := dk.catalogStable.Group(cluster.CatalogGroup)
+	stable, err := dk.catalogStable.Group(catalog.CatalogGroup)
 	if err != nil {
 		return nil, err
 	}
 	if stable.Voted() && !dk.Data.Exists("catalog") {
 		return nil, dk.Data.Missing("catalog", "the list of streams")
 	}
-	catalog := LogOptions{Dir: "catalog", Group: cluster.CatalogGroup, Votes: stable, Replicated: true, Written: new(atomic.Int64)}
-	if dk.CatalogLog, err = dk.OpenLog(catalog, dk.Log.Named("catalog")); err != nil {
+	catalogOptions := LogOptions{Dir: "catalog", Group: catalog.CatalogGroup, Votes: stable, Replicated: true, Written: new(atomic.Int64)}
+	if dk.CatalogLog, err = dk.OpenLog(catalogOptions, dk.Log.Named("catalog")); err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	return stable, dk.compareCatalog(stable.InDoubt())

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // GraceTime counts for how long this node has run since it learned that a stream is deleted. At least that much time has really passed,
@@ -47,7 +47,7 @@ func LoadGraceTime(data *Dir, log *zap.Logger) *GraceTime {
 }
 
 // Count adds the time since the last call, by a clock that never jumps, to the streams that were deleted then and still are.
-func (g *GraceTime) Count(streams map[uint64]*cluster.Stream, passed, grace time.Duration) {
+func (g *GraceTime) Count(streams map[uint64]*catalog.Stream, passed, grace time.Duration) {
 	waits := make(map[uint64]graceWait)
 	for id, st := range streams {
 		switch w := g.waits[id]; {
@@ -68,7 +68,7 @@ func (g *GraceTime) Count(streams map[uint64]*cluster.Stream, passed, grace time
 }
 
 // Over reports whether the node has run for the grace time since the stream was deleted.
-func (g *GraceTime) Over(st *cluster.Stream, grace time.Duration) bool {
+func (g *GraceTime) Over(st *catalog.Stream, grace time.Duration) bool {
 	w := g.waits[st.ID]
 	return w.Deleted == st.Deleted && w.Ran >= grace
 }

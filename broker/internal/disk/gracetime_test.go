@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestGraceTime(t *testing.T) {
@@ -18,10 +18,10 @@ func TestGraceTime(t *testing.T) {
 	}
 	defer data.Close()
 	const grace = 24 * time.Hour
-	first, later, again := &cluster.Stream{ID: 1, Deleted: 10}, &cluster.Stream{ID: 2, Deleted: 20}, &cluster.Stream{ID: 1, Deleted: 30}
+	first, later, again := &catalog.Stream{ID: 1, Deleted: 10}, &catalog.Stream{ID: 2, Deleted: 20}, &catalog.Stream{ID: 1, Deleted: 30}
 	// day runs the node for 8 hours, and kills it.
-	day := func(streams ...*cluster.Stream) *GraceTime {
-		g, all := LoadGraceTime(data, zap.NewNop()), make(map[uint64]*cluster.Stream)
+	day := func(streams ...*catalog.Stream) *GraceTime {
+		g, all := LoadGraceTime(data, zap.NewNop()), make(map[uint64]*catalog.Stream)
 		for _, st := range streams {
 			all[st.ID] = st
 		}

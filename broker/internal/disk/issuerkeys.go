@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/tidewire/tidewire/broker/internal/issuers"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
 )
 
 // keysFile is followed by the prefix of an issuer. The file holds an issuers.Known (seal). Older builds ignore it.

@@ -9,10 +9,10 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/filecache"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/broker/internal/disk/filecache"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -54,7 +54,7 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: o.Sealed,
 		Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, o.Written, &dk.SyncTimes},
 	}
-	if o.Group != cluster.CatalogGroup { // the catalog cannot skip a command, and is rarely written
+	if o.Group != catalog.CatalogGroup { // the catalog cannot skip a command, and is rarely written
 		cfg.KeepCorrupt, cfg.WAL = true, dk.WAL
 	}
 	if dk.Clustered {

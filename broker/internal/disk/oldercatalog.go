@@ -9,9 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -37,7 +37,7 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 	if last := dk.CatalogLog.Bounds().Last; last < seen {
 		dk.Log.Warn("the catalog ends earlier than it did before", zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
 		if dk.Clustered {
-			state, err := cluster.ReadCatalog(dk.CatalogLog)
+			state, err := catalog.ReadCatalog(dk.CatalogLog)
 			if inDoubt && (err != nil || len(state.Nodes) > 1 || dk.Identity.Joined()) {
 				return nil
 			}

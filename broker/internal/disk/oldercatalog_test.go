@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -35,8 +35,8 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	StopNode(t, n)
-	catalog, copied := filepath.Join(dir, "catalog"), filepath.Join(t.TempDir(), "catalog")
-	if err := os.CopyFS(copied, os.DirFS(catalog)); err != nil {
+	catalogDir, copied := filepath.Join(dir, "catalog"), filepath.Join(t.TempDir(), "catalog")
+	if err := os.CopyFS(copied, os.DirFS(catalogDir)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -44,7 +44,7 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 	if _, err := n.Catalog.UndeleteStream(t.Context(), undeleted.ID); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Catalog.UpdateStream(t.Context(), "roomier", cluster.StreamUpdate{Retention: &wire.Retention{}}); err != nil {
+	if _, err := n.Catalog.UpdateStream(t.Context(), "roomier", catalog.StreamUpdate{Retention: &wire.Retention{}}); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the stream has room", func() bool {
@@ -58,10 +58,10 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 	}
 	sealSome()
 	StopNode(t, n)
-	if err := os.RemoveAll(catalog); err != nil {
+	if err := os.RemoveAll(catalogDir); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.CopyFS(catalog, os.DirFS(copied)); err != nil {
+	if err := os.CopyFS(catalogDir, os.DirFS(copied)); err != nil {
 		t.Fatal(err)
 	}
 

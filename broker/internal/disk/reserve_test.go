@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tidewire/tidewire/storage/crashfs"
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 )
 
 func TestWhatDrawsOnTheReserve(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tidewire/tidewire/storage/crashfs"
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 )
 
 type likeXFS struct{ *crashfs.FS }

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/storage"
 )
 

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/text/explain"
 )
 
 const (

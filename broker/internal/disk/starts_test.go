@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/testing/crashfs"
 	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
 func TestStartsLacks(t *testing.T) {

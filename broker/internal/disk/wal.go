@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -95,7 +95,7 @@ func (dk *Disk) StartWAL() bool {
 	if dk.WAL.Stats().Bytes > 0 {
 		return true
 	}
-	if dk.Space.Full.Load() || time.Since(dk.walFailed) < walRetry || dk.Catalog.State().AllRead(cluster.FormatWAL) != nil {
+	if dk.Space.Full.Load() || time.Since(dk.walFailed) < walRetry || dk.Catalog.State().AllRead(catalog.FormatWAL) != nil {
 		return false
 	}
 	err := dk.WAL.Start()

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -33,7 +33,7 @@ type gate struct {
 
 	// The last subject that passed, with the stream and the rules as they were then.
 	subject []byte
-	stream  *cluster.Stream
+	stream  *catalog.Stream
 	rules   *access.Rules
 	keys    bool // the client may also change the keys of that stream
 }
@@ -50,7 +50,7 @@ type Workspace struct {
 }
 
 // pass decides about the records of a batch whose checksum is right. It returns them; they are valid until the next use of w.
-func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte, err error) {
+func (g *gate) pass(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byte, err error) {
 	if st.Sealed {
 		return nil, st.SealedError("takes no more records")
 	}
@@ -98,7 +98,7 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 }
 
 // checkSizes refuses the records that exceed the limit of the stream, and names them all.
-func checkSizes(st *cluster.Stream, b *wire.Batch, raw []byte) error {
+func checkSizes(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 	if len(raw) <= st.RecordLimit.Bytes() && !b.Large() {
 		return nil
 	}
@@ -150,7 +150,7 @@ func removesAll(r *wire.Record) bool {
 
 // mayChangeKeys returns an error if the stream is a key-value store, and the client may not publish its subject, which is its name. A record
 // replaces the older ones with its key, whatever their subjects are.
-func (c *Caller) mayChangeKeys(st *cluster.Stream) error {
+func (c *Caller) mayChangeKeys(st *catalog.Stream) error {
 	if st.KeepLatest == 0 || !st.MayHave(st.Name) {
 		return nil
 	}
@@ -190,7 +190,7 @@ func (e *SubjectError) Error() string { return e.told.Error() }
 func (e *SubjectError) Unwrap() error { return e.told }
 
 // allow decides whether a record of this subject may be stored in the stream.
-func (g *gate) allow(st *cluster.Stream, subject []byte) error {
+func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 	var rules *access.Rules
 	if g.caller != nil {
 		rules = g.caller.engine.guard.Rules()
@@ -231,7 +231,7 @@ const (
 )
 
 // allowAll decides for each record of a mixed batch, but only once for each subject: a few bytes can hold tens of thousands of records.
-func (g *gate) allowAll(w *Workspace, st *cluster.Stream, it wire.Iterator) error {
+func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) error {
 	if w.subjects == nil {
 		w.subjects = make(map[string]struct{})
 	}
@@ -267,7 +267,7 @@ func (g *gate) allowAll(w *Workspace, st *cluster.Stream, it wire.Iterator) erro
 }
 
 // checkDelays returns the data format that the delays of records need, or 0. It refuses a delay after which no queue could deliver.
-func (w *Workspace) checkDelays(st *cluster.Stream, it wire.Iterator) (format int, _ error) {
+func (w *Workspace) checkDelays(st *catalog.Stream, it wire.Iterator) (format int, _ error) {
 	defer func() { clear(w.headers[:cap(w.headers)]) }() // they refer to the batch
 	for rec := (wire.Record{}); it.Next(&rec); {
 		w.headers = w.headers[:0]
@@ -279,7 +279,7 @@ func (w *Workspace) checkDelays(st *cluster.Stream, it wire.Iterator) (format in
 			return 0, err
 		}
 		if delayed {
-			format = cluster.FormatDelays
+			format = catalog.FormatDelays
 		}
 	}
 	return format, nil

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,7 +22,7 @@ func TestAdmission(t *testing.T) {
 	AddRules(t, n, Allow("maker", auth.RightCreate, ">"),
 		Allow("form", auth.RightCreate, ">"), Allow("form", auth.RightPublish, "*.signup"),
 		Allow("writer", auth.RightCreate, ">"), Allow("writer", auth.RightPublish, ">"))
-	live := CreateOn(t, n, cluster.StreamSpec{Name: "live", KeepLatest: 1})
+	live := CreateOn(t, n, catalog.StreamSpec{Name: "live", KeepLatest: 1})
 	for i, tc := range []struct {
 		what, who, subject, key, rollup string // subject follows the name of the stream
 		want                            wire.Code
@@ -38,7 +38,7 @@ func TestAdmission(t *testing.T) {
 		{"a rollup of all with the right to erase", "admin", ".signup", "", "all", 0},
 	} {
 		c := n.Engine.As(auth.Identity{Name: tc.who, Method: "certificate"})
-		encode := func(st *cluster.Stream, mixed bool) []byte {
+		encode := func(st *catalog.Stream, mixed bool) []byte {
 			var headers []wire.Header
 			if tc.rollup != "" {
 				headers = []wire.Header{{Name: []byte(streamrules.RollupHeader), Value: []byte(tc.rollup)}}
@@ -66,7 +66,7 @@ func TestAdmission(t *testing.T) {
 			b, _ := wire.ParseBatch(encode(live, mixed))
 			check("published", p.Admit(new(engine.Workspace), &b, nil, new(engine.Batch)))
 
-			st := CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprintf("restored-%d-%t", i, mixed), KeepLatest: 1, Restoring: true})
+			st := CreateOn(t, n, catalog.StreamSpec{Name: fmt.Sprintf("restored-%d-%t", i, mixed), KeepLatest: 1, Restoring: true})
 			run := wire.Run{Time: 1, Batches: encode(st, mixed)}
 			_, err = c.Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)})
 			check("restored", err)
@@ -82,8 +82,8 @@ func TestAdmissionOfDeadLetters(t *testing.T) {
 	t.Parallel()
 	n := StartSecure(t, NewCA(t))
 	AddRules(t, n, Allow("form", auth.RightPublish, "*.signup"))
-	users := CreateOn(t, n, cluster.StreamSpec{Name: "users", KeepLatest: 1})
-	CreateOn(t, n, cluster.StreamSpec{Name: "log"})
+	users := CreateOn(t, n, catalog.StreamSpec{Name: "users", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "log"})
 	form := n.Engine.As(auth.Identity{Name: "form", Method: "certificate"})
 	if err := form.MayForward("log.signup"); err != nil {
 		t.Error(err)

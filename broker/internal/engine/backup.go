@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -30,7 +30,7 @@ const mostPageBytes = 2 << 20
 func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
 	st, err := c.byNumber(ctx, auth.Describe, stream)
 	if err == nil { // the backup relies on the count of erasures, which an older version would not raise
-		err = c.engine.UseFormat(cluster.FormatBackups)
+		err = c.engine.UseFormat(catalog.FormatBackups)
 	}
 	if err != nil {
 		return out, err
@@ -72,7 +72,7 @@ type RestoredConsumer struct {
 	StartsOver bool   // the catalog has a consumer with its name, which the offsets do not fit
 }
 
-func startsOver(state *cluster.State, st *cluster.Stream, one *saved.Consumer) bool {
+func startsOver(state *catalog.State, st *catalog.Stream, one *saved.Consumer) bool {
 	if ofKafkaOrNATS := one.Committed || one.Note != ""; ofKafkaOrNATS || state.Consumers == nil {
 		return false
 	}
@@ -86,7 +86,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	en := c.engine
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
 	if err == nil {
-		err = en.Catalog.State().AllRead(cluster.FormatBackups)
+		err = en.Catalog.State().AllRead(catalog.FormatBackups)
 	}
 	if err != nil {
 		return out, err
@@ -104,7 +104,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 
 // admitSaved decodes a consumer, and decides whether the client may bring it into a stream. Without an error, the caller
 // calls made, as for Reserve. The other results and keepsCreator are those of adopt.
-func (c *Caller) admitSaved(ctx context.Context, st *cluster.Stream, data []byte, keepsCreator bool) (one *saved.Consumer, halted string, made func(), err error) {
+func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte, keepsCreator bool) (one *saved.Consumer, halted string, made func(), err error) {
 	en := c.engine
 	if one, err = saved.Decode(data); err == nil && one.Note != "" {
 		halted, err = c.adopt(st, one, keepsCreator)
@@ -118,15 +118,15 @@ func (c *Caller) admitSaved(ctx context.Context, st *cluster.Stream, data []byte
 	if made, err = c.Reserve(ctx, auth.Consumers, one.Name); err != nil {
 		return one, "", nil, err
 	}
-	format := cluster.FormatBackups
+	format := catalog.FormatBackups
 	if one.PausedUntil != 0 {
-		format = cluster.FormatPauses
+		format = catalog.FormatPauses
 	}
 	if err := en.UseFormat(format); err != nil {
 		made()
 		return one, "", nil, err
 	}
-	if one.Since != 0 && en.UseFormat(cluster.FormatStarts) != nil {
+	if one.Since != 0 && en.UseFormat(catalog.FormatStarts) != nil {
 		one.Since = 0 // as for a consumer that is created now
 	}
 	return one, halted, made, nil
@@ -134,7 +134,7 @@ func (c *Caller) admitSaved(ctx context.Context, st *cluster.Stream, data []byte
 
 // adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a
 // backup. So only an administrator can keep the creator. Any other client becomes the creator itself.
-func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
+func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
 	by := new(c.engine.guard.AsCreator(c.id))
 	if keepsCreator && c.Could(auth.ChangeAccess, "") {
 		by = nil
@@ -151,21 +151,21 @@ func (c *Caller) adopt(st *cluster.Stream, one *saved.Consumer, keepsCreator boo
 // RemoveRestoredConsumers removes all consumers from a partition of a stream that is being restored.
 func (c *Caller) RemoveRestoredConsumers(ctx context.Context, stream uint64, partition uint32) error {
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
-	if err != nil || c.engine.Catalog.State().AllRead(cluster.FormatBackups) != nil { // then none was restored
+	if err != nil || c.engine.Catalog.State().AllRead(catalog.FormatBackups) != nil { // then none was restored
 		return err
 	}
 	return c.engine.Saver.RemoveRestored(ctx, st, partition)
 }
 
 // byNumber returns a stream that is not deleted, if the client may do something with all its subjects.
-func (c *Caller) byNumber(ctx context.Context, action auth.Action, id uint64) (*cluster.Stream, error) {
+func (c *Caller) byNumber(ctx context.Context, action auth.Action, id uint64) (*catalog.Stream, error) {
 	st := c.engine.Catalog.State().Streams[id]
 	if st == nil || st.Deleted != 0 { // this node may lag
 		if err := c.engine.Catalog.Confirm(ctx); err != nil {
 			return nil, err
 		}
 		if st = c.engine.Catalog.State().Streams[id]; st == nil || st.Deleted != 0 {
-			return nil, cluster.UnknownStream(fmt.Sprintf("#%d", id), "does not exist")
+			return nil, catalog.UnknownStream(fmt.Sprintf("#%d", id), "does not exist")
 		}
 	}
 	if err := c.MayKnow(id); err != nil {

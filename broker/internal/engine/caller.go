@@ -3,9 +3,9 @@ package engine
 import (
 	"fmt"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/timeline"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -76,7 +76,7 @@ func (c *Caller) MayIndirectly(action auth.Action, resource string, subjects ...
 }
 
 // Stream returns the living stream with this name, as far as this node knows. A client without a right to it does not learn whether it exists.
-func (c *Caller) Stream(state *cluster.State, name string) (*cluster.Stream, error) {
+func (c *Caller) Stream(state *catalog.State, name string) (*catalog.Stream, error) {
 	if err := wire.ValidStreamName(name); err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (c *Caller) Stream(state *cluster.State, name string) (*cluster.Stream, err
 	}
 	st := state.Stream(name)
 	if st == nil {
-		return nil, cluster.UnknownStream(name, "does not exist: create it, or see the list of streams")
+		return nil, catalog.UnknownStream(name, "does not exist: create it, or see the list of streams")
 	}
 	return st, nil
 }

@@ -10,10 +10,10 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -38,7 +38,7 @@ const (
 )
 
 // compact makes an update that turns on compaction for old.
-func (en *Engine) compact(ctx context.Context, old *cluster.Stream, update cluster.StreamUpdate, check bool, options []cluster.Option) (*cluster.Stream, error) {
+func (en *Engine) compact(ctx context.Context, old *catalog.Stream, update catalog.StreamUpdate, check bool, options []catalog.Option) (*catalog.Stream, error) {
 	update.Compact = true
 	update.Notes = streamnotes.KeyCheck.Clear(maps.Clone(update.Notes))
 	if len(old.Partitions) > 1 { // the stream may have grown, and until now clients could choose any partition for a key
@@ -62,7 +62,7 @@ func (en *Engine) compact(ctx context.Context, old *cluster.Stream, update clust
 
 	checking, cancel := context.WithTimeout(ctx, keyCheckTime)
 	defer cancel()
-	noted, err := en.Catalog.UpdateStream(checking, old.Name, cluster.StreamUpdate{Notes: streamnotes.KeyCheck.Set(nil)}, cluster.WithETag(old.ETag()))
+	noted, err := en.Catalog.UpdateStream(checking, old.Name, catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Set(nil)}, catalog.WithETag(old.ETag()))
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (en *Engine) compact(ctx context.Context, old *cluster.Stream, update clust
 		_, err = en.surveyKeys(checking, noted)
 	}
 	if err == nil {
-		st, err = en.Catalog.UpdateStream(ctx, old.Name, update, append(options, cluster.WithETag(noted.ETag()))...)
+		st, err = en.Catalog.UpdateStream(ctx, old.Name, update, append(options, catalog.WithETag(noted.ETag()))...)
 	}
 	if err != nil {
 		en.endKeyCheck(old.Name)
@@ -80,13 +80,13 @@ func (en *Engine) compact(ctx context.Context, old *cluster.Stream, update clust
 }
 
 // notCompacted refuses to turn on compaction.
-func notCompacted(st *cluster.Stream, code wire.Code, format string, args ...any) *wire.Error {
+func notCompacted(st *catalog.Stream, code wire.Code, format string, args ...any) *wire.Error {
 	return &wire.Error{Code: code, Stream: st.Name,
 		Message: fmt.Sprintf("stream %q cannot become compacted: ", st.Name) + fmt.Sprintf(format, args...)}
 }
 
 // notCompactedYet is notCompacted for a cause that passes.
-func notCompactedYet(st *cluster.Stream, format string, args ...any) error {
+func notCompactedYet(st *catalog.Stream, format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Stream: st.Name,
 		Message: fmt.Sprintf("stream %q is not compacted yet: ", st.Name) + fmt.Sprintf(format, args...)}
 }
@@ -105,7 +105,7 @@ type keyRoom struct {
 }
 
 // prepareReplicas returns nil if all nodes with a replica serve the stream as it is now, and have memory for its keys.
-func (en *Engine) prepareReplicas(ctx context.Context, st *cluster.Stream, plan keyPlan) error {
+func (en *Engine) prepareReplicas(ctx context.Context, st *catalog.Stream, plan keyPlan) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	for r := range peer.AskAll[keyRoom](ctx, en.peers, append(en.othersWith(st), en.Self), peer.AskKeyRoom, plan) {
@@ -143,7 +143,7 @@ func (en *Engine) answerKeyRoom(ctx context.Context, plan keyPlan) (room keyRoom
 func (en *Engine) endKeyCheck(name string) {
 	ctx, cancel := context.WithTimeout(en.Ctx, replica.ConfirmTime)
 	defer cancel()
-	if _, err := en.Catalog.UpdateStream(ctx, name, cluster.StreamUpdate{Notes: streamnotes.KeyCheck.Clear(nil)}); err != nil {
+	if _, err := en.Catalog.UpdateStream(ctx, name, catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Clear(nil)}); err != nil {
 		en.Log.Debug("the check of a stream's keys ends later", zap.String("stream", name), zap.Error(err))
 	}
 }
@@ -175,7 +175,7 @@ const (
 	keyRequired         // it is refused
 )
 
-func (p *Producer) keyRuleIn(st *cluster.Stream) keyRule {
+func (p *Producer) keyRuleIn(st *catalog.Stream) keyRule {
 	switch {
 	case st.KeepLatest > 0 && p.Kafka:
 		return keyRequired
@@ -187,7 +187,7 @@ func (p *Producer) keyRuleIn(st *cluster.Stream) keyRule {
 
 // admitKeyless applies the keyRule to the records of a batch. st is from the catalog, because the partition of a node
 // that has just started may still lack a note that the node has confirmed.
-func (p *Producer) admitKeyless(st *cluster.Stream, b *wire.Batch, raw []byte) error {
+func (p *Producer) admitKeyless(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 	p.admittedIn = st
 	rule := p.keyRuleIn(st)
 	switch {

@@ -9,20 +9,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func compact(t *testing.T, n *node.Node, name string) error {
-	_, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{KeepLatest: new(uint32(1))}, false)
+	_, err := Operator(n).UpdateStream(t.Context(), name, catalog.StreamUpdate{KeepLatest: new(uint32(1))}, false)
 	return err
 }
 
@@ -55,7 +55,7 @@ func goClient(t *testing.T, n *node.Node) *client.Client {
 func TestCompactExistingStream(t *testing.T) {
 	small := func(c *env.Config) { c.SegmentBytes = 64 << 10 }
 	nodes := StartCluster(t, 3, small)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	const records, keys = 2000, 10
 	writer := ConnectLatest(t, leader)
@@ -75,7 +75,7 @@ func TestCompactExistingStream(t *testing.T) {
 			}
 		}
 	}
-	_, err := Operator(leader).UpdateStream(t.Context(), "users", cluster.StreamUpdate{KeepLatest: new(uint32(0))}, false)
+	_, err := Operator(leader).UpdateStream(t.Context(), "users", catalog.StreamUpdate{KeepLatest: new(uint32(0))}, false)
 	if err == nil || !strings.Contains(err.Error(), "cannot be turned off") {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestCompactExistingStream(t *testing.T) {
 
 func TestCompactGrownStream(t *testing.T) {
 	n, ctx := StartNode(t, t.TempDir()), t.Context()
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	var want []string
 	for i := range 8 {
 		want = append(want, fmt.Sprint(i))
@@ -104,7 +104,7 @@ func TestCompactGrownStream(t *testing.T) {
 
 func TestCompactionIsRefused(t *testing.T) {
 	n, ctx := StartNode(t, t.TempDir(), Tiers(t.TempDir())), t.Context()
-	keyless := CreateOn(t, n, cluster.StreamSpec{Name: "keyless"})
+	keyless := CreateOn(t, n, catalog.StreamSpec{Name: "keyless"})
 	Publish(t, n, keyless, Message{Subject: "keyless", Key: "a"}, Message{Subject: "keyless"}, Message{Subject: "keyless", Key: "b"})
 	staysAsItIs(t, n, "keyless", "offset 1 of partition 0 has no key")
 	purge := api.Erase{ID: "purge", Stream: keyless.ID, Before: &wire.Start{From: wire.FromOffset, Value: 2}}
@@ -114,16 +114,16 @@ func TestCompactionIsRefused(t *testing.T) {
 	mustCompact(t, n, "keyless")
 
 	staysAsItIs(t, n, TieredStream(t, n).Name, "tiered storage")
-	CreateOn(t, n, cluster.StreamSpec{Name: "restored", Restoring: true})
+	CreateOn(t, n, catalog.StreamSpec{Name: "restored", Restoring: true})
 	staysAsItIs(t, n, "restored", "finish the restore")
 
-	CreateOn(t, n, cluster.StreamSpec{Name: "brief"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "brief"})
 	if _, err := goClient(t, n).Publish(ctx, client.Message{Subject: "brief", Key: []byte("a"), TTL: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
 	staysAsItIs(t, n, "brief", "TTL")
 
-	CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	const keys, keyBytes = 2000, 64
 	writer := ConnectLatest(t, n)
 	writer.Put(writer.StreamOf("users"), 0, 2*keys, keys)
@@ -135,7 +135,7 @@ func TestCompactionIsRefused(t *testing.T) {
 
 func TestCompactionNeedsFormatAndAllReplicas(t *testing.T) {
 	nodes := StartUpgradedCluster(t, 3)
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3})
 	staysAsItIs(t, nodes[0], "users", "tidewire cluster upgrade")
 	if err := nodes[0].Catalog.Upgrade(t.Context()); err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestCompactionNeedsFormatAndAllReplicas(t *testing.T) {
 // The record has passed its admission before the check, and reaches the log only after it.
 func TestKeylessRecordDoesNotOvertakeTheCheck(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	p, err := Operator(n).Open(&wire.Open{Stream: st.ID, MapVersion: st.MapVersion})
 	if err != nil {
 		t.Fatal(err)
@@ -182,14 +182,14 @@ type slowListener struct {
 	until <-chan struct{}
 }
 
-func (l slowListener) Narrow([]*replica.Partition, *cluster.Stream) { <-l.until }
+func (l slowListener) Narrow([]*replica.Partition, *catalog.Stream) { <-l.until }
 
 // A node that starts serves Kafka clients as soon as its catalog has caught up. Its partitions follow a moment later.
 func TestKeyRuleDoesNotWaitForThePartition(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	n.Replicas.Hooks.Listener = slowListener{n.Replicas.Hooks.Listener, t.Context().Done()}
-	if _, err := n.Catalog.UpdateStream(t.Context(), "users", cluster.StreamUpdate{KeepLatest: new(uint32(1)), Compact: true}); err != nil {
+	if _, err := n.Catalog.UpdateStream(t.Context(), "users", catalog.StreamUpdate{KeepLatest: new(uint32(1)), Compact: true}); err != nil {
 		t.Fatal(err)
 	}
 	p, err := Operator(n).Open(&wire.Open{Stream: st.ID, MapVersion: st.MapVersion})
@@ -206,7 +206,7 @@ func TestKeyRuleDoesNotWaitForThePartition(t *testing.T) {
 // The record is in the leader's queue, and not committed yet.
 func TestCheckSeesQueuedRecords(t *testing.T) {
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	p, err := Operator(leader).Open(&wire.Open{Stream: st.ID, MapVersion: st.MapVersion})
 	if err != nil {
@@ -230,7 +230,7 @@ func TestCheckSeesQueuedRecords(t *testing.T) {
 
 func TestAbandonedKeyCheckEnds(t *testing.T) {
 	n, ctx := StartNode(t, t.TempDir()), t.Context()
-	CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	if _, err := n.Engine.Note(ctx, "users", streamnotes.KeyCheck.Set(nil)); err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +248,7 @@ func TestCompactionHoldsForNATSClients(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS)
 	c := ConnectNATS(t, n, "", nil)
 	c.Expect("PONG")
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	holds := func(want int) {
 		t.Helper()
 		var info struct {

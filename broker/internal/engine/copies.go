@@ -9,10 +9,10 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -38,7 +38,7 @@ func (c *Copy) note() streamnotes.Text {
 	return streamnotes.Copies.Of(fmt.Sprintf("%x", wire.IDOf(c.Kind+" "+c.Place)))
 }
 
-func registeredCopies(st *cluster.Stream) (all []Copy) {
+func registeredCopies(st *catalog.Stream) (all []Copy) {
 	for _, note := range streamnotes.Copies.All(st.Notes) {
 		var one Copy
 		if json.Unmarshal([]byte(note), &one) == nil {
@@ -70,14 +70,14 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	}
 	note, err := json.Marshal(one)
 	if err == nil {
-		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, cluster.StreamUpdate{Notes: one.note().Set(nil, string(note))})
+		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, catalog.StreamUpdate{Notes: one.note().Set(nil, string(note))})
 	}
 	return err
 }
 
 // noteFormerSource adds to the notes of a promotion that the source of a standby still has its records. It becomes the next standby.
-func (en *Engine) noteFormerSource(st *cluster.Stream, notes cluster.Notes) {
-	if st.Standby() && len(st.Notes)+len(notes) < cluster.MaxNotes {
+func (en *Engine) noteFormerSource(st *catalog.Stream, notes catalog.Notes) {
+	if st.Standby() && len(st.Notes)+len(notes) < catalog.MaxNotes {
 		one := Copy{Kind: "mirror", Place: st.Mirror.Source, Created: en.Config().Clock().UnixMilli()}
 		note, _ := json.Marshal(one) // it has no type that can fail
 		one.note().Set(notes, string(note))
@@ -85,25 +85,25 @@ func (en *Engine) noteFormerSource(st *cluster.Stream, notes cluster.Notes) {
 }
 
 // ForgetCopy removes the registered copies at a place, and reports whether there were any.
-func (c *Caller) ForgetCopy(ctx context.Context, st *cluster.Stream, place string) (found bool, err error) {
+func (c *Caller) ForgetCopy(ctx context.Context, st *catalog.Stream, place string) (found bool, err error) {
 	if err := c.mayErase(st, ""); err != nil {
 		return false, err
 	}
-	gone := make(cluster.Notes)
+	gone := make(catalog.Notes)
 	for _, one := range registeredCopies(st) {
 		if one.Place == place {
 			one.note().Set(gone, "")
 		}
 	}
 	if len(gone) > 0 {
-		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, cluster.StreamUpdate{Notes: gone})
+		_, err = c.engine.Catalog.UpdateStream(ctx, st.Name, catalog.StreamUpdate{Notes: gone})
 	}
 	return len(gone) > 0, err
 }
 
 // Copies returns the places that an erasure of the filter does not reach. An empty filter stands for any erasure.
 // partial says that more queues may have dead letters.
-func (c *Caller) Copies(ctx context.Context, st *cluster.Stream, filter string) (all []Copy, partial bool, err error) {
+func (c *Caller) Copies(ctx context.Context, st *catalog.Stream, filter string) (all []Copy, partial bool, err error) {
 	if err := c.mayErase(st, filter); err != nil {
 		return nil, false, err
 	}
@@ -119,7 +119,7 @@ func (c *Caller) Copies(ctx context.Context, st *cluster.Stream, filter string) 
 }
 
 // deadLetters returns where the queues of a stream put the records that match a filter, once for each partition.
-func (c *Caller) deadLetters(ctx context.Context, st *cluster.Stream, filter string) (all []Copy, partial bool) {
+func (c *Caller) deadLetters(ctx context.Context, st *catalog.Stream, filter string) (all []Copy, partial bool) {
 	found, complete := c.engine.consumers.OfStream(ctx, st)
 	for _, q := range found {
 		if q.Config.DeadLetter == "" || !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return wire.Overlap(f, filter) }) {

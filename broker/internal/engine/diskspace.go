@@ -1,6 +1,6 @@
 package engine
 
-import "github.com/tidewire/tidewire/auth"
+import "github.com/tidewire/tidewire/internal/auth"
 
 // DiskSpace returns the size of this node's disk and its free space, in bytes. The client must be allowed to describe
 // the node and to list streams.

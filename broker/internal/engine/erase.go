@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
@@ -22,7 +22,7 @@ func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) 
 	en := c.engine
 	st := en.Catalog.State().Streams[e.Stream]
 	if st == nil {
-		return nil, cluster.UnknownStream(fmt.Sprintf("#%d", e.Stream), "does not exist")
+		return nil, catalog.UnknownStream(fmt.Sprintf("#%d", e.Stream), "does not exist")
 	}
 	if err := c.mayErase(st, e.Subject); err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) 
 }
 
 // mayErase returns an error unless the client may erase all subjects of a stream, or those of a filter that is set.
-func (c *Caller) mayErase(st *cluster.Stream, filter string) error {
+func (c *Caller) mayErase(st *catalog.Stream, filter string) error {
 	subjects := st.AllSubjects()
 	if filter != "" && !c.Could(auth.EraseRecords, st.Name, subjects...) {
 		subjects = []string{filter}
@@ -65,7 +65,7 @@ func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, detai
 
 // recordErasure adds an event if an erasure has begun. The node does not know yet whether a record matches. The event names
 // neither the key nor the subject. Outside the admin API, clients delete records as part of their work.
-func (c *Caller) recordErasure(st *cluster.Stream, did bool) {
+func (c *Caller) recordErasure(st *catalog.Stream, did bool) {
 	e := timeline.Event{Kind: timeline.RecordsErased, User: c.user(), Name: st.Name, Streams: []timeline.Stream{{ID: st.ID, Name: st.Name}}}
 	switch {
 	case did && c.unaudited:
@@ -89,6 +89,6 @@ func eraseDetails(e *api.Erase, begun []api.Erasure) string {
 }
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
-func (en *Engine) Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32) {
+func (en *Engine) Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32) {
 	return en.jobs.Erasures(ctx, st)
 }

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // One team publishes as fast as it can through all doors, at all nodes, and opens all that it can. It gets no more than its quota, loses and
@@ -23,7 +23,7 @@ func TestFloodIsHeldToItsQuota(t *testing.T) {
 	noisy := newTeam(t, ca, nodes, auth.Amounts{auth.PublishBytes: rate, auth.Connections: 10, auth.Subscriptions: 5, auth.Streams: 4, auth.Consumers: 3})
 	quiet := newTeam(t, ca, nodes, auth.Amounts{auth.PublishBytes: rate})
 	wide := noisy.name + ".wide"
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "wide", Subjects: []string{wide}, Partitions: 3})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "wide", Subjects: []string{wide}, Partitions: 3})
 
 	ctx, stop := context.WithCancel(t.Context())
 	var flood sync.WaitGroup

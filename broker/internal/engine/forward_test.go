@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -18,8 +18,8 @@ func TestWorkerLosesItsDeadLetters(t *testing.T) {
 		ca := NewCA(t)
 		n := StartSecure(t, ca)
 		rules := AddRules(t, n, Allow("worker", auth.RightPublish, "dead.jobs"), Allow("worker", auth.RightRead, "jobs"))
-		jobs := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
-		CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+		jobs := CreateOn(t, n, catalog.StreamSpec{Name: "jobs"})
+		CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
 		p, err := DialTLS(t, n, creds.Client, ca.Client("worker"), creds.ProtocolClient)
 		if err != nil {
 			t.Fatal(err)
@@ -37,7 +37,7 @@ func TestWorkerLosesItsDeadLetters(t *testing.T) {
 			if _, err := Operator(n).DeleteStream(t.Context(), "dead", false); err != nil {
 				t.Fatal(err)
 			}
-			CreateOn(t, n, cluster.StreamSpec{Name: "dead", KeepLatest: 1})
+			CreateOn(t, n, catalog.StreamSpec{Name: "dead", KeepLatest: 1})
 		}
 		if e := p.RecvError(wire.CodeDenied); strings.Contains(e.Message, "KV bucket") != strings.Contains(what, "store") {
 			t.Errorf("%s: %v", what, &e)

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -37,7 +37,7 @@ func TestFailFastOnFullDisks(t *testing.T) {
 		FillDisk(t, n)
 		Eventually(t, "the disk stays full", n.Disk.Space.Stays.Load)
 	}
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Replicas: 3})
 	fill(nodes[0])
 	Eventually(t, "the full node leads again, as it may after an election", func() bool {
 		_, err := nodes[1].Placer.Transfer(Short(t), api.TransferRequest{Stream: st, To: nodes[0].Identity.Node})
@@ -67,7 +67,7 @@ func TestFailFastOnFullDisks(t *testing.T) {
 func TestFailFastOnFullFollowers(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, ServeNATS)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	followers := slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
 	PutConsumer(t, leader, st.ID, "old", Positions("a"))

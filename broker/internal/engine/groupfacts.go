@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
-	"github.com/tidewire/tidewire/broker/internal/failures"
-	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 

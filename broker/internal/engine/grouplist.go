@@ -8,13 +8,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -77,18 +77,18 @@ func (c *Caller) WithOffsets(ctx context.Context, ids []string) (map[string]bool
 
 // storedGroups returns the streams in which the client may fetch the offsets of a consumer group, or of each group for "".
 // For a partition without a leader, it relies on the records in the catalog. If those may be incomplete, it returns a retriable error.
-func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[uint64]*cluster.Stream, error) {
+func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[uint64]*catalog.Stream, error) {
 	en := c.engine
 	if err := c.May(auth.Describe, ""); err != nil {
 		return nil, err
 	}
-	reads := func(st *cluster.Stream, has *scope.Consumer) bool {
+	reads := func(st *catalog.Stream, has *scope.Consumer) bool {
 		return scope.Authorize(c.MayUnaudited, "", has, &scope.Consumer{Reads: st.AllSubjects()}) == nil
 	}
-	groups := make(map[string]map[uint64]*cluster.Stream)
-	add := func(name string, st *cluster.Stream) {
+	groups := make(map[string]map[uint64]*catalog.Stream)
+	add := func(name string, st *catalog.Stream) {
 		if groups[name] == nil {
-			groups[name] = make(map[uint64]*cluster.Stream)
+			groups[name] = make(map[uint64]*catalog.Stream)
 		}
 		groups[name][st.ID] = st
 	}
@@ -103,7 +103,7 @@ func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[
 	}
 	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return !reads(p.Stream, nil) })
 	return groups, en.coordinate(func(t *tenure, _ time.Time) error {
-		unknown := make(map[uint64]*cluster.Stream)
+		unknown := make(map[uint64]*catalog.Stream)
 		for _, p := range silent {
 			if !t.swept(p.Stream.ID) {
 				return kafkaoffsets.NoLeader(p.Stream, p.Partition)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
 // In the requests of this file, Group is the id that the client has sent. The engine replaces it by a key of the coordinator.

@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/atleader"
-	"github.com/tidewire/tidewire/internal/importnames"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	"github.com/tidewire/tidewire/internal/pacing/atleader"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -35,7 +35,7 @@ func (en *Engine) NoteSeek(ctx context.Context, name string) error {
 }
 
 // withGroup adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.
-func (en *Engine) withGroup(st *cluster.Stream, name string, data []byte) ([]byte, error) {
+func (en *Engine) withGroup(st *catalog.Stream, name string, data []byte) ([]byte, error) {
 	stored := en.Catalog.State().KafkaGroups[name]
 	if stored == nil {
 		return data, nil
@@ -51,7 +51,7 @@ func (en *Engine) withGroup(st *cluster.Stream, name string, data []byte) ([]byt
 
 // restoreGroup is the reverse of withGroup. Anybody can write a backup, so only an administrator can restore an owner
 // that may not read the stream.
-func (c *Caller) restoreGroup(ctx context.Context, st *cluster.Stream, one *saved.Consumer) error {
+func (c *Caller) restoreGroup(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	news := groupNews{one.Name, st.ID, one.Group}
 	if !c.Could(auth.ChangeAccess, "") && c.engine.lacks(auth.Identity{Name: news.Owner}, st.Name) {
 		news.Owner = ""
@@ -67,7 +67,7 @@ func (c *Caller) restoreGroup(ctx context.Context, st *cluster.Stream, one *save
 
 // tellCoordinator returns when the catalog has the news, if it stores Kafka groups.
 func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
-	if en.Catalog.State().AllRead(cluster.FormatKafka) != nil {
+	if en.Catalog.State().AllRead(catalog.FormatKafka) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
@@ -75,7 +75,7 @@ func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
 	return atleader.Retry(ctx, func() (bool, error) {
 		err := en.peers.Ask(ctx, en.Catalog.Group().Leader(), peer.AskGroupNews, news, nil)
 		if err != nil {
-			return true, &raft.NotLeaderError{Group: cluster.CatalogGroup}
+			return true, &raft.NotLeaderError{Group: catalog.CatalogGroup}
 		}
 		return false, nil
 	})

@@ -10,11 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
 // A client may use a Kafka group if it may read all that the group reads, as for any other consumer. A group reads the
@@ -139,7 +139,7 @@ func (c *Caller) notePrincipal(t *tenure, name string) {
 
 // MayShareGroup is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name
 // reads the stream, and also a topic that the client may not read.
-func (c *Caller) MayShareGroup(name string, st *cluster.Stream) error {
+func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
 	state := c.engine.Catalog.State()
 	data := state.KafkaGroups[name]
 	if data == nil || c.ReadsAll() {
@@ -178,7 +178,7 @@ func (c *Caller) mayOwn(r *groupRecord) bool {
 }
 
 // ownersOf returns the owners of the offsets in topics; see groupRecord.Streams. r may be nil.
-func (r *groupRecord) ownersOf(state *cluster.State, topics []string) (owners []string) {
+func (r *groupRecord) ownersOf(state *catalog.State, topics []string) (owners []string) {
 	for _, topic := range topics {
 		if st := state.Stream(topic); r != nil && st != nil && r.Streams[st.ID] != "" && !slices.Contains(owners, r.Streams[st.ID]) {
 			owners = append(owners, r.Streams[st.ID])
@@ -188,7 +188,7 @@ func (r *groupRecord) ownersOf(state *cluster.State, topics []string) (owners []
 }
 
 // readWith returns all topics of the groups that have offsets in the given ones, except those of one owner. r may be nil.
-func (r *groupRecord) readWith(state *cluster.State, topics []string, except string) (found []string) {
+func (r *groupRecord) readWith(state *catalog.State, topics []string, except string) (found []string) {
 	if owners := r.ownersOf(state, topics); len(owners) > 0 {
 		for id, owner := range r.Streams {
 			if st := state.Streams[id]; st != nil && st.Deleted == 0 && owner != except && slices.Contains(owners, owner) {

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 )
 
 func TestNoTeamFillsTheRoom(t *testing.T) {

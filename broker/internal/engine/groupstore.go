@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // groupRecord is what the catalog has about the Kafka groups with one name: JSON, compressed as an S2 block. The offsets
@@ -174,7 +174,7 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 // writeGroups stores records, as far as they fit. While some node cannot read them, they exist only in memory.
 func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error {
 	state := en.Catalog.State()
-	if state.AllRead(cluster.FormatKafka) != nil {
+	if state.AllRead(catalog.FormatKafka) != nil {
 		return nil
 	}
 	for _, r := range records {

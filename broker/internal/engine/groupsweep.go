@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 const (
@@ -48,10 +48,10 @@ func (en *Engine) SweepGroups() {
 			if latest := now.Add(en.sweepTime()); latest.Before(t.sweep) { // the setting has changed
 				t.sweep = latest
 			}
-			if heldBack := en.Catalog.State().AllRead(cluster.FormatKafka); heldBack != nil && en.Config().KafkaGroupExpiry > 0 {
+			if heldBack := en.Catalog.State().AllRead(catalog.FormatKafka); heldBack != nil && en.Config().KafkaGroupExpiry > 0 {
 				warn.Do(func() { en.Log.Warn("kafka.group-expiry has no effect yet", zap.Error(heldBack)) })
 			}
-			if due = !now.Before(t.sweep) && en.Catalog.State().AllRead(cluster.FormatKafka) == nil; due {
+			if due = !now.Before(t.sweep) && en.Catalog.State().AllRead(catalog.FormatKafka) == nil; due {
 				t.sweep = now.Add(en.sweepTime())
 			}
 			return nil
@@ -112,7 +112,7 @@ func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 
 // storedName is what the partitions have under one name.
 type storedName struct {
-	streams map[uint64]*cluster.Stream // with a consumer of that name
+	streams map[uint64]*catalog.Stream // with a consumer of that name
 	kafka   []uint64                   // those of them with offsets of Kafka clients
 	used    bool                       // by a native member, a mirror or a restore
 	wide    bool                       // see groupRecord.Wide
@@ -123,7 +123,7 @@ func byName(found []consume.State) map[string]storedName {
 	for i := range found {
 		s, n := &found[i], names[found[i].Name]
 		if n.streams == nil {
-			n.streams = make(map[uint64]*cluster.Stream)
+			n.streams = make(map[uint64]*catalog.Stream)
 		}
 		if n.streams[s.Stream.ID] = s.Stream; s.Kafka {
 			n.kafka = append(n.kafka, s.Stream.ID)
@@ -138,14 +138,14 @@ func byName(found []consume.State) map[string]storedName {
 // reconcileGroups makes the record of a name, or all for "", agree with the partitions. Offsets also come from older builds
 // and backups, and operators remove them. It returns the streams of the groups that may expire: only Kafka clients use
 // them, and all their partitions have answered.
-func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*cluster.Stream) {
+func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
 	began := time.Now()
 	found, silent := en.consumers.Groups(ctx, name)
 	names, unknown := byName(found), make(map[uint64]bool)
 	for _, p := range silent {
 		unknown[p.Stream.ID] = true
 	}
-	unused = make(map[string]map[uint64]*cluster.Stream)
+	unused = make(map[string]map[uint64]*catalog.Stream)
 	_ = en.coordinate(func(t *tenure, now time.Time) error {
 		if t.began.After(began) { // the answers may lack what the last coordinator has stored
 			return nil
@@ -197,7 +197,7 @@ func (en *Engine) expired(t *tenure, now time.Time, name string) error {
 }
 
 // expireGroups deletes the offsets of those groups that have expired.
-func (en *Engine) expireGroups(unused map[string]map[uint64]*cluster.Stream) {
+func (en *Engine) expireGroups(unused map[string]map[uint64]*catalog.Stream) {
 	expiry := en.Config().KafkaGroupExpiry
 	if expiry == 0 || len(unused) == 0 || !en.disk.MayDelete() {
 		return

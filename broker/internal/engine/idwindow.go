@@ -1,8 +1,8 @@
 package engine
 
 import (
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -32,10 +32,10 @@ func (p *Producer) setWindows(batch *Batch) error {
 		return nil
 	}
 	if batch.Window = p.window; p.window == usualWindow {
-		batch.KeepIDs = p.engine.Catalog.State().Uses(cluster.FormatIDWindow)
+		batch.KeepIDs = p.engine.Catalog.State().Uses(catalog.FormatIDWindow)
 		return nil
 	}
-	err := p.engine.UseFormat(cluster.FormatIDWindow)
+	err := p.engine.UseFormat(catalog.FormatIDWindow)
 	if batch.KeepIDs = err == nil; p.window < usualWindow {
 		return nil
 	}

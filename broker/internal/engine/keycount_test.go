@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestKeysCountRightAfterAStart(t *testing.T) {
@@ -32,7 +32,7 @@ func TestKeysCountRightAfterAStart(t *testing.T) {
 	const limit = 64 << 20
 	n, c := start(2 * limit)
 	for _, name := range []string{"large", "empty"} {
-		nodetest.CreateOn(t, n, cluster.StreamSpec{Name: name, KeepLatest: latest.MaxKeep})
+		nodetest.CreateOn(t, n, catalog.StreamSpec{Name: name, KeepLatest: latest.MaxKeep})
 	}
 	for i := range limit/4/latest.KeyBytes(latest.MaxKeep) + 1 {
 		must(c.PublishAsync(ctx, client.Message{Subject: "large", Key: fmt.Append(nil, i)}, nil))

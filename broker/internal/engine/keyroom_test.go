@@ -9,17 +9,17 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestKeysFillTheirBudget(t *testing.T) {
 	nodes, ctx := nodetest.StartCluster(t, 3), t.Context()
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3, KeepLatest: 1})
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3, KeepLatest: 1})
 	leader := nodetest.LeaderOf(t, nodes, st)
 	for _, n := range nodes {
 		n.Memory.Keys.Add(n.Memory.Keys.Limit())

@@ -10,11 +10,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,7 +37,7 @@ type surveyed struct {
 
 // surveyKeys has the leaders read all records that they have admitted. It returns about how many keys each partition has,
 // or why the stream cannot become compacted. It gives up after half of the time that ctx has left, so that the client learns why.
-func (en *Engine) surveyKeys(ctx context.Context, st *cluster.Stream) ([]uint64, error) {
+func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64, error) {
 	patience := env.RequestTimeout
 	if deadline, has := ctx.Deadline(); has {
 		patience = min(patience, time.Until(deadline))

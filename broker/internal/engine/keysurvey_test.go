@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestKeyCheckResumes(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	const records = 8
 	for i := range records {
 		Publish(t, n, st, Message{Subject: "users", Key: fmt.Sprint(i), Value: strings.Repeat("x", replica.ChunkBytes/2)})

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/saving"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -75,7 +75,7 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 }
 
 // replaceMirrored repeats a request, and lets the leader replace those consumers that the client may use.
-func (c *Caller) replaceMirrored(ctx context.Context, st *cluster.Stream, ask *saving.Mirrored, inTheWay []saving.Other) (saving.Outcome, error) {
+func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *saving.Mirrored, inTheWay []saving.Other) (saving.Outcome, error) {
 	ask.Replace = slices.DeleteFunc(inTheWay, func(o saving.Other) bool { return scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) != nil })
 	got, err := c.engine.Saver.Mirror(ctx, st, ask)
 	for _, o := range got.InTheWay {
@@ -88,7 +88,7 @@ func (c *Caller) replaceMirrored(ctx context.Context, st *cluster.Stream, ask *s
 }
 
 // mirrorRest copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer in use.
-func (c *Caller) mirrorRest(ctx context.Context, st *cluster.Stream, one *saved.Consumer) error {
+func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	en := c.engine
 	defined := en.Catalog.State().Consumers.Reading(one.Name, st.ForConsumers())
 	if defined == nil || st.Standby() || one.Committed || one.Note != "" {
@@ -103,7 +103,7 @@ func (c *Caller) mirrorRest(ctx context.Context, st *cluster.Stream, one *saved.
 
 // dropOthers removes consumers that the source lacks from a standby stream: all, or only those that have expired there.
 // It returns the names of the rest, as far as the client may see them.
-func (c *Caller) dropOthers(ctx context.Context, st *cluster.Stream, asked *saving.Mirrored, others []saving.Other, all bool) (left []string, err error) {
+func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *saving.Mirrored, others []saving.Other, all bool) (left []string, err error) {
 	drop := &saving.Mirrored{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
 	drop.Compare, drop.Names, drop.Consumed = true, asked.Names, asked.Consumed // the records go that only they have kept
 	for _, o := range others {
@@ -125,10 +125,10 @@ func (c *Caller) dropOthers(ctx context.Context, st *cluster.Stream, asked *savi
 }
 
 // ReportMirrors stores the reports about those streams that the client may mirror. It fails only if there is none.
-func (c *Caller) ReportMirrors(ctx context.Context, news []cluster.MirrorNews) error {
+func (c *Caller) ReportMirrors(ctx context.Context, news []catalog.MirrorNews) error {
 	var denied error
 	state := c.engine.Catalog.State()
-	news = slices.DeleteFunc(news, func(n cluster.MirrorNews) bool {
+	news = slices.DeleteFunc(news, func(n catalog.MirrorNews) bool {
 		err := c.MayUnaudited(auth.CreateStream, n.Name, access.SubjectsOf(state, n.Name)...)
 		denied = cmp.Or(denied, err)
 		return err != nil

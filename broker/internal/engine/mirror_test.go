@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -14,7 +14,7 @@ import (
 func TestMirrorKeepsTimeAndRetention(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "a", Mirror: &cluster.Mirror{Source: "there"}, Retention: wire.Retention{MaxAge: time.Hour}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "a", Mirror: &catalog.Mirror{Source: "there"}, Retention: wire.Retention{MaxAge: time.Hour}})
 	for i, stored := range []uint64{6000, 5000} {
 		run := wire.Run{Base: uint64(i), Time: stored, Batches: Batch(t, 0, Message{Subject: "a", Value: "v"})}
 		if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); err != nil {

@@ -13,16 +13,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/actor"
-	"github.com/tidewire/tidewire/internal/importnames"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/internal/timeline"
+	"github.com/tidewire/tidewire/internal/timeline/actor"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -63,8 +63,8 @@ func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Off
 
 // offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams that
 // refuse consumers.
-func offsetsIn(streams iter.Seq[*cluster.Stream]) (all []*kafkaoffsets.Offset) {
-	for _, st := range slices.SortedFunc(streams, func(a, b *cluster.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
+func offsetsIn(streams iter.Seq[*catalog.Stream]) (all []*kafkaoffsets.Offset) {
+	for _, st := range slices.SortedFunc(streams, func(a, b *catalog.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
 		for i := 0; i < len(st.Partitions) && st.RefusesConsumers() == nil; i++ {
 			all = append(all, &kafkaoffsets.Offset{Stream: st, Partition: uint32(i)})
 		}
@@ -242,7 +242,7 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	}); err != nil {
 		return err
 	}
-	partitions, failed := make(map[*cluster.Stream][]uint32), make(map[*cluster.Stream]error)
+	partitions, failed := make(map[*catalog.Stream][]uint32), make(map[*catalog.Stream]error)
 	for _, o := range offsets {
 		if o.Found || o.Err != nil && !errors.Is(o.Err, auth.ErrDenied) {
 			partitions[o.Stream], failed[o.Stream] = append(partitions[o.Stream], o.Partition), cmp.Or(failed[o.Stream], o.Err)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -29,10 +29,10 @@ type Producer struct {
 
 	scattered  bool // Scatter has succeeded
 	rate       rating
-	admittedIn *cluster.Stream // as it was at the last Admit
+	admittedIn *catalog.Stream // as it was at the last Admit
 
 	window   time.Duration // the duplicate_window of windowOf
-	windowOf *cluster.Stream
+	windowOf *catalog.Stream
 }
 
 // Batch is a batch on its way to the log. It belongs to Raft from Append until the hook Committed gets it.
@@ -78,7 +78,7 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 }
 
 // LatestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.
-func (en *Engine) LatestOf(part *replica.Partition) *cluster.Stream {
+func (en *Engine) LatestOf(part *replica.Partition) *catalog.Stream {
 	return cmp.Or(en.Catalog.State().Streams[part.Stream().ID], part.Stream())
 }
 
@@ -151,11 +151,11 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	if conditions != nil {
 		if conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs); len(conditions.IDs) > 0 {
-			format = max(format, cluster.FormatIDs)
+			format = max(format, catalog.FormatIDs)
 		}
 	}
 	if b.Large() {
-		format = cluster.FormatLarge
+		format = catalog.FormatLarge
 		if err := needsUpgrade(st.Name, "a record above 1 MiB", p.engine.Catalog.State().AllRead(format)); err != nil { // a copy needs no setting
 			return err
 		}
@@ -228,7 +228,7 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 }
 
 // appendLocked is Append for a caller that holds Partition.Appending. It has got st under that lock, so drain misses no batch.
-func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *cluster.Stream) error {
+func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *catalog.Stream) error {
 	if p.part.Fence.Load() > st.Revision {
 		return p.part.NotLeader()
 	}

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // usageRequest asks a node what the clients of quotas use.
@@ -201,7 +201,7 @@ const leastSegment = 1 << 20
 
 // limitSegments makes the segments of a quota's partitions so small that one of each is an eighth of its stored bytes. Retention and compaction free only
 // sealed segments, and a full quota lets nobody write until the next one is sealed. It reports whether it has set limits; before is its last result.
-func (en *Engine) limitSegments(state *cluster.State, before bool) bool {
+func (en *Engine) limitSegments(state *catalog.State, before bool) bool {
 	limits := make(map[uint64]uint64) // by stream
 	for _, t := range en.Usage.Tabs() {
 		most := t.Terms().Limits[auth.StoredBytes]
@@ -228,7 +228,7 @@ func (en *Engine) limitSegments(state *cluster.State, before bool) bool {
 }
 
 // sizeOf returns the bytes of a stream. While a partition has no leader or two, and while the stream is deleted, that is what it had before.
-func sizeOf(st *cluster.Stream, before uint64, who string, reports map[uint64]map[string]usageReport) uint64 {
+func sizeOf(st *catalog.Stream, before uint64, who string, reports map[uint64]map[string]usageReport) uint64 {
 	if st == nil {
 		return 0
 	}

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,7 +27,7 @@ type rating struct {
 //
 // A batch above the rate is refused with a time to try again. So it waits in its client, and takes neither memory of
 // the node nor the connection's room for other streams.
-func (p *Producer) admitRate(st *cluster.Stream, b *wire.Batch, raw []byte) error {
+func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 	r := &p.rate
 	r.limit = p.engine.Catalog.State().RateLimit(st)
 	r.waits = false
@@ -45,7 +45,7 @@ func (p *Producer) admitRate(st *cluster.Stream, b *wire.Batch, raw []byte) erro
 }
 
 // payRate charges the batches that Admit has accepted. It refuses them if others have used up the rate since.
-func (p *Producer) payRate(st *cluster.Stream, bytes int) error {
+func (p *Producer) payRate(st *catalog.Stream, bytes int) error {
 	if p.rate.waits {
 		return p.throttle(st, p.rate.limit, bytes)
 	}
@@ -84,7 +84,7 @@ func (p *Producer) RefundLarge() {
 }
 
 // throttle returns an error if the publishers of a stream have to wait, and otherwise charges so many bytes. limit may be 0.
-func (p *Producer) throttle(st *cluster.Stream, limit uint64, bytes int) error {
+func (p *Producer) throttle(st *catalog.Stream, limit uint64, bytes int) error {
 	if limit == 0 {
 		return nil
 	}
@@ -143,6 +143,6 @@ func (en *Engine) shareRates(last demands) {
 }
 
 // hasRates reports whether clients publish to a stream with a rate limit at this node.
-func (en *Engine) hasRates(state *cluster.State) bool {
+func (en *Engine) hasRates(state *catalog.State) bool {
 	return en.rates.Keep(func(id uint64) bool { return state.Streams[id] != nil && state.RateLimit(state.Streams[id]) != 0 }, time.Now())
 }

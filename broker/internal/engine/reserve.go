@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Meter returns what holds the client to its quotas.
@@ -85,7 +85,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 }
 
 // reserved calls add if the client's quotas have room for a stream with this name.
-func (c *Caller) reserved(ctx context.Context, name string, add func() (*cluster.Stream, error)) (*cluster.Stream, error) {
+func (c *Caller) reserved(ctx context.Context, name string, add func() (*catalog.Stream, error)) (*catalog.Stream, error) {
 	made, err := c.Reserve(ctx, auth.Streams, name)
 	if err != nil {
 		return nil, err

@@ -9,23 +9,23 @@ import (
 	"math"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // closedError returns an error if a stream takes no publishes. The publishers of one that is being restored try again until it is done.
-func closedError(st *cluster.Stream) error {
+func closedError(st *catalog.Stream) error {
 	if !st.FromBackup() {
 		return st.RefusesRecords()
 	}
@@ -43,16 +43,16 @@ type restoreAnswer struct {
 // Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
 func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	en := c.engine
-	format := cluster.FormatRestore
+	format := catalog.FormatRestore
 	if r.LostEnd > 0 {
-		format = cluster.FormatKnownLosses
+		format = catalog.FormatKnownLosses
 	}
 	if err := en.Catalog.State().AllRead(format); err != nil {
 		return 0, err
 	}
 	st := en.Catalog.State().Streams[r.Stream]
 	if st == nil {
-		return 0, cluster.UnknownStream(fmt.Sprintf("#%d", r.Stream), "does not exist")
+		return 0, catalog.UnknownStream(fmt.Sprintf("#%d", r.Stream), "does not exist")
 	}
 	if err := c.May(auth.CreateStream, st.Name, st.AllSubjects()...); err != nil {
 		return 0, err
@@ -67,15 +67,15 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.pass(w, st, b)
 		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
-			format, err = max(format, cluster.FormatDelays), en.Catalog.State().AllRead(cluster.FormatDelays)
+			format, err = max(format, catalog.FormatDelays), en.Catalog.State().AllRead(catalog.FormatDelays)
 		}
 		if err == nil && st.KeepLatest > 0 && b.Headers() && first(b.Iterate(raw), hasEmptyKey) >= 0 {
 			// An older replica would compact it as a record without a key.
-			format = max(format, cluster.FormatKafka)
-			err = needsUpgrade(st.Name, "a record with an empty key", en.Catalog.State().AllRead(cluster.FormatKafka))
+			format = max(format, catalog.FormatKafka)
+			err = needsUpgrade(st.Name, "a record with an empty key", en.Catalog.State().AllRead(catalog.FormatKafka))
 		}
 		if err == nil && b.Large() {
-			format = cluster.FormatLarge
+			format = catalog.FormatLarge
 			err = needsUpgrade(st.Name, "a record above 1 MiB", en.Catalog.State().AllRead(format))
 		}
 		if err == nil && mayScatter && !strays {
@@ -101,7 +101,7 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 }
 
 // restoreAtLeader has the leader of the partition add the records.
-func (en *Engine) restoreAtLeader(ctx context.Context, st *cluster.Stream, r *api.Restore) (uint64, error) {
+func (en *Engine) restoreAtLeader(ctx context.Context, st *catalog.Stream, r *api.Restore) (uint64, error) {
 	if len(r.Runs) > memory.LargeBytes {
 		turn, err := en.Memory.LargeCopy.Await(ctx, len(r.Runs))
 		if err != nil {
@@ -243,8 +243,8 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 }
 
 // notesAfterCopy adds to the notes of an update that ends a restore or a mirror, as far as the stream has room.
-func notesAfterCopy(st *cluster.Stream, given cluster.Notes) cluster.Notes {
-	notes, room := make(cluster.Notes), cluster.MaxNotes-len(st.Notes)-len(given)
+func notesAfterCopy(st *catalog.Stream, given catalog.Notes) catalog.Notes {
+	notes, room := make(catalog.Notes), catalog.MaxNotes-len(st.Notes)-len(given)
 	if len(st.Partitions) == 1 && room > 0 {
 		streamnotes.Gaps.Set(notes)
 	}

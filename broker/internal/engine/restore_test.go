@@ -13,12 +13,12 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -28,7 +28,7 @@ import (
 func TestRestoreRecords(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3, Restoring: true, Retention: wire.Retention{MaxRecords: 1}}, false)
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Replicas: 3, Restoring: true, Retention: wire.Retention{MaxRecords: 1}}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestRestoreRecords(t *testing.T) {
 			t.Fatal(end, err)
 		}
 	}
-	if _, err := Operator(other).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
+	if _, err := Operator(other).UpdateStream(t.Context(), "orders", catalog.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Operator(other).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
@@ -91,7 +91,7 @@ func TestRestoreRecords(t *testing.T) {
 func TestRestoreOfWrongRecords(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st, api := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true}), Administer(t, n)
+	st, api := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Restoring: true}), Administer(t, n)
 	good := Batch(t, 0, Values("orders", 2, "a%d")...)
 	flipped := slices.Clone(good)
 	flipped[len(flipped)-1] ^= 1
@@ -162,7 +162,7 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 		}
 		return values, nil, nil
 	}
-	st, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false)
+	st, err := Operator(n).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,18 +192,18 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 			break
 		}
 	}
-	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID, cluster.WithForce()); err != nil {
+	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID, catalog.WithForce()); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the number of the stream is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil })
-	again, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID}, false)
+	again, err := Operator(n).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Restoring: true, ID: st.ID}, false)
 	if err != nil || again.ID != st.ID {
 		t.Fatal("the stream did not get its number back", err)
 	}
 	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: backup}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Operator(n).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "orders", catalog.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := read(1, client.FromPositions(late)); !errors.Is(err, client.ErrOffsetRange) {
@@ -265,7 +265,7 @@ func TestRestoreOfExpiringRecordsWithTiering(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	if _, err := c.Publish(t.Context(), client.Message{Subject: "orders.new", TTL: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +273,7 @@ func TestRestoreOfExpiringRecordsWithTiering(t *testing.T) {
 	if err = errors.Join(err, c.DeleteStream(t.Context(), "orders", true)); err != nil {
 		t.Fatal(err)
 	}
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true, Tiering: &cluster.Tiering{Bytes: 1}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Restoring: true, Tiering: &catalog.Tiering{Bytes: 1}})
 	end, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)})
 	if err != nil || end != 1 || !ReplicaOn(t, n, st).Erasures.Expire.Load() {
 		t.Errorf("the partition ends at %d: %v; want one record that expires", end, err)

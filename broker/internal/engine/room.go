@@ -6,17 +6,17 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // roomFor refuses a stream if the nodes have no memory for its replicas in addition to the others. Once the catalog has the stream, every
 // start needs that memory. It assumes that the replicas are spread evenly, and that all nodes have the limit of this one. The new replicas
 // count as existing until known is called: by then the catalog has them, or never will.
-func (en *Engine) roomFor(ctx context.Context, spec cluster.StreamSpec) (known func(), err error) {
-	replicas := cmp.Or(spec.Replicas, cluster.DefaultReplicas)
+func (en *Engine) roomFor(ctx context.Context, spec catalog.StreamSpec) (known func(), err error) {
+	replicas := cmp.Or(spec.Replicas, catalog.DefaultReplicas)
 	return en.roomForReplicas(ctx, spec.Name, replicas, en.replicasOf(max(int(spec.Partitions), 1), replicas))
 }
 
@@ -77,7 +77,7 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 }
 
 // roomToGrow is roomFor for the partitions and replicas that an update adds to a stream.
-func (en *Engine) roomToGrow(ctx context.Context, name string, update *cluster.StreamUpdate) (known func(), err error) {
+func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.StreamUpdate) (known func(), err error) {
 	st := en.Catalog.State().Stream(name)
 	if st == nil {
 		return func() {}, nil
@@ -107,7 +107,7 @@ func (en *Engine) Gathered() (joined, listed int) {
 // CheckGathered returns an error while a stream with so many replicas has to wait for nodes of Config.Nodes. 0 means the default number.
 func (en *Engine) CheckGathered(replicas uint8) error {
 	joined, listed := en.Gathered()
-	if joined >= min(listed, int(cmp.Or(replicas, cluster.DefaultReplicas))) {
+	if joined >= min(listed, int(cmp.Or(replicas, catalog.DefaultReplicas))) {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond, Message: fmt.Sprintf(

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // ErrNotScattered is the error of Publish for valid batches of a Kafka client, if their bucket lacks
@@ -21,7 +21,7 @@ func (p *Producer) Scatter(ctx context.Context) error {
 	return err
 }
 
-func (en *Engine) scatter(ctx context.Context, st *cluster.Stream) error {
+func (en *Engine) scatter(ctx context.Context, st *catalog.Stream) error {
 	_, err := en.Note(ctx, st.Name, streamnotes.Scattered.Set(nil))
 	return err
 }
@@ -56,7 +56,7 @@ func (en *Engine) FindStrayKeys() {
 
 // searchStrays reads a partition from an offset on. After a failure, the result says where to try again.
 func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
-	upgraded := en.Catalog.State().AllRead(cluster.FormatKafka) == nil
+	upgraded := en.Catalog.State().AllRead(catalog.FormatKafka) == nil
 	st := p.Stream()
 	reader := p.Survey(max(from, p.Start()), true)
 	defer reader.Close()

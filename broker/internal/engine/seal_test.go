@@ -5,21 +5,21 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestSealedStreamTakesNothing(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "a"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "a"})
 	p := Connect(t, n)
 	corr, _ := p.Open(p.StreamOf("a"), wire.Open{})
-	if _, err := Operator(n).UpdateStream(t.Context(), "a", cluster.StreamUpdate{Seal: true}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "a", catalog.StreamUpdate{Seal: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	batch := Batch(t, 0, Message{Subject: "a", Value: "v"})
@@ -31,7 +31,7 @@ func TestSealedStreamTakesNothing(t *testing.T) {
 		t.Error("a dead letter was stored")
 	}
 	run := wire.Run{Time: 1, Batches: batch}
-	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); !errors.Is(err, cluster.ErrSealed) {
+	if _, err := Operator(n).Restore(t.Context(), api.Restore{Stream: st.ID, Runs: run.AppendTo(nil)}); !errors.Is(err, catalog.ErrSealed) {
 		t.Errorf("restore: %v", err)
 	}
 }
@@ -42,10 +42,10 @@ func TestRemovedSubjectKeepsItsRights(t *testing.T) {
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
 	AddRules(t, n, Allow("team", auth.RightAdmin, "open"), Allow("team", auth.RightRead, "open"), Allow("writer", auth.RightPublish, ">"))
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "a", Subjects: []string{"open", "secret"}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "a", Subjects: []string{"open", "secret"}})
 	writer := ConnectTLS(t, n, ca.Client("writer"))
 	writer.Fill(writer.StreamOf("open"), 0, []Message{{Subject: "secret", Value: "old"}}, []Message{{Subject: "open", Value: "v"}})
-	if _, err := Operator(n).UpdateStream(t.Context(), "a", cluster.StreamUpdate{RemoveSubjects: true, Subjects: []string{"open"}}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "a", catalog.StreamUpdate{RemoveSubjects: true, Subjects: []string{"open"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	team, first := ConnectTLS(t, n, ca.Client("team")), wire.Start{From: wire.FromFirst}
@@ -63,7 +63,7 @@ func TestRemovedSubjectKeepsItsRights(t *testing.T) {
 func TestClientFollowsRemovedSubject(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 2)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Subjects: []string{"a", "b"}, Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Subjects: []string{"a", "b"}, Replicas: 1})
 	other := nodes[0]
 	if LeaderOf(t, nodes, st) == other {
 		other = nodes[1]
@@ -84,7 +84,7 @@ func TestClientFollowsRemovedSubject(t *testing.T) {
 		}
 	}
 	publish("b", "a", 0)
-	if _, err := Operator(other).UpdateStream(t.Context(), "a", cluster.StreamUpdate{RemoveSubjects: true, Subjects: []string{"a"}}, false); err != nil {
+	if _, err := Operator(other).UpdateStream(t.Context(), "a", catalog.StreamUpdate{RemoveSubjects: true, Subjects: []string{"a"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	sub, err := connect().Subscribe(t.Context(), "b", client.FromFirst()) // at a node without a replica
@@ -99,7 +99,7 @@ func TestClientFollowsRemovedSubject(t *testing.T) {
 	if first != "a0 <nil>" {
 		t.Fatalf("the old record: %q", first)
 	}
-	CreateOn(t, other, cluster.StreamSpec{Name: "b", Replicas: 1})
+	CreateOn(t, other, catalog.StreamSpec{Name: "b", Replicas: 1})
 	publish("b", "b", 0)
 	publish("a", "a", 1)
 }

@@ -7,13 +7,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // The catalog says that a stream is read-only, but a leader may not know that yet, and may have batches in flight. So each
@@ -36,7 +36,7 @@ const settleAtOnce = 32
 func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
 	st, err := c.byNumber(ctx, auth.UpdateStream, stream)
 	if err == nil {
-		err = c.engine.Catalog.State().AllRead(cluster.FormatStandby)
+		err = c.engine.Catalog.State().AllRead(catalog.FormatStandby)
 	}
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
 }
 
 // settle asks all partitions, also if some fail. Their numbers are 0.
-func (en *Engine) settle(ctx context.Context, st *cluster.Stream, look bool) (ends, deletions []uint64, err error) {
+func (en *Engine) settle(ctx context.Context, st *catalog.Stream, look bool) (ends, deletions []uint64, err error) {
 	ends, deletions = make([]uint64, len(st.Partitions)), make([]uint64, len(st.Partitions))
 	var all errgroup.Group
 	all.SetLimit(settleAtOnce)
@@ -110,13 +110,13 @@ func (en *Engine) LiftFences() {
 }
 
 // forkOf returns the fork that a promotion of st leaves, or nil. A partition without a leader must not prevent a failover.
-func (en *Engine) forkOf(ctx context.Context, st *cluster.Stream) *cluster.Fork {
-	if st.Mirror == nil || en.Catalog.State().AllRead(cluster.FormatStandby) != nil {
+func (en *Engine) forkOf(ctx context.Context, st *catalog.Stream) *catalog.Fork {
+	if st.Mirror == nil || en.Catalog.State().AllRead(catalog.FormatStandby) != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	fork := &cluster.Fork{Origin: cmp.Or(streamnotes.Origin.In(st.Notes), st.Mirror.Origin), Generation: st.Mirror.Generation + 1}
+	fork := &catalog.Fork{Origin: cmp.Or(streamnotes.Origin.In(st.Notes), st.Mirror.Origin), Generation: st.Mirror.Generation + 1}
 	fork.Ends, fork.Deletions, _ = en.settle(ctx, st, true)
 	return fork
 }

@@ -10,14 +10,14 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/actor"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/timeline/actor"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -26,10 +26,10 @@ import (
 
 // change authorizes a change of a stream, makes it, and audits it. concerns returns the name of the stream, and the subjects to which the
 // client needs the right.
-func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool, concerns func(*cluster.State) (string, []string),
-	do func(context.Context) (*cluster.Stream, error)) (st *cluster.Stream, err error) {
-	ctx, catalog := actor.With(ctx, c.user()), c.engine.Catalog
-	name, subjects := concerns(catalog.State())
+func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool, concerns func(*catalog.State) (string, []string),
+	do func(context.Context) (*catalog.Stream, error)) (st *catalog.Stream, err error) {
+	ctx, cat := actor.With(ctx, c.user()), c.engine.Catalog
+	name, subjects := concerns(cat.State())
 	if err := c.May(action, name, subjects...); err != nil {
 		return nil, err
 	}
@@ -37,8 +37,8 @@ func (c *Caller) change(ctx context.Context, action auth.Action, details string,
 		return do(ctx)
 	}
 	// A node that lags may not know the stream, or not all its subjects. The leader of the catalog would change it nevertheless.
-	if err = catalog.Confirm(ctx); err == nil {
-		if now, has := concerns(catalog.State()); now != name || !slices.Equal(has, subjects) {
+	if err = cat.Confirm(ctx); err == nil {
+		if now, has := concerns(cat.State()); now != name || !slices.Equal(has, subjects) {
 			if err := c.May(action, now, has...); err != nil {
 				return nil, err
 			}
@@ -50,15 +50,15 @@ func (c *Caller) change(ctx context.Context, action auth.Action, details string,
 }
 
 // withCheck returns the options for the catalog.
-func withCheck(check bool, options []cluster.Option) []cluster.Option {
+func withCheck(check bool, options []catalog.Option) []catalog.Option {
 	if check {
-		return append(options, cluster.CheckOnly())
+		return append(options, catalog.CheckOnly())
 	}
 	return options
 }
 
 // CreateStream creates a stream, and returns when its partitions take publishes. With an error it returns the stream if the catalog has it.
-func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, check bool, options ...catalog.Option) (*catalog.Stream, error) {
 	details := fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", spec.Subjects, spec.Partitions, spec.Replicas, spec.Retention, spec.KeepLatest)
 	if spec.IDWindow != 0 {
 		details += fmt.Sprintf(", id window %s", spec.IDWindow)
@@ -75,7 +75,7 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 	return c.create(ctx, spec, details, check, options)
 }
 
-func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details string, check bool, options []cluster.Option) (*cluster.Stream, error) {
+func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details string, check bool, options []catalog.Option) (*catalog.Stream, error) {
 	if err := creds.NoTokenInStream(spec.Name, spec.Subjects); err != nil {
 		return nil, &wire.NameError{Kind: "stream name", Name: creds.HideTokens(spec.Name), Reason: err.Error()}
 	}
@@ -83,14 +83,14 @@ func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details st
 		return nil, err
 	}
 	ctx = actor.With(ctx, c.user())
-	st, err := c.reserved(ctx, spec.Name, func() (*cluster.Stream, error) { return c.engine.create(ctx, spec, check, options) })
+	st, err := c.reserved(ctx, spec.Name, func() (*catalog.Stream, error) { return c.engine.create(ctx, spec, check, options) })
 	if !check {
 		c.Acted(auth.CreateStream, spec.Name, details, err)
 	}
 	return st, err
 }
 
-func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check bool, options []cluster.Option) (*cluster.Stream, error) {
+func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check bool, options []catalog.Option) (*catalog.Stream, error) {
 	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas), en.mayCopyConfigs(&spec)); err != nil {
 		return nil, err
 	}
@@ -118,33 +118,33 @@ func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check boo
 
 // StreamFor returns the stream that captures a subject, when its partitions take publishes. If there is none, it creates one with the first
 // token of the subject as its name.
-func (c *Caller) StreamFor(ctx context.Context, subject string) (st *cluster.Stream, err error) {
+func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Stream, err error) {
 	en := c.engine
 	if en.Catalog.State().StreamOf(subject) == nil {
 		name, _, _ := strings.Cut(subject, ".")
-		if st, err = c.create(ctx, cluster.StreamSpec{Name: name}, "for a publish to "+subject, false, nil); !errors.Is(err, cluster.ErrStreamExists) {
+		if st, err = c.create(ctx, catalog.StreamSpec{Name: name}, "for a publish to "+subject, false, nil); !errors.Is(err, catalog.ErrStreamExists) {
 			return st, err
 		} // otherwise another client was faster, or the stream of that name captures other subjects
 	}
 	if st = en.Catalog.State().StreamOf(subject); st == nil {
-		return nil, fmt.Errorf("%w; it does not capture %q", cmp.Or(err, cluster.ErrUnknownStream), subject)
+		return nil, fmt.Errorf("%w; it does not capture %q", cmp.Or(err, catalog.ErrUnknownStream), subject)
 	}
 	return st, en.replicas.StartStream(ctx, st)
 }
 
 // UpdateStream changes a stream. It also waits for the other nodes that answer.
-func (c *Caller) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (c *Caller) UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, check bool, options ...catalog.Option) (*catalog.Stream, error) {
 	return c.change(ctx, auth.UpdateStream, detailsOf(&update), check,
-		func(state *cluster.State) (string, []string) {
+		func(state *catalog.State) (string, []string) {
 			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects, update.Former)
 		},
-		func(ctx context.Context) (*cluster.Stream, error) {
+		func(ctx context.Context) (*catalog.Stream, error) {
 			return c.engine.update(ctx, name, update, check, options)
 		})
 }
 
 // detailsOf says for the audit log what an update sets.
-func detailsOf(u *cluster.StreamUpdate) string {
+func detailsOf(u *catalog.StreamUpdate) string {
 	var all []string
 	if u.Subjects != nil {
 		all = append(all, fmt.Sprintf("subjects %q", u.Subjects))
@@ -185,11 +185,11 @@ func detailsOf(u *cluster.StreamUpdate) string {
 }
 
 // Note stores what a door has to remember with a stream, such as the settings of its consumers. The door has authorized that.
-func (en *Engine) Note(ctx context.Context, name string, notes cluster.Notes) (*cluster.Stream, error) {
-	return en.update(ctx, name, cluster.StreamUpdate{Notes: notes}, false, nil)
+func (en *Engine) Note(ctx context.Context, name string, notes catalog.Notes) (*catalog.Stream, error) {
+	return en.update(ctx, name, catalog.StreamUpdate{Notes: notes}, false, nil)
 }
 
-func (en *Engine) update(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options []cluster.Option) (*cluster.Stream, error) {
+func (en *Engine) update(ctx context.Context, name string, update catalog.StreamUpdate, check bool, options []catalog.Option) (*catalog.Stream, error) {
 	if err := en.replicas.MayTier(name, update.Tiering); err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	if err != nil {
 		return nil, err
 	}
-	var st *cluster.Stream
+	var st *catalog.Stream
 	if old != nil && old.KeepLatest == 0 && update.KeepLatest != nil {
 		st, err = en.compact(ctx, old, update, check, options)
 	} else {
@@ -245,15 +245,15 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 }
 
 // mayCopyConfigs refuses a restore or a mirror with Kafka topic configs or NATS settings that the cluster cannot enforce yet.
-func (en *Engine) mayCopyConfigs(spec *cluster.StreamSpec) error {
-	if streamrules.RulesOf(&cluster.Stream{KeepLatest: spec.KeepLatest, Notes: spec.Notes}).Trims() {
-		return needsUpgrade(spec.Name, "max_msgs_per_subject without compaction", en.Catalog.State().AllRead(cluster.FormatUpgrade))
+func (en *Engine) mayCopyConfigs(spec *catalog.StreamSpec) error {
+	if streamrules.RulesOf(&catalog.Stream{KeepLatest: spec.KeepLatest, Notes: spec.Notes}).Trims() {
+		return needsUpgrade(spec.Name, "max_msgs_per_subject without compaction", en.Catalog.State().AllRead(catalog.FormatUpgrade))
 	}
 	names := streamnotes.Kafka(spec.Notes).Enforced()
 	if len(names) == 0 || !spec.Restoring && spec.Mirror == nil {
 		return nil
 	}
-	return needsUpgrade(spec.Name, strings.Join(names, " and "), en.Catalog.State().AllRead(cluster.FormatKafka))
+	return needsUpgrade(spec.Name, strings.Join(names, " and "), en.Catalog.State().AllRead(catalog.FormatKafka))
 }
 
 // needsUpgrade adds to an error of AllRead which feature of a stream needs the format.
@@ -267,14 +267,14 @@ func needsUpgrade(stream, feature string, err error) error {
 
 // updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them
 // would refuse records with new subjects. It does not wait for a node that cannot be reached.
-func (en *Engine) updateElsewhere(ctx context.Context, st *cluster.Stream) {
+func (en *Engine) updateElsewhere(ctx context.Context, st *catalog.Stream) {
 	en.awaitUpdate(ctx, en.othersWith(st), st.ID)
 }
 
 // othersWith returns the other servers that have replicas of a stream.
-func (en *Engine) othersWith(st *cluster.Stream) (servers []raft.ServerID) {
+func (en *Engine) othersWith(st *catalog.Stream) (servers []raft.ServerID) {
 	for id, m := range en.Catalog.State().Nodes {
-		if id != en.Identity.Node && slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return slices.Contains(p.Nodes, id) }) {
+		if id != en.Identity.Node && slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return slices.Contains(p.Nodes, id) }) {
 			servers = append(servers, m.Server())
 		}
 	}
@@ -301,15 +301,15 @@ func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stre
 }
 
 // DeleteStream deletes a stream. It can be undeleted until its grace time is over.
-func (c *Caller) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name), func(ctx context.Context) (*cluster.Stream, error) {
+func (c *Caller) DeleteStream(ctx context.Context, name string, check bool, options ...catalog.Option) (*catalog.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name), func(ctx context.Context) (*catalog.Stream, error) {
 		return c.engine.Catalog.DeleteStream(ctx, name, withCheck(check, options)...)
 	})
 }
 
 // DeleteAndPurge deletes a stream for good. With an error it returns the stream if that is deleted.
-func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*cluster.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", false, named(name), func(ctx context.Context) (*cluster.Stream, error) {
+func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*catalog.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", false, named(name), func(ctx context.Context) (*catalog.Stream, error) {
 		st, err := c.engine.Catalog.DeleteStream(ctx, name)
 		if err != nil {
 			return nil, err
@@ -320,25 +320,25 @@ func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*cluster.Stre
 }
 
 // PurgeStream removes the data of a deleted stream.
-func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id), func(ctx context.Context) (*cluster.Stream, error) {
+func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
 		return c.engine.Catalog.PurgeStream(ctx, id, withCheck(check, options)...)
 	})
 }
 
 // UndeleteStream makes a deleted stream live again, if the node has room for it.
-func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error) {
 	en := c.engine
-	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func(ctx context.Context) (*cluster.Stream, error) {
+	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
 		known, name := func() {}, ""
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
 			name = st.Name
-			if known, err = en.roomFor(ctx, cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
+			if known, err = en.roomFor(ctx, catalog.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
 				return nil, err
 			}
 		}
-		st, err := c.reserved(ctx, name, func() (*cluster.Stream, error) {
+		st, err := c.reserved(ctx, name, func() (*catalog.Stream, error) {
 			return en.Catalog.UndeleteStream(ctx, id, withCheck(check, options)...)
 		})
 		known()
@@ -350,13 +350,13 @@ func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, opti
 }
 
 // named returns what a request about the living stream with this name concerns.
-func named(name string) func(*cluster.State) (string, []string) {
-	return func(state *cluster.State) (string, []string) { return name, access.SubjectsOf(state, name) }
+func named(name string) func(*catalog.State) (string, []string) {
+	return func(state *catalog.State) (string, []string) { return name, access.SubjectsOf(state, name) }
 }
 
 // numbered returns what a request about the stream with this id concerns. If there is none, that is everything.
-func numbered(id uint64) func(*cluster.State) (string, []string) {
-	return func(state *cluster.State) (string, []string) {
+func numbered(id uint64) func(*catalog.State) (string, []string) {
+	return func(state *catalog.State) (string, []string) {
 		if st := state.Streams[id]; st != nil {
 			return st.Name, st.AllSubjects()
 		}
@@ -366,7 +366,7 @@ func numbered(id uint64) func(*cluster.State) (string, []string) {
 
 // Replay returns the result of an earlier request with this id, when this node serves it. If the stream did not start, that request was
 // answered with an error, and the answer must be OK only after the stream has started.
-func (en *Engine) Replay(id, digest string) (*cluster.Stream, bool, error) {
+func (en *Engine) Replay(id, digest string) (*catalog.Stream, bool, error) {
 	st, found, err := en.Catalog.Replay(id, digest)
 	if err != nil || !found || st.Deleted != 0 {
 		return st, found, err

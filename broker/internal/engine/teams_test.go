@@ -19,15 +19,15 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -57,7 +57,7 @@ func newTeam(t *testing.T, ca *TestCA, nodes []*node.Node, limits auth.Amounts) 
 	m.certs = ca.Client("of-" + m.name)
 	AddRules(t, nodes[0], auth.Rule{Effect: auth.Member, Who: "of-" + m.name, Role: m.name},
 		auth.Rule{Effect: auth.Allow, Who: m.name, Rights: []auth.Right{auth.RightPublish, auth.RightRead, auth.RightCreate}, Subject: m.name + ".>"})
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: m.name, Subjects: []string{m.subject()}})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: m.name, Subjects: []string{m.subject()}})
 	m.limit(limits)
 	return m
 }
@@ -388,7 +388,7 @@ func (m *team) race(limit auth.Limit, tries ...func(at int, name string) error) 
 }
 
 // overwrite publishes far more than the team may store to a stream that keeps one record.
-func (m *team) overwrite(spec cluster.StreamSpec) {
+func (m *team) overwrite(spec catalog.StreamSpec) {
 	const most = 3 << 20
 	spec.Name, spec.Subjects, spec.Replicas = m.name+"-one", []string{m.name + ".one"}, 1
 	CreateOn(m.t, m.nodes[0], spec)
@@ -510,8 +510,8 @@ var counts = map[string]func(m *team){
 		}
 		Eventually(m.t, "a purged stream makes room", func() bool { return m.nodes[0].Usage.Meter(m.name).MayStore() == nil })
 	},
-	"retention makes room":  func(m *team) { m.overwrite(cluster.StreamSpec{Retention: wire.Retention{MaxRecords: 1}}) },
-	"compaction makes room": func(m *team) { m.overwrite(cluster.StreamSpec{KeepLatest: 1}) },
+	"retention makes room":  func(m *team) { m.overwrite(catalog.StreamSpec{Retention: wire.Retention{MaxRecords: 1}}) },
+	"compaction makes room": func(m *team) { m.overwrite(catalog.StreamSpec{KeepLatest: 1}) },
 }
 
 func TestQuotasHoldOnEveryDoor(t *testing.T) {

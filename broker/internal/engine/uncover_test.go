@@ -10,20 +10,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3)
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
 		Notes: streamnotes.Scattered.Set(nil)})
 	var values []nodetest.Message
 	for i := range 600 {
@@ -55,7 +55,7 @@ func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 
 func TestPurgeIsNotLeftToAnOlderLeader(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3)
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
 		Notes: streamnotes.Scattered.Set(nil)})
 	time.Sleep(5 * time.Second)
 	old := slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[1].Nodes[0] })

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -20,7 +20,7 @@ func TestClusterPublishesAndReads(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
 	ctx := t.Context()
-	st, err := Operator(nodes[1]).CreateStream(ctx, cluster.StreamSpec{Name: "orders"}, false)
+	st, err := Operator(nodes[1]).CreateStream(ctx, catalog.StreamSpec{Name: "orders"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestClusterRefuses(t *testing.T) {
 func TestClusterPartitionElsewhere(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "small", Replicas: 1}, false)
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "small", Replicas: 1}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func TestClusterPartitionElsewhere(t *testing.T) {
 func TestClusterHandsOver(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
 		t.Fatal(err)
 	}
 	moved, err := (nodes[1].Placer).Transfer(t.Context(), api.TransferRequest{To: 1})

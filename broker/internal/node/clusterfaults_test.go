@@ -10,10 +10,10 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -26,7 +26,7 @@ func TestClusterEndsSubscriptionThatWouldMiss(t *testing.T) {
 		clients[i] = Connect(t, n)
 		clients[i].Subscribe(wire.Subscribe{Filter: "late.>"})
 	}
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "late", Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "late", Replicas: 1})
 	for i, n := range nodes {
 		if !n.Replicas.HoldsAny(st) {
 			if e := clients[i].RecvError(wire.CodeUnsupported); e.Bits&wire.ErrorEndsCorr == 0 {
@@ -40,7 +40,7 @@ func TestClusterEndsSubscriptionThatWouldMiss(t *testing.T) {
 func TestClusterSubscriptionBeforeOK(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s"})
 	leader := LeaderOf(t, nodes, st)
 	p := Connect(t, leader)
 	corr := p.Next()
@@ -85,7 +85,7 @@ func TestClusterKeepsRoomForNamedNodes(t *testing.T) {
 func TestClusterKnowsProducersOfOthers(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s"})
 	leader := LeaderOf(t, nodes, st)
 	p := Connect(t, leader)
 	for _, n := range nodes { // each node takes a range of ids of its own
@@ -105,7 +105,7 @@ func TestClusterFollowersAreQuiet(t *testing.T) {
 	t.Parallel()
 	core, said := observer.New(zap.WarnLevel)
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.Logger = zap.New(core) })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1}})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1}})
 	for _, n := range nodes {
 		ReplicaOn(t, n, st)
 		n.Jobs.Retain(time.Time{}, false)
@@ -119,7 +119,7 @@ func TestClusterFollowersAreQuiet(t *testing.T) {
 func TestClusterTakesNewSubjects(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Subjects: []string{"old"}})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Subjects: []string{"old"}})
 	leader := LeaderOf(t, nodes, st)
 	other := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]
 	p := Connect(t, leader)
@@ -129,7 +129,7 @@ func TestClusterTakesNewSubjects(t *testing.T) {
 	subjects := []string{"old"}
 	for i := range 50 {
 		subjects = append(subjects, fmt.Sprint("new", i))
-		if _, err := Operator(other).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Subjects: subjects}, false); err != nil {
+		if _, err := Operator(other).UpdateStream(t.Context(), "s", catalog.StreamUpdate{Subjects: subjects}, false); err != nil {
 			t.Fatal(err)
 		}
 		p.Send(wire.AppendPublish(nil, corr, Batch(t, uint64(i), Message{Subject: subjects[i+1], Key: "", Value: "v"})))

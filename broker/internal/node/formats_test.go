@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -13,8 +13,8 @@ import (
 func TestAnOldNodeHoldsBackNewRecords(t *testing.T) {
 	t.Parallel()
 	nodes := StartUpgradedCluster(t, 3)
-	Announce(t, nodes, cluster.FormatConsumers-1)
-	created := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})
+	Announce(t, nodes, catalog.FormatConsumers-1)
+	created := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Replicas: 1})
 	leader := LeaderOf(t, nodes, created)
 	c := ConnectConsumer(t, leader)
 	st := wire.StreamInfo{ID: created.ID, MapVersion: created.MapVersion}
@@ -33,7 +33,7 @@ func TestAnOldNodeHoldsBackNewRecords(t *testing.T) {
 	names(p.RecvError(wire.CodeUnsupported))
 	p.PublishIf(corr, Batch(t, 0, Values("a", 1, "%d")...), wire.Conditions{AtOffset: true}) // is stored as any other batch
 	p.Acks(corr, 0, 1)
-	if leader.Catalog.State().Uses(cluster.FormatConsumers) {
+	if leader.Catalog.State().Uses(catalog.FormatConsumers) {
 		t.Error("the cluster uses what one of its nodes cannot read")
 	}
 
@@ -42,6 +42,6 @@ func TestAnOldNodeHoldsBackNewRecords(t *testing.T) {
 	p.PublishIf(corr, Batch(t, 1, Values("a", 1, "%d")...), wire.Conditions{}, "id")
 	p.Acks(corr, 1, 2)
 	for _, n := range nodes {
-		Eventually(t, "the catalog keeps old nodes out", func() bool { return n.Catalog.State().Uses(cluster.FormatConsumers) })
+		Eventually(t, "the catalog keeps old nodes out", func() bool { return n.Catalog.State().Uses(catalog.FormatConsumers) })
 	}
 }

@@ -11,13 +11,13 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -105,7 +105,7 @@ func putOn(t *testing.T, c *client.Client, subject, key, value string) {
 	}
 }
 
-func eraseOn(t *testing.T, n *node.Node, st *cluster.Stream, e api.Erase) {
+func eraseOn(t *testing.T, n *node.Node, st *catalog.Stream, e api.Erase) {
 	t.Helper()
 	e.Stream = st.ID
 	if _, err := Operator(n).Erase(Short(t), e); err != nil {
@@ -115,20 +115,20 @@ func eraseOn(t *testing.T, n *node.Node, st *cluster.Stream, e api.Erase) {
 
 func TestGetKeysAndWatchAgree(t *testing.T) {
 	type table = map[string]string
-	erasing := func(e api.Erase) func(*testing.T, *node.Node, *cluster.Stream) {
-		return func(t *testing.T, n *node.Node, st *cluster.Stream) { eraseOn(t, n, st, e) }
+	erasing := func(e api.Erase) func(*testing.T, *node.Node, *catalog.Stream) {
+		return func(t *testing.T, n *node.Node, st *catalog.Stream) { eraseOn(t, n, st, e) }
 	}
 	for _, test := range []struct {
 		name   string
-		change func(*testing.T, *node.Node, *cluster.Stream)
+		change func(*testing.T, *node.Node, *catalog.Stream)
 		want   table
 	}{
 		{"erasure by key", erasing(api.Erase{Key: []byte("b")}), table{"a": "1", "c": "4"}},
 		{"erasure by subject", erasing(api.Erase{Subject: "users.eu"}), table{"a": "1", "c": "4"}},
 		{"erasure by offset", erasing(api.Erase{Before: &wire.Start{From: wire.FromOffset, Value: 3}}), table{"c": "4"}},
 		{"purge", erasing(api.Erase{}), table{}},
-		{"retention", func(t *testing.T, n *node.Node, st *cluster.Stream) { DeleteBelow(t, n, st.ID, 1) }, table{"b": "3", "c": "4"}},
-		{"removal of a record", func(t *testing.T, n *node.Node, st *cluster.Stream) {
+		{"retention", func(t *testing.T, n *node.Node, st *catalog.Stream) { DeleteBelow(t, n, st.ID, 1) }, table{"b": "3", "c": "4"}},
+		{"removal of a record", func(t *testing.T, n *node.Node, st *catalog.Stream) {
 			if err := ReplicaOn(t, n, st).Remove(offsets.Set{{Start: 3, End: 4}}, true); err != nil {
 				t.Fatal(err)
 			}
@@ -136,7 +136,7 @@ func TestGetKeysAndWatchAgree(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			n := StartNode(t, t.TempDir())
-			st := CreateOn(t, n, cluster.StreamSpec{Name: "users", Subjects: []string{"users", "users.>", "staff"}, KeepLatest: 3})
+			st := CreateOn(t, n, catalog.StreamSpec{Name: "users", Subjects: []string{"users", "users.>", "staff"}, KeepLatest: 3})
 			c := connectTo(t, n.Address)
 			watch := startCache(t, c.KV("users"))
 			putOn(t, c, "users", "a", "1")
@@ -162,7 +162,7 @@ func TestGetKeysAndWatchAgree(t *testing.T) {
 func TestWatchGetsOnlyTheSubjectsThatItMayRead(t *testing.T) {
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
-	CreateOn(t, n, cluster.StreamSpec{Name: "users", KeepLatest: 1, Partitions: 2})
+	CreateOn(t, n, catalog.StreamSpec{Name: "users", KeepLatest: 1, Partitions: 2})
 	AddRules(t, n, Allow("writer", auth.RightPublish, ">"), Allow("reader", auth.RightRead, "users"), Allow("reader", auth.RightRead, "users.eu"))
 	writer := connectTo(t, n.Address, client.WithCertificates(ca.Client("writer")))
 	watch := startCache(t, connectTo(t, n.Address, client.WithCertificates(ca.Client("reader"))).KV("users"))

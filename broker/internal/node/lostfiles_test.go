@@ -8,18 +8,18 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A node of a cluster does not take lost files for an interrupted first start or removal.
 func TestClusterNodeRefusesLostFiles(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), InCluster(nil))
-	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	StopNode(t, n)
 	for _, lost := range [][]string{
 		{"stable.db", "stable.copy.db"},

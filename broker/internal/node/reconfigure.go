@@ -3,7 +3,7 @@ package node
 import (
 	"reflect"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 )
 
 // reloadable are the fields of Config that Reconfigure can change while the node runs. Sessions read them when they need them, so a new

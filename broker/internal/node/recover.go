@@ -15,13 +15,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -31,7 +31,7 @@ import (
 type Recovery struct {
 	Cluster    string
 	Node       uint64          // the survivor
-	Lost       []*cluster.Node // all other nodes, by id
+	Lost       []*catalog.Node // all other nodes, by id
 	Partitions []RecoveredPartition
 	// Dropped counts the entries of the catalog from the first corrupt one on. Their changes are lost.
 	Dropped uint64
@@ -96,13 +96,13 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 }
 
 // planRecovery reads the catalog and the ends of all logs. It changes nothing.
-func planRecovery(d *disk.Dir, id env.Identity) (me *cluster.Node, plan *Recovery, err error) {
+func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recovery, err error) {
 	log, err := storage.Inspect(d.Fs, "catalog")
 	if err != nil {
 		return nil, nil, fmt.Errorf("catalog: %w", err)
 	}
 	defer log.Close() // nothing was written
-	state, dropped, err := cluster.ReadRecoverable(log)
+	state, dropped, err := catalog.ReadRecoverable(log)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -136,8 +136,8 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *cluster.Node, plan *Recover
 					return nil, nil, fmt.Errorf("stream %q, partition %d: %w", st.Name, i, err)
 				}
 			}
-			if p.Next = p.End; !p.Only && !st.Restoring && me.Formats >= cluster.FormatKnownLosses {
-				p.Next = at.ResumeOffset(p.End, cluster.LostInClusterRecovery)
+			if p.Next = p.End; !p.Only && !st.Restoring && me.Formats >= catalog.FormatKnownLosses {
+				p.Next = at.ResumeOffset(p.End, catalog.LostInClusterRecovery)
 			}
 			plan.Partitions = append(plan.Partitions, p)
 		}
@@ -179,7 +179,7 @@ func runsAt(ctx context.Context, address, clusterHex string) bool {
 }
 
 // recoverLogs makes the node the only member of the catalog and of each partition that it holds.
-func recoverLogs(d *disk.Dir, id env.Identity, me *cluster.Node, plan *Recovery) (err error) {
+func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery) (err error) {
 	catalogVotes, err := raft.OpenCatalogStable(d.Path("catalog.db"))
 	if err != nil {
 		return err
@@ -195,7 +195,7 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *cluster.Node, plan *Recovery)
 		if err != nil {
 			return err
 		}
-		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group, KeepCorrupt: group != cluster.CatalogGroup})
+		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group, KeepCorrupt: group != catalog.CatalogGroup})
 		if err != nil {
 			return fmt.Errorf("%s: %w", dir, err)
 		}
@@ -233,7 +233,7 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *cluster.Node, plan *Recovery)
 			held = append(held, group)
 		}
 	}
-	return change("catalog", cluster.CatalogGroup, catalogVotes.Group, func(log *storage.Log, stable *raft.Stable) error {
-		return cluster.Recover(log, stable, me, held)
+	return change("catalog", catalog.CatalogGroup, catalogVotes.Group, func(log *storage.Log, stable *raft.Stable) error {
+		return catalog.Recover(log, stable, me, held)
 	})
 }

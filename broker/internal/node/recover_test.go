@@ -10,15 +10,15 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestRecoverDropsACorruptEndOfTheCatalog(t *testing.T) {
 	nodes := StartCluster(t, 3)
-	var last *cluster.Stream
+	var last *catalog.Stream
 	for _, name := range []string{"before", "corrupt-one", "after"} {
-		last = CreateOn(t, nodes[0], cluster.StreamSpec{Name: name, Replicas: 3})
+		last = CreateOn(t, nodes[0], catalog.StreamSpec{Name: name, Replicas: 3})
 	}
 	crashed := t.TempDir()
 	if err := os.CopyFS(crashed, os.DirFS(nodes[0].Disk.Data.Dir)); err != nil {

@@ -3,9 +3,9 @@ package node
 import (
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/internal/cgroup"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/internal/config/cgroup"
 )
 
 // followMemory keeps the default of MemoryLimit in step with the limit of the cgroups, until the node stops. available is

@@ -5,11 +5,11 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/internal/cgroup"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/config/cgroup"
 )
 
 func TestNodeFollowsItsContainer(t *testing.T) {

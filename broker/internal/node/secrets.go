@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/text/explain"
 )
 
 // checkSecrets refuses a new node whose secret is an unexpanded placeholder. An existing node only warns, because the

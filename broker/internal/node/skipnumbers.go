@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // skipNumbers keeps the catalog from giving out numbers that are in use. A catalog that was restored from a copy, or has lost its end,
@@ -23,14 +23,14 @@ func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 	}
 	state := n.Catalog.State()
 	known := make(map[uint64]bool)
-	for _, streams := range []map[uint64]*cluster.Stream{state.Streams, state.Purged} {
+	for _, streams := range []map[uint64]*catalog.Stream{state.Streams, state.Purged} {
 		for _, st := range streams {
 			for _, p := range st.Partitions {
 				known[p.Group] = true
 			}
 		}
 	}
-	group := uint64(cluster.CatalogGroup)
+	group := uint64(catalog.CatalogGroup)
 	for _, name := range names {
 		g, err := strconv.ParseUint(name, 10, 63)
 		if err == nil {

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Nodes with the same configuration begin one cluster, and a lost disk never makes a second one.
@@ -48,7 +48,7 @@ func TestBegin(t *testing.T) {
 					t.Errorf("node %d is in cluster %s, the first one in %s", i, n.Identity.ClusterHex, began.ClusterHex)
 				}
 			}
-			if _, err := Operator(nodes[1]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
+			if _, err := Operator(nodes[1]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders"}, false); err != nil {
 				t.Fatal(err)
 			}
 
@@ -87,16 +87,16 @@ func TestFirstNodeWaitsForTheOthers(t *testing.T) {
 		t.Errorf("the check of readiness returns %v, and the problems are %q", err, problems())
 	}
 	for _, replicas := range []uint8{0, 2, 3} {
-		if _, err := Operator(first).CreateStream(t.Context(), cluster.StreamSpec{Name: "early", Replicas: replicas}, false); err == nil || !first.WireError(err).Retriable() {
+		if _, err := Operator(first).CreateStream(t.Context(), catalog.StreamSpec{Name: "early", Replicas: replicas}, false); err == nil || !first.WireError(err).Retriable() {
 			t.Errorf("a stream with %d replicas: %v", replicas, err)
 		}
 	}
-	CreateOn(t, first, cluster.StreamSpec{Name: "single", Replicas: 1})
+	CreateOn(t, first, catalog.StreamSpec{Name: "single", Replicas: 1})
 
 	a.Start(1).Ready()
 	a.Start(2).Ready()
 	Eventually(t, "the node is ready", func() bool { return first.Manager.CheckCatalog() == nil && problems() == "" })
-	if st := CreateOn(t, first, cluster.StreamSpec{Name: "orders"}); st.Replicas != 3 {
+	if st := CreateOn(t, first, catalog.StreamSpec{Name: "orders"}); st.Replicas != 3 {
 		t.Errorf("the stream has %d replicas", st.Replicas)
 	}
 }

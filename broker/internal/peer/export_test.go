@@ -3,17 +3,17 @@ package peer
 import (
 	"sync"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
 func (ps *Peers) CountAgain() error                                      { return ps.countAgain() }
 func (d *detector) Campaign(server raft.ServerID, turns [][]*raft.Group) { d.campaign(server, turns) }
 func (g *gossip) Mu() *sync.Mutex                                        { return &g.mu }
-func (g *gossip) Serf() *cluster.Gossip                                  { return g.serf }
+func (g *gossip) Serf() *catalog.Gossip                                  { return g.serf }
 func (ps *Peers) Detector() *detector                                    { return ps.detector }
 func (ps *Peers) Gossip() *gossip                                        { return ps.gossip }
-func (ps *Peers) Reported(m cluster.Node)                                { ps.reported(m) }
+func (ps *Peers) Reported(m catalog.Node)                                { ps.reported(m) }
 
 func (ps *Peers) Expelled(by *Claim, key string, refusal error) bool {
 	return ps.expelled(by, key, refusal)

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -66,7 +66,7 @@ func (ps *Peers) ReportFullDisk() {
 
 // CheckRoom returns an error if full disks leave a partition with several replicas no majority. Full followers take
 // neither records nor changes of consumers. It does not block.
-func (ps *Peers) CheckRoom(st *cluster.Stream, partition uint32) error {
+func (ps *Peers) CheckRoom(st *catalog.Stream, partition uint32) error {
 	if !ps.full.some.Load() || int(partition) >= len(st.Partitions) { // the stream may just have grown
 		return nil
 	}

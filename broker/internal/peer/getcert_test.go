@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/proto/creds"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 )
 
 // newAuthority makes the directory of a new CA, as `tidewire cert init` does.
@@ -28,11 +28,11 @@ func newAuthority(t testing.TB) *ca.Authority {
 }
 
 // joinToken makes a token with which nodes join the cluster of n.
-func joinToken(t testing.TB, n *node.Node, change ...func(*cluster.Token)) creds.Token {
+func joinToken(t testing.TB, n *node.Node, change ...func(*catalog.Token)) creds.Token {
 	t.Helper()
 	token := creds.NewToken(creds.FingerprintOf(n.Certs.CA()))
 	hash := token.Hash()
-	entry := cluster.Token{ID: token.ID, Node: true, Hash: hash[:]}
+	entry := catalog.Token{ID: token.ID, Node: true, Hash: hash[:]}
 	for _, f := range change {
 		f(&entry)
 	}
@@ -97,7 +97,7 @@ func TestJoinWithBadToken(t *testing.T) {
 	mistyped, foreign := good, good
 	mistyped.Secret = strings.Repeat("A", len(good.Secret))
 	foreign.CA[0]++
-	client := joinToken(t, first, func(t *cluster.Token) { t.Node, t.Name = false, "ann" })
+	client := joinToken(t, first, func(t *catalog.Token) { t.Node, t.Name = false, "ann" })
 	unreadable := filepath.Join(t.TempDir(), "none")
 	for name, tc := range map[string]struct{ token, why string }{
 		"mistyped":              {mistyped.String(), "not valid here"},

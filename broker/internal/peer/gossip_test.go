@@ -15,11 +15,11 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 	"golang.org/x/net/dns/dnsmessage"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/deaf"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/deaf"
 )
 
 // gossips reports whether the node takes part in gossip.
@@ -75,11 +75,11 @@ func TestReported(t *testing.T) {
 	}
 	is(other.Address)
 	later := deaf.Address(t)
-	p.Reported(cluster.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 2, Run: "later", Address: later})
+	p.Reported(catalog.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 2, Run: "later", Address: later})
 	is(later)
-	p.Reported(cluster.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 1, Run: "late", Address: deaf.Address(t)})
+	p.Reported(catalog.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 1, Run: "late", Address: deaf.Address(t)})
 	is(later)
-	stranger := cluster.Node{ID: 9, Incarnation: 1, Boot: 1, Run: "strange", Address: deaf.Address(t)}
+	stranger := catalog.Node{ID: 9, Incarnation: 1, Boot: 1, Run: "strange", Address: deaf.Address(t)}
 	p.Reported(stranger)
 	if at := p.AddressOfServer(stranger.Server()); at != "" {
 		t.Errorf("a node that the catalog does not know is at %s", at)

@@ -3,7 +3,7 @@ package peer
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/internal/issuers"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
 )
 
 // KeysOfOthers returns what the other nodes have learned from an issuer. Those that do not answer are left out.

@@ -10,12 +10,12 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -101,7 +101,7 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identi
 	if theirs.Cluster == "" {
 		return id, errNoCluster
 	}
-	request := joinRequest{Replace: uint64(cfg.Replace), Address: advertised(cfg, nil), Lost: cfg.Nodes != "", Formats: cluster.NewestFormat}
+	request := joinRequest{Replace: uint64(cfg.Replace), Address: advertised(cfg, nil), Lost: cfg.Nodes != "", Formats: catalog.NewestFormat}
 	b, err := json.Marshal(request)
 	if err != nil {
 		return id, err
@@ -134,7 +134,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 	if err == nil {
 		err = ps.refuseOldJoiner(request.Formats)
 	}
-	var member *cluster.Node
+	var member *catalog.Node
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ps.Ctx, joinTime-time.Second)
 		ps.serving.Go(func() { // the joiner sends nothing more, so the read returns when either side closes c
@@ -172,7 +172,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 }
 
 // addJoiner adds the node who to the catalog, if it may join.
-func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joinRequest) (_ *cluster.Node, err error) {
+func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joinRequest) (_ *catalog.Node, err error) {
 	seen := ps.Catalog.State() // before anything waits for a leader
 	if err := ps.confirmValid(ctx, who); err != nil {
 		return nil, err

@@ -9,16 +9,16 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // After a start of all nodes, partitions elect leaders before Raft's timers make them do so.
 func TestClusterElectsAfterStart(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range nodes {

@@ -12,9 +12,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -64,7 +64,7 @@ func (m *Monitor) Hangs(server raft.ServerID) bool {
 }
 
 // Fitness returns how well a node would lead.
-func (m *Monitor) Fitness(state *cluster.State, node uint64) health.Fitness {
+func (m *Monitor) Fitness(state *catalog.State, node uint64) health.Fitness {
 	f := m.Unfit()[node]
 	n := state.Nodes[node]
 	if n != nil && n.Probation.Active() && !m.peers.Config().ProbationOff { // state may be newer
@@ -242,7 +242,7 @@ func (m *Monitor) judge(step time.Duration) {
 const deposeEvery = time.Second
 
 // depose has the groups of a node elect other leaders if it hangs, because it cannot hand them over.
-func (m *Monitor) depose(n *cluster.Node, f health.Fitness) {
+func (m *Monitor) depose(n *catalog.Node, f health.Fitness) {
 	switch h := m.histories[n.ID]; {
 	case f != health.Hanging || n.ID == m.peers.Identity.Node:
 		h.deposed = time.Time{}
@@ -253,9 +253,9 @@ func (m *Monitor) depose(n *cluster.Node, f health.Fitness) {
 }
 
 // store changes the probation of a node in the background, if this node leads the catalog.
-func (m *Monitor) store(n *cluster.Node, p health.Probation) {
+func (m *Monitor) store(n *catalog.Node, p health.Probation) {
 	ps := m.peers
-	if p == n.Probation || !ps.Catalog.Group().IsLeader() || !ps.Catalog.State().Uses(cluster.FormatUpgrade) || m.proposing.Swap(true) {
+	if p == n.Probation || !ps.Catalog.Group().IsLeader() || !ps.Catalog.State().Uses(catalog.FormatUpgrade) || m.proposing.Swap(true) {
 		return
 	}
 	ps.Requests.Go(func() {

@@ -11,9 +11,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -171,7 +171,7 @@ func (ps *Peers) forgotten(m *memory) string {
 func isOldCopy(refusal error) bool {
 	we, ok := errors.AsType[*wire.Error](refusal)
 	byOlderBuild := ok && we.Code == wire.CodeDenied && we.Detail == wire.DetailOldCopy
-	return errors.Is(refusal, cluster.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy || byOlderBuild
+	return errors.Is(refusal, catalog.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy || byOlderBuild
 }
 
 // bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. AwaitCatalog or

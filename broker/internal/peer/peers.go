@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -122,15 +122,15 @@ func (ps *Peers) Start() {
 	if ps.Secret == "" {
 		return
 	}
-	ps.run = cluster.NewRun(ps.Config().MaxFormat)
+	ps.run = catalog.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
 	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Addressed, Ask: ps.answer,
 		Beat: ps.Monitor.hear, Link: ps.linked, Version: ps.guard.Version, HeardVersion: ps.guard.HeardVersion, Logger: ps.Log.Named("peers")})
 }
 
 // Member describes this start of this node.
-func (ps *Peers) Member() cluster.Node {
-	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey(), Zone: ps.Config().Zone,
+func (ps *Peers) Member() catalog.Node {
+	return catalog.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey(), Zone: ps.Config().Zone,
 		External: ps.Config().ExternalAdvertise}
 }
 
@@ -240,7 +240,7 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 	}
 	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog.
 	err := ps.Catalog.State().NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
-	mayBeNew := !ps.CaughtUp.Load() && errors.Is(err, cluster.ErrUnknownNode)
+	mayBeNew := !ps.CaughtUp.Load() && errors.Is(err, catalog.ErrUnknownNode)
 	if err != nil && !mayBeNew {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -206,7 +206,7 @@ func AskEach[Reply any](ctx context.Context, ps *Peers, servers []raft.ServerID,
 }
 
 // Everyone returns this server, and after it all others that state knows.
-func (ps *Peers) Everyone(state *cluster.State) []raft.ServerID {
+func (ps *Peers) Everyone(state *catalog.State) []raft.ServerID {
 	servers := []raft.ServerID{ps.Self}
 	for id, m := range state.Nodes {
 		if id != ps.Identity.Node {

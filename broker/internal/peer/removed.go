@@ -5,16 +5,16 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
 
 // hasLeft reports whether a server is a node that was removed from the cluster.
-func hasLeft(state *cluster.State, server raft.ServerID) bool {
+func hasLeft(state *catalog.State, server raft.ServerID) bool {
 	name, _, _ := strings.Cut(string(server), ".")
 	id, err := strconv.ParseUint(name, 10, 64)
 	return err == nil && state.Nodes[id] == nil && id <= state.LastNode
@@ -65,7 +65,7 @@ func (ps *Peers) NeedSecret() error {
 	if ps.Clustered || !ps.Identity.Joined() && !ps.disk.Data.Exists(disk.StartsFile) {
 		return nil
 	}
-	state, err := cluster.ReadCatalog(ps.disk.CatalogLog)
+	state, err := catalog.ReadCatalog(ps.disk.CatalogLog)
 	if err != nil {
 		return err
 	}

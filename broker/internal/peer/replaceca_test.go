@@ -11,13 +11,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth/ca"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func must(t *testing.T, err error) {
@@ -32,7 +32,7 @@ func tokenOf(t *testing.T, n *node.Node, name string) string {
 	t.Helper()
 	token := n.Certs.NewToken()
 	hash := token.Hash()
-	_, err := n.Catalog.AddToken(t.Context(), cluster.Token{ID: token.ID, Name: name, Node: name == "", Hash: hash[:]}, time.Hour)
+	_, err := n.Catalog.AddToken(t.Context(), catalog.Token{ID: token.ID, Name: name, Node: name == "", Hash: hash[:]}, time.Hour)
 	must(t, err)
 	return token.String()
 }
@@ -96,7 +96,7 @@ func TestReplaceCAUnderLoad(t *testing.T) {
 			}
 		}))
 	}
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Subjects: []string{"orders"}, Replicas: 3})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders", Subjects: []string{"orders"}, Replicas: 3})
 	certs, token := t.TempDir(), tokenOf(t, nodes[0], ca.Admin)
 	must(t, old.WriteClient(certs, ca.Admin))
 	oldToken, l := token, &load{t: t}

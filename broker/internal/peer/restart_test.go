@@ -8,12 +8,12 @@ import (
 	"os"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -79,7 +79,7 @@ func TestClusterKeepsLeaderThatIsBack(t *testing.T) {
 	Eventually(t, "the first node leads", leader.Catalog.Group().IsLeader)
 	term := leader.Catalog.Group().Term()
 	nodes[1].Peers.Detector().Campaign(leader.Self, [][]*raft.Group{nil, {nodes[1].Catalog.Group()}})
-	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
 	if now := leader.Catalog.Group().Term(); now != term {
@@ -103,7 +103,7 @@ func TestStartAfterRecoveryRefusesOldNodes(t *testing.T) {
 	}
 	survivor = StartNode(t, survivor.Disk.Data.Dir, InCluster(nil))
 	survivor.CaughtUp.Store(false)
-	if err := survivor.Peers.CheckClaim(claim); !errors.Is(err, cluster.ErrNodeReplaced) {
+	if err := survivor.Peers.CheckClaim(claim); !errors.Is(err, catalog.ErrNodeReplaced) {
 		t.Errorf("a node of the old cluster: got %v, want ErrNodeReplaced", err)
 	}
 	claim.Incarnation += survivor.Catalog.State().LeastIncarnation

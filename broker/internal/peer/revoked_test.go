@@ -12,12 +12,12 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/proto/creds"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,7 +37,7 @@ func TestRemovalRevokesCertificate(t *testing.T) {
 	authority, audit := newAuthority(t), filepath.Join(t.TempDir(), "audit")
 	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs, c.AuditLog = authority.Dir(), audit })
 	second := StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Join, c.Token = first.Addr().String(), tokenOf(t, first, "") })
-	if first.Catalog.State().Uses(cluster.FormatTeams) {
+	if first.Catalog.State().Uses(catalog.FormatTeams) {
 		t.Error("the keys of the nodes alone keep older versions out")
 	}
 	remove(t, first, second)
@@ -82,14 +82,14 @@ func TestRemovalWithoutRevocation(t *testing.T) {
 			}
 			nodes = append(nodes, StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() }))
 			if older {
-				Announce(t, nodes, cluster.FormatTeams-1)
-				_, err := nodes[0].Catalog.Revoke(t.Context(), cluster.Revocation{Key: strings.Repeat("0", 64)}, "", false)
-				if !errors.Is(err, cluster.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade that node") {
+				Announce(t, nodes, catalog.FormatTeams-1)
+				_, err := nodes[0].Catalog.Revoke(t.Context(), catalog.Revocation{Key: strings.Repeat("0", 64)}, "", false)
+				if !errors.Is(err, catalog.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade that node") {
 					t.Errorf("a revocation with an older node: %v", err)
 				}
 			}
 			remove(t, nodes[0], nodes[1])
-			if s := nodes[0].Catalog.State(); len(s.CurrentAccess().Revoked) > 0 || s.Uses(cluster.FormatTeams) {
+			if s := nodes[0].Catalog.State(); len(s.CurrentAccess().Revoked) > 0 || s.Uses(catalog.FormatTeams) {
 				t.Errorf("format %d, and revoked are %+v", s.Format, s.CurrentAccess().Revoked)
 			}
 		})
@@ -116,7 +116,7 @@ func TestRevokedNodeIsCutOff(t *testing.T) {
 	}
 	revoke := func() {
 		Eventually(t, "the nodes are connected", linked(true))
-		_, err := first.Catalog.Revoke(t.Context(), cluster.Revocation{Node: third.Identity.Node}, "", true)
+		_, err := first.Catalog.Revoke(t.Context(), catalog.Revocation{Node: third.Identity.Node}, "", true)
 		must(t, err)
 		Eventually(t, "the open connections end", linked(false))
 	}

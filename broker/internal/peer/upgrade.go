@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,10 +19,10 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 	if err := ps.Catalog.Confirm(ctx); err != nil {
 		return 0, err
 	}
-	if before = ps.Catalog.State().Format; before == cluster.NewestFormat {
+	if before = ps.Catalog.State().Format; before == catalog.NewestFormat {
 		return before, nil
 	}
-	if err := ps.Catalog.Upgrade(ctx, cluster.CheckOnly()); err != nil {
+	if err := ps.Catalog.Upgrade(ctx, catalog.CheckOnly()); err != nil {
 		return before, err
 	}
 	if silent := ps.notReady(ctx); len(silent) > 0 {
@@ -35,7 +35,7 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 	if err := ps.Catalog.Upgrade(ctx); err != nil {
 		return before, err
 	}
-	ps.Log.Info("the cluster has begun a new data format", zap.Int("format", cluster.NewestFormat))
+	ps.Log.Info("the cluster has begun a new data format", zap.Int("format", catalog.NewestFormat))
 	ps.notReady(ctx) // so that the caller can use the format at any node
 	return before, nil
 }
@@ -59,7 +59,7 @@ func (ps *Peers) answerReady(ctx context.Context, _ Nothing) (bool, error) {
 
 // refuseOldJoiner refuses a node that could not read the catalog, before it gets an id or takes the place of another node.
 func (ps *Peers) refuseOldJoiner(reads int) error {
-	if used := ps.Catalog.State().Format; used >= cluster.FormatUpgrade && reads < used {
+	if used := ps.Catalog.State().Format; used >= catalog.FormatUpgrade && reads < used {
 		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
 			"the cluster uses data format %d, which the version of the new node does not read: start it with the version of the others", used)}
 	}

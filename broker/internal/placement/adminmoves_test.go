@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/placement"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -22,7 +22,7 @@ func TestClusterReshapedByAdmin(t *testing.T) {
 	nodes := StartCluster(t, 3)
 	a := Administer(t, nodes[1])
 	shape := adminv1.NewClusterServiceClient(a.Conn)
-	one, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "one", Replicas: 1}, false)
+	one, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "one", Replicas: 1}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestDrainAndRebalanceByAdmin(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"a", "b", "c", "d"} { // none gets a replica on node 4
-		if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: name, Replicas: 3}, false); err != nil {
+		if _, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: name, Replicas: 3}, false); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -126,7 +126,7 @@ func TestRebalanceAfterATransfer(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
 	a := Administer(t, nodes[1])
-	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "s", Partitions: 3, Replicas: 3}, false)
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "s", Partitions: 3, Replicas: 3}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,10 +147,10 @@ func TestRebalanceAfterATransfer(t *testing.T) {
 func TestTransferToNodeThatIsDown(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 3})
 	StopNode(t, nodes[2])
 	_, err := nodes[0].Placer.Transfer(t.Context(), api.TransferRequest{Stream: st, To: nodes[2].Identity.Node})
-	if !errors.Is(err, cluster.ErrUnsafe) || !strings.Contains(err.Error(), "does not answer") {
+	if !errors.Is(err, catalog.ErrUnsafe) || !strings.Contains(err.Error(), "does not answer") {
 		t.Errorf("got %v", err)
 	}
 }

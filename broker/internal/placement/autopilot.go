@@ -9,22 +9,22 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/actor"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/timeline/actor"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // observed is what this node has last found out about the cluster.
 type observed struct {
-	*cluster.Observations
+	*catalog.Observations
 	term storage.Term // in which this node led the catalog then; 0: it did not
 }
 
 // Observe takes the latest findings of the judge. One goroutine calls it, and must not use o afterwards.
-func (pl *Placer) Observe(o *cluster.Observations) {
+func (pl *Placer) Observe(o *catalog.Observations) {
 	next := &observed{o, pl.leadingTerm()}
 	if last := pl.observed.Load(); last.term == next.term {
 		o.Continue(last.Observations)
@@ -70,14 +70,14 @@ func (pl *Placer) pilot(ctx context.Context) error {
 		return nil
 	}
 	state := pl.Catalog.State()
-	steps := cluster.Decide(state, seen.Observations, time.Now())
+	steps := catalog.Decide(state, seen.Observations, time.Now())
 	pl.decision.Store(&api.Decision{Mode: state.CurrentAutopilot().Mode, Steps: steps})
 	for _, step := range steps {
-		if step.Status != cluster.StatusDue {
+		if step.Status != catalog.StatusDue {
 			continue
 		}
 		err := pl.Catalog.Act(actor.With(ctx, actor.Autopilot), step.Action)
-		if errors.Is(err, cluster.ErrOutdated) {
+		if errors.Is(err, catalog.ErrOutdated) {
 			return nil // the change of the catalog leads to another decision
 		}
 		details, target := step.Reason+" "+step.Change, fmt.Sprint("node ", step.Node)
@@ -103,7 +103,7 @@ func (pl *Placer) pilot(ctx context.Context) error {
 }
 
 // SetAutopilot sets the mode of the autopilot, and returns the mode before. With check, it only checks the change.
-func (pl *Placer) SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error) {
+func (pl *Placer) SetAutopilot(ctx context.Context, mode catalog.Mode, check bool) (before catalog.Mode, err error) {
 	if err := pl.Catalog.Confirm(ctx); err != nil {
 		return "", err
 	}

@@ -10,10 +10,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/raft"
@@ -30,7 +30,7 @@ func votes(n *node.Node, server raft.ServerID) bool {
 func TestAutopilotReplacesVoter(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, quickAutopilot) // these vote, and get the replicas
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 3})
 	nodes = append(nodes, StartNode(t, t.TempDir(), InCluster(nodes[0]), quickAutopilot))
 	AwaitPlace(t, nodes, st, 1, 2, 3)
 	Publish(t, LeaderOf(t, nodes[:3], st), st, Values("s", 3, "%d")...)
@@ -44,7 +44,7 @@ func TestAutopilotReplacesVoter(t *testing.T) {
 			return f.Kind == "autopilot-would" && f.About == "node 3" && strings.Contains(f.Why, "would move 1 replica") && strings.Contains(f.Why, "to node 4")
 		})
 	})
-	if s := nodes[0].Catalog.State(); s.Autopilot != nil || s.Uses(cluster.FormatAutopilot) || !votes(nodes[0], "3.1") || slices.Contains(s.Stream("s").Partitions[0].Nodes, 4) {
+	if s := nodes[0].Catalog.State(); s.Autopilot != nil || s.Uses(catalog.FormatAutopilot) || !votes(nodes[0], "3.1") || slices.Contains(s.Stream("s").Partitions[0].Nodes, 4) {
 		t.Fatalf("the advice has changed something: %+v", s)
 	}
 	_, err := pilot.SetAutopilot(a.Ctx, &adminv1.SetAutopilotRequest{Mode: "yes"})
@@ -80,14 +80,14 @@ func TestMoveGivesUpTarget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes := StartCluster(t, 3, quickAutopilot, func(c *env.Config) { c.MoveRate = 1 })
-			st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Subjects: []string{"orders.>"}, Replicas: 1})
+			st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders", Subjects: []string{"orders.>"}, Replicas: 1})
 			AwaitPlace(t, nodes, st, 1)
 			count := PublishMany(t, LeaderOf(t, nodes[:1], st), 0, 20_000)
 			two := uint8(2)
-			if _, err := nodes[0].Catalog.UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Replicas: &two}); err != nil {
+			if _, err := nodes[0].Catalog.UpdateStream(t.Context(), "orders", catalog.StreamUpdate{Replicas: &two}); err != nil {
 				t.Fatal(err)
 			}
-			at := func() cluster.Partition { return nodes[0].Catalog.State().Stream("orders").Partitions[0] }
+			at := func() catalog.Partition { return nodes[0].Catalog.State().Stream("orders").Partitions[0] }
 			Eventually(t, "a node gets the replica", func() bool { return at().Target != nil })
 			first, other := nodes[1], nodes[2]
 			if !slices.Contains(at().Target, 2) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -106,7 +106,7 @@ func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
 const apart = health.Losing
 
 // fitnessIn returns how well another server would lead a group with these members.
-func (pl *Placer) fitnessIn(state *cluster.State, server raft.ServerID, members []raft.Member) health.Fitness {
+func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members []raft.Member) health.Fitness {
 	f, others := pl.peers.Monitor.Fitness(state, pl.NodeOf(server)), *pl.othersReach.Load()
 	reached, known := others[server]
 	lost := func(m raft.Member) bool {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -86,7 +86,7 @@ const (
 
 // followLead has this node lead the partition, or stop leading it, as the catalog wants. It does not block. It returns whether it has to be
 // called again soon.
-func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *cluster.Partition) (again bool) {
+func (pl *Placer) followLead(state *catalog.State, p *replica.Partition, at *catalog.Partition) (again bool) {
 	l, now := &p.Lead, time.Now()
 	if !pl.fit(state, pl.Identity.Node) {
 		l.Preferred, l.Wanted = 0, false // as after a start, once the node may lead again
@@ -140,7 +140,7 @@ func (pl *Placer) claimLeadership(p *replica.Partition) {
 
 // giveUp hands the leadership of a group to a fitter node. If there is none, this node continues to lead. It does not
 // block, and returns whether it has to be called again soon.
-func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
+func (pl *Placer) giveUp(state *catalog.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
 	to, theirs := pl.heir(state, g, preferred)
 	switch mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node); {
 	case mine == health.Hanging: // the others elect then, and a transfer would depose the winner
@@ -171,7 +171,7 @@ func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, 
 }
 
 // fit reports whether nothing keeps a node from leading.
-func (pl *Placer) fit(state *cluster.State, node uint64) bool {
+func (pl *Placer) fit(state *catalog.State, node uint64) bool {
 	return pl.peers.Monitor.Fitness(state, node) == health.Fit
 }
 
@@ -179,7 +179,7 @@ func (pl *Placer) fit(state *cluster.State, node uint64) bool {
 const heirLag = 64
 
 // heir returns the other voter that would lead the group best, or "" if none can take over now.
-func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
+func (pl *Placer) heir(state *catalog.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
 	up, applied, members := pl.peers.LinkedServers(), g.Applied(), g.Members()
 	able := slices.DeleteFunc(slices.Clone(members), func(m raft.Member) bool {
 		node := pl.NodeOf(m.Server)
@@ -203,7 +203,7 @@ func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) (r
 }
 
 // keepCatalogLed has another node lead the catalog if this one may not lead.
-func (pl *Placer) keepCatalogLed(state *cluster.State) {
+func (pl *Placer) keepCatalogLed(state *catalog.State) {
 	if g := pl.Catalog.Group(); !pl.fit(state, pl.Identity.Node) && g.IsLeader() {
 		pl.giveUp(state, g, 0, &pl.catalogLead)
 	}

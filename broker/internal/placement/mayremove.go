@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // The catalog knows where replicas are, but not which nodes run. So what depends on that is checked where the request of an operator arrives.
@@ -44,7 +44,7 @@ func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first 
 }
 
 // MayShrink returns an error if the number of replicas of a stream cannot be changed at present.
-func (pl *Placer) MayShrink(ctx context.Context, st *cluster.Stream) error {
+func (pl *Placer) MayShrink(ctx context.Context, st *catalog.Stream) error {
 	state := pl.Catalog.State()
 	up := running(pl.Statuses(ctx, state))
 	var stay immovable
@@ -70,7 +70,7 @@ type immovable struct {
 }
 
 // check looks at one partition. up are the nodes that answer.
-func (s *immovable) check(state *cluster.State, st *cluster.Stream, number int, up map[uint64]bool) {
+func (s *immovable) check(state *catalog.State, st *catalog.Stream, number int, up map[uint64]bool) {
 	at := &st.Partitions[number]
 	var voters, down []uint64 // new replicas do not count: they may lack everything
 	for _, id := range at.Nodes {
@@ -127,7 +127,7 @@ func unsafe(format string, args ...any) error { return unsafeError(fmt.Sprintf(f
 
 func (e unsafeError) Error() string { return string(e) }
 
-func (e unsafeError) Unwrap() error { return cluster.ErrUnsafe }
+func (e unsafeError) Unwrap() error { return catalog.ErrUnsafe }
 
 // nodeList names nodes, such as "2 and 3".
 func nodeList(nodes []uint64) string {

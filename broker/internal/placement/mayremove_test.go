@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // What an operator asks for is refused while too few nodes run, with the reason.
@@ -21,9 +21,9 @@ func TestChangeOfReplicasNeedsNodes(t *testing.T) {
 		"a new replica does not count":  {[]uint64{2, 1}, []uint64{1}, true},
 		"a new one that is down either": {[]uint64{1, 2}, []uint64{2}, false},
 	} {
-		st := &cluster.Stream{Name: "s", Partitions: []cluster.Partition{{Nodes: tc.nodes, Joining: tc.joining}}}
+		st := &catalog.Stream{Name: "s", Partitions: []catalog.Partition{{Nodes: tc.nodes, Joining: tc.joining}}}
 		var stay immovable
-		stay.check(new(cluster.State), st, 0, up)
+		stay.check(new(catalog.State), st, 0, up)
 		if err := stay.err(); (err != nil) != tc.refused {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -31,7 +31,7 @@ func TestChangeOfReplicasNeedsNodes(t *testing.T) {
 	var stay immovable
 	for _, name := range []string{"g", "f", "e", "d", "c", "b", "a"} {
 		for range 2 {
-			stay.check(new(cluster.State), &cluster.Stream{Name: name, Partitions: []cluster.Partition{{Nodes: []uint64{2}}}}, 0, up)
+			stay.check(new(catalog.State), &catalog.Stream{Name: name, Partitions: []catalog.Partition{{Nodes: []uint64{2}}}}, 0, up)
 		}
 	}
 	if err := stay.err(); err == nil || !strings.Contains(err.Error(), "(2)") || !strings.HasSuffix(err.Error(), "Streams: a, b, c, d, e and 2 more") {

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,7 +19,7 @@ import (
 func TestClientsFollowReplicas(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 1})
 	first := st.Partitions[0].Nodes[0]
 	c, err := client.Connect(t.Context(), nodes[first-1].Addr().String())
 	if err != nil {
@@ -112,7 +112,7 @@ func TestClientsFollowReplicas(t *testing.T) {
 func TestNodeReturnsAfterItsReplicasMoved(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 4)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 3})
 	Publish(t, LeaderOf(t, nodes, st), st, Values("s", 10, "v%d")...)
 	var away *node.Node
 	target := []uint64{}

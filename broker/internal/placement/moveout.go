@@ -7,13 +7,13 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // removeLeaving removes this node's replicas of partitions that have moved to other nodes.
-func (pl *Placer) removeLeaving(state *cluster.State) {
+func (pl *Placer) removeLeaving(state *catalog.State) {
 	for id, st := range state.Streams {
 		for i := range st.Partitions {
 			if pl.replicas.Leaves(&st.Partitions[i]) && !pl.replicas.Partitions.Busy(id) {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
@@ -23,21 +23,21 @@ func (pl *Placer) Keep(ctx context.Context, node uint64, check bool) error {
 	return err
 }
 
-func onlyCheck(check bool) []cluster.Option {
+func onlyCheck(check bool) []catalog.Option {
 	if check {
-		return []cluster.Option{cluster.CheckOnly()}
+		return []catalog.Option{catalog.CheckOnly()}
 	}
 	return nil
 }
 
 // Remove implements admin.Mover.
-func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error) {
+func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []catalog.Move, err error) {
 	recoveries, err := pl.mayRemove(ctx, node, successor)
 	if err != nil {
 		return nil, err
 	}
 	if check || len(recoveries) > 0 {
-		if _, err = pl.Catalog.RemoveNode(ctx, node, successor, cluster.Foresee(&ahead)); check || err != nil {
+		if _, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&ahead)); check || err != nil {
 			return ahead, err
 		}
 	}
@@ -51,10 +51,10 @@ func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool
 }
 
 // Rebalance implements admin.Mover.
-func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []cluster.Move, err error) {
+func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalog.Move, err error) {
 	on = on && len(pl.Catalog.State().Nodes) > 1 // a node that is alone does not plan, so it would never end the rebalance
 	if check {
-		err = pl.Catalog.Rebalance(ctx, on, cluster.Foresee(&ahead))
+		err = pl.Catalog.Rebalance(ctx, on, catalog.Foresee(&ahead))
 		return ahead, err
 	}
 	err = pl.Catalog.Rebalance(ctx, on)
@@ -62,7 +62,7 @@ func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []cluste
 }
 
 // Moves implements admin.Mover.
-func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []api.Move, left api.Work) {
+func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) (now []api.Move, left api.Work) {
 	state := pl.Catalog.State()
 	replicas := ReplicasOf(pl.Statuses(ctx, state))
 	left.Partitions = len(ahead)
@@ -87,7 +87,7 @@ func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) 
 			}
 			if p.Target != nil {
 				now = append(now, pl.moving(state, st, i, on))
-			} else if m, waits := waitingMove(state, st, i, targets[p.Group]); waits && len(now) < cluster.MovesAtOnce {
+			} else if m, waits := waitingMove(state, st, i, targets[p.Group]); waits && len(now) < catalog.MovesAtOnce {
 				now = append(now, m)
 			} else if leader, reason := keepsLeading(state, st, i, on); reason != "" && (from == 0 || from == leader) {
 				now = append(now, api.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
@@ -104,7 +104,7 @@ func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) 
 }
 
 // leavesLeader reports whether a leader should pass its leadership on: it is node from, or, if from is 0, it is drained or leaves.
-func (pl *Placer) leavesLeader(state *cluster.State, leader, from uint64) bool {
+func (pl *Placer) leavesLeader(state *catalog.State, leader, from uint64) bool {
 	if from != 0 {
 		return leader == from
 	}
@@ -114,7 +114,7 @@ func (pl *Placer) leavesLeader(state *cluster.State, leader, from uint64) bool {
 
 // keepsLeading says why the leader of a partition cannot pass the leadership on although it is drained. The reason is empty if it can, or need
 // not. An only replica always leads.
-func keepsLeading(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) (leader uint64, reason string) {
+func keepsLeading(state *catalog.State, st *catalog.Stream, number int, on GroupReplicas) (leader uint64, reason string) {
 	p := &st.Partitions[number]
 	if st.Deleted != 0 || len(p.Nodes) < 2 {
 		return 0, ""
@@ -146,7 +146,7 @@ func keepsLeading(state *cluster.State, st *cluster.Stream, number int, on Group
 }
 
 // MustLead returns the partitions that drained nodes still have to lead, by node.
-func MustLead(state *cluster.State, replicas map[uint64]GroupReplicas) map[uint64][]diagnose.MustLead {
+func MustLead(state *catalog.State, replicas map[uint64]GroupReplicas) map[uint64][]diagnose.MustLead {
 	found := make(map[uint64][]diagnose.MustLead)
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
@@ -159,7 +159,7 @@ func MustLead(state *cluster.State, replicas map[uint64]GroupReplicas) map[uint6
 }
 
 // moving describes the move of a partition.
-func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) api.Move {
+func (pl *Placer) moving(state *catalog.State, st *catalog.Stream, number int, on GroupReplicas) api.Move {
 	p := &st.Partitions[number]
 	m := api.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, p.Target)}
 	for _, node := range p.Target {
@@ -175,7 +175,7 @@ func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, o
 			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node, state.Nodes[node].Address)
 		}
 	}
-	err := state.MoveWaits(cluster.Move{Group: p.Group, Target: p.Target})
+	err := state.MoveWaits(catalog.Move{Group: p.Group, Target: p.Target})
 	if err != nil && slices.ContainsFunc(m.To, func(id uint64) bool { return on[id].Leader == "" }) {
 		m.WaitsFor = err.Error()
 	}

@@ -10,14 +10,14 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -26,7 +26,7 @@ import (
 func TestClusterReplacesNode(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3}, false)
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Partitions: 3}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,11 +119,11 @@ func (l *load) finish(subject string) {
 func TestReplicasMove(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 4)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 1})
 	first := st.Partitions[0].Nodes[0]
 	l := startLoad(t, nodes, "s")
 	replicas := uint8(3)
-	if _, err := nodes[1].Catalog.UpdateStream(t.Context(), "s", cluster.StreamUpdate{Replicas: &replicas}); err != nil {
+	if _, err := nodes[1].Catalog.UpdateStream(t.Context(), "s", catalog.StreamUpdate{Replicas: &replicas}); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the stream has three replicas", func() bool {
@@ -136,7 +136,7 @@ func TestReplicasMove(t *testing.T) {
 	}
 	AwaitPlace(t, nodes, st, now...)
 	replicas = 1
-	if _, err := nodes[1].Catalog.UpdateStream(t.Context(), "s", cluster.StreamUpdate{Replicas: &replicas}); err != nil {
+	if _, err := nodes[1].Catalog.UpdateStream(t.Context(), "s", catalog.StreamUpdate{Replicas: &replicas}); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the stream has one replica", func() bool {
@@ -151,7 +151,7 @@ func TestReplicasMove(t *testing.T) {
 func TestOnlyReplicaMoves(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 1})
 	l := startLoad(t, nodes, "s")
 	first := st.Partitions[0].Nodes[0]
 	for _, to := range []uint64{first%3 + 1, (first+1)%3 + 1, first} {
@@ -165,7 +165,7 @@ func TestOnlyReplicaMoves(t *testing.T) {
 func TestMoveSurvivesItsLeader(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 4, func(c *env.Config) { c.MoveRate = 1 << 20 })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	fill(t, leader, st, 4<<20)
 	var stays []uint64
@@ -192,7 +192,7 @@ func TestMoveSurvivesItsLeader(t *testing.T) {
 func TestReturningReplicasElectNobody(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.MoveRate = 1 << 20 })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	fill(t, leader, st, 8<<20)
 	replicas := func(n uint32) {
@@ -226,7 +226,7 @@ func TestReturningReplicasElectNobody(t *testing.T) {
 }
 
 // fill publishes records of so many bytes in total, which subscriptions to the subject of load do not get.
-func fill(t *testing.T, leader *node.Node, st *cluster.Stream, bytes int) {
+func fill(t *testing.T, leader *node.Node, st *catalog.Stream, bytes int) {
 	t.Helper()
 	c, err := client.Connect(t.Context(), leader.Addr().String())
 	if err != nil {
@@ -258,7 +258,7 @@ func leads(n *node.Node) (count int) {
 func TestDrainedNodeLeadsNothing(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Partitions: 6})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Partitions: 6})
 	n := nodes[1]
 	if _, err := nodes[0].Catalog.DrainNode(t.Context(), 2, true); err != nil {
 		t.Fatal(err)
@@ -286,7 +286,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 func TestLeadershipComesBack(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s"})
 	preferred, other := nodes[st.Partitions[0].Nodes[0]-1], nodes[st.Partitions[0].Nodes[1]-1]
 	leadsIt := func(n *node.Node) func() bool {
 		return func() bool { return n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}].Raft.IsLeader() }
@@ -313,7 +313,7 @@ func TestLeadershipComesBack(t *testing.T) {
 func TestRemovedNodeEnds(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 4)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Partitions: 4, Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Partitions: 4, Replicas: 3})
 	l := startLoad(t, nodes, "s")
 	gone := nodes[3]
 	if _, err := nodes[0].Catalog.RemoveNode(t.Context(), 4, 0); err != nil {
@@ -329,7 +329,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 	for _, n := range nodes[:3] {
 		Eventually(t, "the others have all replicas", func() bool {
 			state := n.Catalog.State()
-			return state.Nodes[4] == nil && !slices.ContainsFunc(state.Streams[st.ID].Partitions, func(at cluster.Partition) bool {
+			return state.Nodes[4] == nil && !slices.ContainsFunc(state.Streams[st.ID].Partitions, func(at catalog.Partition) bool {
 				return at.Target != nil || len(at.Nodes) != 3 || slices.Contains(at.Nodes, 4)
 			})
 		})
@@ -351,7 +351,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 func TestLoneReplicaLeadsAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	n := StartNode(t, dir, InCluster(nil))
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "s"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "s"})
 	Publish(t, n, st, Values("s", 3, "v%d")...)
 	StopNode(t, n)
 	n = StartNode(t, dir, InCluster(nil))
@@ -368,7 +368,7 @@ func TestLoneReplicaLeadsAtOnce(t *testing.T) {
 func TestReplicaWithoutVoteIsNotAlone(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 2)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 2})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 2})
 	leader := LeaderOf(t, nodes, st)
 	other := nodes[1-slices.Index(nodes, leader)]
 	AwaitPlace(t, nodes, st, 1, 2)

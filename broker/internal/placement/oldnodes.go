@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -14,8 +14,8 @@ import (
 // same nodes as now, with replacements for lost disks.
 //
 // A move whose new replicas are all members already continues, because they are at risk until they have caught up.
-func pausedMembers(state *cluster.State, at *cluster.Partition, now []raft.Member) (voters, learners []raft.ServerID, paused bool) {
-	if state.MoveWaits(cluster.Move{Group: at.Group, Target: at.Target}) == nil {
+func pausedMembers(state *catalog.State, at *catalog.Partition, now []raft.Member) (voters, learners []raft.ServerID, paused bool) {
+	if state.MoveWaits(catalog.Move{Group: at.Group, Target: at.Target}) == nil {
 		return nil, nil, false
 	}
 	for _, id := range at.Nodes {
@@ -34,9 +34,9 @@ func pausedMembers(state *cluster.State, at *cluster.Partition, now []raft.Membe
 }
 
 // waitingMove describes a move that cannot begin because of an old node. It returns false for any other.
-func waitingMove(state *cluster.State, st *cluster.Stream, number int, target []uint64) (api.Move, bool) {
+func waitingMove(state *catalog.State, st *catalog.Stream, number int, target []uint64) (api.Move, bool) {
 	p := &st.Partitions[number]
-	err := state.MoveWaits(cluster.Move{Group: p.Group, Target: target})
+	err := state.MoveWaits(catalog.Move{Group: p.Group, Target: target})
 	if err != nil {
 		return api.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, target), To: onlyIn(target, p.Nodes), WaitsFor: err.Error()}, true
 	}

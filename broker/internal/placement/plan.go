@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 const (
@@ -55,8 +55,8 @@ func (pl *Placer) plan(even *time.Time) error {
 		return err
 	}
 	state := pl.Catalog.State()
-	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), cluster.MovesAtOnce, pl.NodesDown()...)
-	moves = slices.DeleteFunc(moves, func(m cluster.Move) bool { return state.MoveWaits(m) != nil })
+	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), catalog.MovesAtOnce, pl.NodesDown()...)
+	moves = slices.DeleteFunc(moves, func(m catalog.Move) bool { return state.MoveWaits(m) != nil })
 	if len(moves) > 0 {
 		if err := pl.Catalog.MoveReplicas(ctx, moves); err != nil {
 			return err
@@ -94,7 +94,7 @@ func (pl *Placer) NodesDown() (down []uint64) {
 }
 
 // inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead do not count.
-func inPlace(state *cluster.State, statuses map[uint64]NodeStatus) bool {
+func inPlace(state *catalog.State, statuses map[uint64]NodeStatus) bool {
 	if len(state.Nodes) < 2 {
 		return true
 	}

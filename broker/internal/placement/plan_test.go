@@ -4,17 +4,17 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A rebalance ends when every replica votes and the preferred leaders lead, and a drained node that has to go on leading is a problem.
 func TestLeadersInPlace(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3}, false)
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Replicas: 3}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func TestLeadersInPlace(t *testing.T) {
 	}
 
 	drained := *state
-	drained.Nodes = make(map[uint64]*cluster.Node)
+	drained.Nodes = make(map[uint64]*catalog.Node)
 	for id, n := range state.Nodes {
 		is := *n
 		is.Drained = id != third

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -41,14 +41,14 @@ func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*api.Recovery
 	state := pl.Catalog.State()
 	st, number := state.PartitionOf(group)
 	if st == nil || st.Deleted != 0 {
-		return nil, cluster.UnknownStream(fmt.Sprint("with group ", group), "was deleted meanwhile")
+		return nil, catalog.UnknownStream(fmt.Sprint("with group ", group), "was deleted meanwhile")
 	}
 	return pl.planRecovery(ctx, state, &st.Partitions[number], pl.Statuses(ctx, state))
 }
 
-func (pl *Placer) planRecovery(ctx context.Context, state *cluster.State, at *cluster.Partition,
+func (pl *Placer) planRecovery(ctx context.Context, state *catalog.State, at *catalog.Partition,
 	statuses map[uint64]NodeStatus) (*api.RecoveryPlan, error) {
-	if err := state.AllRead(cluster.FormatKnownLosses); err != nil {
+	if err := state.AllRead(catalog.FormatKnownLosses); err != nil {
 		return nil, err
 	}
 	all, absent, err := pl.candidates(ctx, state, at, statuses)
@@ -64,12 +64,12 @@ func (pl *Placer) planRecovery(ctx context.Context, state *cluster.State, at *cl
 		return nil, notRecoverable("node %d does not answer any more: %v", pl.NodeOf(best.Server), err)
 	}
 	plan := &api.RecoveryPlan{Partition: at, Absent: absent, End: best.End, Damaged: best.Damaged, Checking: !checked,
-		Recovery: cluster.Recovery{Node: pl.NodeOf(best.Server), Server: best.Server}}
+		Recovery: catalog.Recovery{Node: pl.NodeOf(best.Server), Server: best.Server}}
 	if best.Time > 0 {
 		plan.Last = time.UnixMilli(best.Time)
 	}
 	if !best.Complete(at) {
-		plan.Recovery.Cause = cluster.LostInRecovery
+		plan.Recovery.Cause = catalog.LostInRecovery
 	}
 	for _, c := range all {
 		plan.Recovery.Used = max(plan.Recovery.Used, c.End)
@@ -82,7 +82,7 @@ func notRecoverable(format string, args ...any) error {
 }
 
 // candidates asks the nodes of a partition about their replicas. absent are those that no node hears.
-func (pl *Placer) candidates(ctx context.Context, state *cluster.State, at *cluster.Partition,
+func (pl *Placer) candidates(ctx context.Context, state *catalog.State, at *catalog.Partition,
 	statuses map[uint64]NodeStatus) (all []replica.Candidate, absent []uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -109,7 +109,7 @@ func (pl *Placer) candidates(ctx context.Context, state *cluster.State, at *clus
 }
 
 // chooseSurvivor returns the replica whose log reaches furthest, or the reason why the partition must not be recovered.
-func chooseSurvivor(at *cluster.Partition, all []replica.Candidate, absent []uint64) (*replica.Candidate, error) {
+func chooseSurvivor(at *catalog.Partition, all []replica.Candidate, absent []uint64) (*replica.Candidate, error) {
 	if slices.ContainsFunc(all, func(c replica.Candidate) bool { return c.Led }) {
 		return nil, notRecoverable("the partition has a leader, so it needs no recovery")
 	}
@@ -151,7 +151,7 @@ func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 }
 
 // Recover implements admin.Recoverer.
-func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*cluster.Partition, error) {
+func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*catalog.Partition, error) {
 	if err := pl.Catalog.BeginRecovery(ctx, plan.Partition, plan.Recovery); err != nil {
 		return nil, err
 	}
@@ -167,6 +167,6 @@ func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*cluster
 }
 
 // DismissLosses implements admin.Recoverer.
-func (pl *Placer) DismissLosses(ctx context.Context, group uint64, losses []cluster.Loss) error {
+func (pl *Placer) DismissLosses(ctx context.Context, group uint64, losses []catalog.Loss) error {
 	return pl.Catalog.DismissLosses(ctx, group, losses)
 }

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/traffic"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/traffic"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -75,12 +75,12 @@ type StatusRequest struct {
 }
 
 // Statuses asks every node for its status. Nodes that do not answer in time are left out.
-func (pl *Placer) Statuses(ctx context.Context, state *cluster.State) map[uint64]NodeStatus {
+func (pl *Placer) Statuses(ctx context.Context, state *catalog.State) map[uint64]NodeStatus {
 	return pl.AskStatuses(ctx, state, StatusRequest{})
 }
 
 // AskStatuses is statuses with a request.
-func (pl *Placer) AskStatuses(ctx context.Context, state *cluster.State, request StatusRequest) map[uint64]NodeStatus {
+func (pl *Placer) AskStatuses(ctx context.Context, state *catalog.State, request StatusRequest) map[uint64]NodeStatus {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	found := make(map[uint64]NodeStatus)
@@ -149,12 +149,12 @@ func (g GroupReplicas) High() (high uint64) {
 }
 
 // copied reports whether a node has a complete replica of p.
-func (g GroupReplicas) copied(p *cluster.Partition, node uint64) bool {
+func (g GroupReplicas) copied(p *catalog.Partition, node uint64) bool {
 	return g[node].Votes || slices.Contains(p.Nodes, node) && !slices.Contains(p.Joining, node)
 }
 
 // progress returns the size of a new replica in bytes, and how many of them the node has.
-func (g GroupReplicas) progress(p *cluster.Partition, node uint64) (size, copied uint64) {
+func (g GroupReplicas) progress(p *catalog.Partition, node uint64) (size, copied uint64) {
 	var first, end uint64 // of the largest replica
 	for _, r := range g {
 		if r.Votes && r.Bytes >= size {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -27,7 +27,7 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 	}
 	streams := state.Living()
 	if r.Stream != nil {
-		streams = []*cluster.Stream{r.Stream}
+		streams = []*catalog.Stream{r.Stream}
 	}
 	statuses := pl.Statuses(ctx, state)
 	if _, answers := statuses[r.To]; r.To != 0 && !answers {
@@ -72,14 +72,14 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 		moved++
 	}
 	if r.Stream == nil {
-		leaders[cluster.CatalogGroup] = pl.Catalog.Group().Leader()
+		leaders[catalog.CatalogGroup] = pl.Catalog.Group().Leader()
 		var voters []uint64
 		for _, m := range pl.Catalog.Group().Members() {
 			if m.Voter {
 				voters = append(voters, pl.NodeOf(m.Server))
 			}
 		}
-		move("the catalog", cluster.CatalogGroup, voters)
+		move("the catalog", catalog.CatalogGroup, voters)
 	}
 	for _, st := range streams {
 		for i := range st.Partitions {

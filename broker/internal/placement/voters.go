@@ -8,10 +8,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -67,7 +67,7 @@ func (pl *Placer) Wake() {
 }
 
 // followCatalog has one partition follow the catalog. It does not block. It returns whether it has to be called again soon.
-func (pl *Placer) followCatalog(state *cluster.State, p *replica.Partition) (again bool) {
+func (pl *Placer) followCatalog(state *catalog.State, p *replica.Partition) (again bool) {
 	at := p.PlaceIn(state)
 	if at == nil || p.Gone.Load() {
 		return false
@@ -81,14 +81,14 @@ func (pl *Placer) followCatalog(state *cluster.State, p *replica.Partition) (aga
 }
 
 // asWanted reports whether the partition's group has the members that the catalog wants, and the catalog knows that.
-func asWanted(state *cluster.State, p *replica.Partition, at *cluster.Partition) bool {
+func asWanted(state *catalog.State, p *replica.Partition, at *catalog.Partition) bool {
 	wanted := ServersOf(state, at)
 	return wanted == nil || at.Target == nil && HasVoters(p.Raft.Group().Members(), wanted)
 }
 
 // ServersOf returns the servers that should vote in the partition's group: the present incarnation of each of its nodes. It returns nil while
 // the catalog does not know all of them.
-func ServersOf(state *cluster.State, at *cluster.Partition) (servers []raft.ServerID) {
+func ServersOf(state *catalog.State, at *catalog.Partition) (servers []raft.ServerID) {
 	for _, id := range at.Wanted() {
 		m := state.Nodes[id]
 		if m == nil || m.Run == "" { // the node has joined and has yet to start
@@ -132,7 +132,7 @@ func (pl *Placer) change(p *replica.Partition) {
 	for pl.Ctx.Err() == nil && !p.Gone.Load() {
 		done, err := pl.changeOnce(p)
 		switch {
-		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, cluster.ErrChanged), errors.Is(err, cluster.ErrUnknownStream):
+		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, catalog.ErrChanged), errors.Is(err, catalog.ErrUnknownStream):
 			return // the next leader goes on, or there is another target by now
 		case err != nil && pl.Ctx.Err() == nil:
 			p.TaskFailed("replica_move", err)
@@ -215,7 +215,7 @@ func (pl *Placer) NodesChanged() {
 }
 
 // openArriving opens the replicas that move to this node.
-func (pl *Placer) openArriving(state *cluster.State) {
+func (pl *Placer) openArriving(state *catalog.State) {
 	all := pl.replicas.Partitions.All()
 	for _, st := range state.Living() {
 		for i := range st.Partitions {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // arrival is a new replica of a partition that gets its data from the leader. Clients read from other replicas until it has arrived.
@@ -24,7 +24,7 @@ const (
 )
 
 // Arrive lets clients read from a new replica once it has arrived. It returns whether it has to be called again soon.
-func (rs *Replicas) Arrive(p *Partition, at *cluster.Partition) (again bool) {
+func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	if !p.Joining.Load() {
 		return false
 	}

@@ -7,20 +7,20 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/pacing/atleader"
 	"github.com/tidewire/tidewire/raft"
 )
 
 // AtLeader asks the leader of a partition an idempotent question. The leader may be this node. During an election it
 // tries again for up to ConfirmTime.
-func (rs *Replicas) AtLeader(ctx context.Context, st *cluster.Stream, number uint32, q peer.Question, request, reply any) error {
+func (rs *Replicas) AtLeader(ctx context.Context, st *catalog.Stream, number uint32, q peer.Question, request, reply any) error {
 	return rs.atLeader(ctx, Key{st.ID, number}, atleader.Unanswered, q, request, reply)
 }
 
 // OnceAtLeader is AtLeader for a change that must not be made twice. It returns raft.ErrUnknownOutcome if a leader may
 // have made it.
-func (rs *Replicas) OnceAtLeader(ctx context.Context, st *cluster.Stream, number uint32, q peer.Question, request, reply any) error {
+func (rs *Replicas) OnceAtLeader(ctx context.Context, st *catalog.Stream, number uint32, q peer.Question, request, reply any) error {
 	return rs.atLeader(ctx, Key{st.ID, number}, atleader.NotTaken, q, request, reply)
 }
 

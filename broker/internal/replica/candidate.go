@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -32,7 +32,7 @@ type Candidate struct {
 
 // Complete reports whether the replica has every acknowledged entry: it is one of two voters, so nothing was committed
 // without it. During a move, the other one may have removed it without its knowledge.
-func (c *Candidate) Complete(at *cluster.Partition) bool {
+func (c *Candidate) Complete(at *catalog.Partition) bool {
 	// A learner that replaces the other voter cannot have formed a majority with it.
 	third := func(learner raft.ServerID) bool {
 		return !slices.ContainsFunc(c.Voters, func(v raft.ServerID) bool { return env.NumberIn(v) == env.NumberIn(learner) })

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -28,7 +28,7 @@ func (rs *Replicas) closePartition(p *Partition) error {
 }
 
 // stopStream closes the stream's partitions on this node. With remove it also deletes their data.
-func (rs *Replicas) stopStream(st *cluster.Stream, remove bool) {
+func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 	unlock, err := rs.Partitions.Work(rs.Ctx, st.ID)
 	if err != nil {
 		return // a node that is closing stops everything anyway
@@ -140,7 +140,7 @@ func (rs *Replicas) RemovePurged() {
 }
 
 // CloseMoved closes replicas that have moved, and sends their clients on.
-func (rs *Replicas) CloseMoved(st *cluster.Stream, numbers []int) {
+func (rs *Replicas) CloseMoved(st *catalog.Stream, numbers []int) {
 	var stopped []*Partition
 	rs.Partitions.change(func(next map[Key]*Partition) {
 		for _, i := range numbers {
@@ -174,5 +174,5 @@ func (rs *Replicas) GoneError(p *Partition) error {
 			return &raft.NotLeaderError{Group: p.Group, Leader: rs.replicaElsewhere(at)}
 		}
 	}
-	return cluster.UnknownStream(p.Stream().Name, "was deleted")
+	return catalog.UnknownStream(p.Stream().Name, "was deleted")
 }

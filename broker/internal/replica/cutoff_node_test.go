@@ -17,20 +17,20 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	grpcpeer "google.golang.org/grpc/peer"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/nodeswitch"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/nodeswitch"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // startSwitched runs three nodes that a switch connects. Each has a replica of the stream s, which has one record.
-func startSwitched(t *testing.T, change ...func(*env.Config)) (sw *nodeswitch.Switch, st *cluster.Stream, leader *node.Node, followers []*node.Node) {
+func startSwitched(t *testing.T, change ...func(*env.Config)) (sw *nodeswitch.Switch, st *catalog.Stream, leader *node.Node, followers []*node.Node) {
 	t.Helper()
 	sw = nodeswitch.New(t)
 	free := NewAlike(t, 3, nil).Addresses
@@ -38,7 +38,7 @@ func startSwitched(t *testing.T, change ...func(*env.Config)) (sw *nodeswitch.Sw
 		c.Address, free = free[0], free[1:]
 		c.Advertise = sw.Port(c.Address)
 	})...)
-	st = CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
+	st = CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s"})
 	leader = LeaderOf(t, nodes, st)
 	Publish(t, leader, st, Message{Subject: "s", Key: "", Value: "before"})
 	for _, n := range nodes {
@@ -214,7 +214,7 @@ func TestBalancerLeavesCutOffNode(t *testing.T) {
 func TestClientStaysWithLastNode(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "single", Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "single", Replicas: 1})
 	last := LeaderOf(t, nodes, st)
 	if _, err := last.Catalog.MintProducer(t.Context()); err != nil { // it reserves more ids
 		t.Fatal(err)
@@ -293,7 +293,7 @@ func TestFullFollowerSendsReadersAway(t *testing.T) {
 func TestLeaderStopsWhileFollowerIsFull(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.DrainTimeout = 100 * time.Millisecond })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s"})
 	leader := LeaderOf(t, nodes, st)
 	followers := slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
 	Publish(t, leader, st, Message{Subject: "s", Key: "", Value: "committed"})

@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -254,7 +254,7 @@ func TestExpiredValueIsDeletion(t *testing.T) {
 		t.Errorf("a NATS client cannot create the key again: %s", answer)
 	}
 
-	restored := CreateOn(t, n, cluster.StreamSpec{Name: "copy", KeepLatest: 3, Restoring: true})
+	restored := CreateOn(t, n, catalog.StreamSpec{Name: "copy", KeepLatest: 3, Restoring: true})
 	request := api.Restore{Stream: restored.ID, End: runs.Next}
 	for _, run := range runs.Runs {
 		var renamed []byte
@@ -291,7 +291,7 @@ func TestWatchTellsOfExpiry(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	CreateOn(t, n, cluster.StreamSpec{Name: "locks", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "locks", KeepLatest: 1})
 	kv := c.KV("locks")
 	put := func(key, value string, ttl time.Duration) {
 		t.Helper()

@@ -3,8 +3,8 @@ package replica
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // GapsBelow returns the offset below which records may have been removed from the middle of the local log.
@@ -27,7 +27,7 @@ func (p *Partition) Gapless() bool {
 	if start >= p.High() {
 		return true
 	}
-	corrupt := func(l cluster.Loss) bool { return !l.Skipped() && l.End > start }
+	corrupt := func(l catalog.Loss) bool { return !l.Skipped() && l.End > start }
 	switch {
 	case st.KeepLatest > 0, streamnotes.Copied(st), p.Hides(), p.GapsBelow() > start:
 		return false

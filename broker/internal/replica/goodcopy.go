@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -65,7 +65,7 @@ func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) ui
 // goodCopyForPeer is raft.GroupConfig.GoodCopy.
 func (p *Partition) goodCopyForPeer(from, to storage.Offset) storage.Offset {
 	good := storage.Offset(p.goodCopyFrom(uint64(from), uint64(to)))
-	if good > from && p.replicas.UseFormat(cluster.FormatRecovery) != nil {
+	if good > from && p.replicas.UseFormat(catalog.FormatRecovery) != nil {
 		return from
 	}
 	return good

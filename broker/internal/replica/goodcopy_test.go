@@ -5,9 +5,9 @@ package replica_test
 import (
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -15,7 +15,7 @@ import (
 func TestPartOfDamageIsLost(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, readsDisk)
-	st, leader := sealed(t, nodes, cluster.StreamSpec{Name: "orders"}, Values("orders", 6, "order %d")...)
+	st, leader := sealed(t, nodes, catalog.StreamSpec{Name: "orders"}, Values("orders", 6, "order %d")...)
 	p := ReplicaOn(t, leader, st)
 	for _, n := range nodes {
 		FillDisk(t, n) // so it cannot repair
@@ -47,7 +47,7 @@ func TestFirstReadable(t *testing.T) {
 func TestGoodCopyAboveHighWatermark(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	p := ReplicaOn(t, leader, st)
 	c := Connect(t, leader)

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -71,12 +71,12 @@ func TestMorePartitionsInEachTopologyVersion(t *testing.T) {
 // A stream that keeps the newest records of each key could show an old one as the newest, so it keeps its partitions.
 func TestMorePartitionsOfStore(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "users", KeepLatest: 1}, false); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), catalog.StreamSpec{Name: "users", KeepLatest: 1}, false); err != nil {
 		t.Fatal(err)
 	}
 	partitions := uint32(2)
-	_, err := Operator(n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Partitions: &partitions}, false)
-	if !errors.Is(err, cluster.ErrUnsupported) || !strings.Contains(err.Error(), "create another stream") {
+	_, err := Operator(n).UpdateStream(t.Context(), "users", catalog.StreamUpdate{Partitions: &partitions}, false)
+	if !errors.Is(err, catalog.ErrUnsupported) || !strings.Contains(err.Error(), "create another stream") {
 		t.Error(err)
 	}
 }

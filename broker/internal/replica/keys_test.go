@@ -6,21 +6,21 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func readsDisk(c *env.Config) { c.HotMemory = 1 }
 
 // sealed publishes records, each in an entry of its own, and seals their segment on all nodes.
-func sealed(t *testing.T, nodes []*node.Node, spec cluster.StreamSpec, messages ...Message) (*cluster.Stream, *node.Node) {
+func sealed(t *testing.T, nodes []*node.Node, spec catalog.StreamSpec, messages ...Message) (*catalog.Stream, *node.Node) {
 	t.Helper()
 	st := CreateOn(t, nodes[0], spec)
 	leader := LeaderOf(t, nodes, st)
@@ -36,9 +36,9 @@ func sealed(t *testing.T, nodes []*node.Node, spec cluster.StreamSpec, messages 
 }
 
 // users makes a store in which Ada has an older and a newer value. Eve has her only one between them, and Bob has his after them.
-func users(t *testing.T, nodes ...*node.Node) (*cluster.Stream, *node.Node) {
+func users(t *testing.T, nodes ...*node.Node) (*catalog.Stream, *node.Node) {
 	t.Helper()
-	return sealed(t, nodes, cluster.StreamSpec{Name: "users", KeepLatest: 2},
+	return sealed(t, nodes, catalog.StreamSpec{Name: "users", KeepLatest: 2},
 		Message{Subject: "users", Key: "ada", Value: "older"}, Message{Subject: "users", Key: "eve", Value: "single"},
 		Message{Subject: "users", Key: "ada", Value: "newer"}, Message{Subject: "users", Key: "bob", Value: "later"})
 }

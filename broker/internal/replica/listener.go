@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -14,10 +14,10 @@ type Listener interface {
 	// Started says that partitions were opened.
 	Started(parts []*Partition)
 	// NotStarted says that some replicas of a stream could not be opened. Clients have to read it from other nodes.
-	NotStarted(st *cluster.Stream)
+	NotStarted(st *catalog.Stream)
 	// Narrow says that the partitions of a stream are about to serve st. It returns when no client can read a record with a new subject
 	// without the right to it.
-	Narrow(parts []*Partition, st *cluster.Stream)
+	Narrow(parts []*Partition, st *catalog.Stream)
 	// Updated says that the partitions of a stream serve a change. It returns when subscriptions that match them now follow them.
 	Updated(parts []*Partition)
 	// Arrived says that clients can read a new replica from now on.
@@ -28,14 +28,14 @@ type Listener interface {
 	Stranded()
 
 	// Changed says that a stream has appeared or changed.
-	Changed(st *cluster.Stream)
+	Changed(st *catalog.Stream)
 	// Grown says that a stream has more partitions, and that they take publishes. looked is what their replicas have said.
-	Grown(st *cluster.Stream, looked map[uint64]State)
+	Grown(st *catalog.Stream, looked map[uint64]State)
 	// Incomplete says that clients cannot read all partitions of a stream on this node.
-	Incomplete(st *cluster.Stream)
+	Incomplete(st *catalog.Stream)
 	// Deleted says that a stream is deleted, whether or not this node has replicas of it.
 	// A purged one cannot be undeleted.
-	Deleted(st *cluster.Stream, purged bool)
+	Deleted(st *catalog.Stream, purged bool)
 }
 
 // Waker wakes readers of one partition.

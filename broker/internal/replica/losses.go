@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -28,7 +28,7 @@ func (p *Partition) SkippedIn(start, end uint64) uint64 { return p.placed().Skip
 // Missed returns how many records a reader misses if [start, end) is deleted first. Skipped offsets alone count as one
 // until their loss is dismissed, so that the reader is still told.
 func (p *Partition) Missed(start, end uint64) uint64 {
-	open := func(l cluster.Loss) bool { return !l.Dismissed && max(start, l.Start) < min(end, l.End) }
+	open := func(l catalog.Loss) bool { return !l.Dismissed && max(start, l.Start) < min(end, l.End) }
 	if count := p.Span(start, end); count > 0 || !slices.ContainsFunc(p.placed().Losses, open) {
 		return count
 	}
@@ -36,7 +36,7 @@ func (p *Partition) Missed(start, end uint64) uint64 {
 }
 
 // placed returns the partition as the catalog has it, or had it if the stream is deleted.
-func (p *Partition) placed() *cluster.Partition {
+func (p *Partition) placed() *catalog.Partition {
 	return cmp.Or(p.PlaceIn(p.replicas.Catalog.State()), &p.opened)
 }
 
@@ -86,10 +86,10 @@ func (p *Partition) LostSince(from storage.Offset) error {
 	return nil
 }
 
-func (p *Partition) skippedError(from uint64, l cluster.Loss) error {
+func (p *Partition) skippedError(from uint64, l catalog.Loss) error {
 	message := fmt.Sprintf("%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
 		p, l.Start, l.End)
-	if l.Cause == cluster.LostCorruptAtSource {
+	if l.Cause == catalog.LostCorruptAtSource {
 		message = fmt.Sprintf("%v: offsets %d to %d were corrupt, so the restored backup lacks them", p, l.Start, l.End-1)
 	}
 	return &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, About: p.About(""), Message: message}}
@@ -141,7 +141,7 @@ func (p *Partition) noteLoss(start, end uint64) bool {
 	}
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime) // a reader may be waiting
 	defer cancel()
-	err := rs.Catalog.State().AllRead(cluster.FormatKnownLosses)
+	err := rs.Catalog.State().AllRead(catalog.FormatKnownLosses)
 	if err == nil {
 		err = rs.Catalog.NoteCorruption(ctx, p.Group, start, end)
 	}

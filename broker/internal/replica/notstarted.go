@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A replica can fail to start, above all on a full disk. Until StartMissing succeeds, clients use the other replicas.
@@ -13,7 +13,7 @@ import (
 var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: they start when there is space")
 
 // closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open, and may be.
-func (rs *Replicas) closedPartitions(st *cluster.Stream) (withLog, withoutLog []int) {
+func (rs *Replicas) closedPartitions(st *catalog.Stream) (withLog, withoutLog []int) {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
 		switch at := &st.Partitions[i]; {
@@ -28,12 +28,12 @@ func (rs *Replicas) closedPartitions(st *cluster.Stream) (withLog, withoutLog []
 }
 
 // Lacks reports whether a replica of the stream is not open here, while other nodes may have records of its partition.
-func (rs *Replicas) Lacks(st *cluster.Stream) bool {
+func (rs *Replicas) Lacks(st *catalog.Stream) bool {
 	return rs.Clustered && st.Replicas > 1 && !rs.Serves(st)
 }
 
 // noteFailedStarts is called after an attempt to start the streams, with their locks.
-func (rs *Replicas) noteFailedStarts(ctx context.Context, streams []*cluster.Stream) {
+func (rs *Replicas) noteFailedStarts(ctx context.Context, streams []*catalog.Stream) {
 	for _, st := range streams {
 		if ctx.Err() != nil || !rs.CaughtUp.Load() || !rs.Lacks(st) {
 			continue
@@ -49,7 +49,7 @@ func (rs *Replicas) noteFailedStarts(ctx context.Context, streams []*cluster.Str
 	}
 }
 
-func (rs *Replicas) failedToStart(at *cluster.Partition) bool {
+func (rs *Replicas) failedToStart(at *catalog.Partition) bool {
 	_, failed := rs.failedStarts.Load(at.Group)
 	return failed
 }

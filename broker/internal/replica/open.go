@@ -12,13 +12,13 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -36,7 +36,7 @@ const (
 
 // StartStream opens those of the stream's partitions that are not open, and returns when all take publishes. It only logs a
 // failure of this node's disk if the other replicas are a majority: they serve the stream, and StartMissing tries again.
-func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
+func (rs *Replicas) StartStream(ctx context.Context, st *catalog.Stream) error {
 	unlock, err := rs.Partitions.Work(ctx, st.ID)
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
 	// either the deletion is seen here, or stopStream stops what is started here.
 	now := rs.Catalog.State().Streams[st.ID]
 	if now == nil || now.Deleted != 0 {
-		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
+		return catalog.UnknownStream(st.Name, "was deleted meanwhile")
 	}
 	err = rs.startPartitions(ctx, streamParallel, now)
 	if err != nil && env.ToWire(err) == nil && now.Replicas > 2 {
@@ -73,12 +73,12 @@ func (rs *Replicas) StartAll(ctx context.Context) error {
 		defer unlock()
 	}
 	now := rs.Catalog.State() // some may have been deleted before they were locked
-	living = slices.DeleteFunc(slices.Clone(living), func(st *cluster.Stream) bool { return now.Streams[st.ID] == nil || now.Streams[st.ID].Deleted != 0 })
+	living = slices.DeleteFunc(slices.Clone(living), func(st *catalog.Stream) bool { return now.Streams[st.ID] == nil || now.Streams[st.ID].Deleted != 0 })
 	return rs.startPartitions(ctx, StartParallel, living...)
 }
 
 // startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of the streams.
-func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams ...*cluster.Stream) error {
+func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams ...*catalog.Stream) error {
 	defer rs.noteFailedStarts(ctx, streams)
 	var mu sync.Mutex
 	started := make(map[Key]*Partition)
@@ -146,7 +146,7 @@ const (
 
 // startPartition opens a log and its Raft group. If this replica is the only one, it leads when startPartition returns. Otherwise the group
 // may still have to elect a leader.
-func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, number uint32, meta *cluster.Partition) (*Partition, error) {
+func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, number uint32, meta *catalog.Partition) (*Partition, error) {
 	group := meta.Group
 	p := &Partition{replicas: rs, Number: number, Group: group, opened: *meta}
 	p.meta.Store(st)
@@ -313,28 +313,28 @@ func (rs *Replicas) StartMissing() {
 }
 
 // StartHere starts this node's new replicas of a stream. The node stays ready meanwhile.
-func (rs *Replicas) StartHere(st *cluster.Stream) {
+func (rs *Replicas) StartHere(st *catalog.Stream) {
 	defer rs.Partitions.Starting(st.ID)()
 	rs.tryStart(st)
 }
 
 // tryStart starts this node's replicas of a stream. It logs errors, as no caller waits for them.
-func (rs *Replicas) tryStart(st *cluster.Stream) {
+func (rs *Replicas) tryStart(st *catalog.Stream) {
 	ctx, cancel := context.WithTimeout(rs.Ctx, env.RequestTimeout)
 	defer cancel()
-	if err := rs.reopen(ctx, st); err != nil && rs.Ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
+	if err := rs.reopen(ctx, st); err != nil && rs.Ctx.Err() == nil && !errors.Is(err, catalog.ErrUnknownStream) {
 		rs.TaskFailed("replica_start", st, err)
 	}
 }
 
 // Revive starts the partitions of an undeleted stream. The node stays ready meanwhile.
-func (rs *Replicas) Revive(ctx context.Context, st *cluster.Stream) error {
+func (rs *Replicas) Revive(ctx context.Context, st *catalog.Stream) error {
 	defer rs.Partitions.Starting(st.ID)()
 	return rs.reopen(ctx, st)
 }
 
 // reopen starts the partitions of a stream. First it closes those that a deletion has left open, so that their logs are free.
-func (rs *Replicas) reopen(ctx context.Context, st *cluster.Stream) error {
+func (rs *Replicas) reopen(ctx context.Context, st *catalog.Stream) error {
 	rs.stopStream(st, false) // closes only the partitions that the deletion has marked
 	return rs.StartStream(ctx, st)
 }
@@ -343,7 +343,7 @@ func (rs *Replicas) reopen(ctx context.Context, st *cluster.Stream) error {
 const latestMemory = 32 << 20
 
 // addKeeper gives a partition its directory of keys, if it has none and st keeps only the newest records of each key.
-func (rs *Replicas) addKeeper(p *Partition, st *cluster.Stream) error {
+func (rs *Replicas) addKeeper(p *Partition, st *catalog.Stream) error {
 	if st.KeepLatest == 0 || p.Latest() != nil {
 		return nil
 	}

@@ -13,12 +13,12 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -26,7 +26,7 @@ import (
 func TestClusterUndeletesWhileClosing(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.KeepInterval = time.Hour })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s"})
 	other := nodes[1]
 	before := ReplicaOn(t, other, st)
 	unlock, err := other.Replicas.Partitions.Lock(t.Context(), st.ID)
@@ -62,7 +62,7 @@ func TestPurgeGoesOnAfterAStop(t *testing.T) {
 	p.Create(wire.CreateStream{Name: "many", Partitions: 4})
 	many := n.Catalog.State().Stream("many")
 	left := func(n *node.Node) bool {
-		return slices.ContainsFunc(many.Partitions, func(part cluster.Partition) bool { return n.Disk.Data.Exists(disk.PartitionDir(part.Group)) })
+		return slices.ContainsFunc(many.Partitions, func(part catalog.Partition) bool { return n.Disk.Data.Exists(disk.PartitionDir(part.Group)) })
 	}
 	open := g.Shut()
 	defer open()
@@ -146,7 +146,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 	}
 	open()
 	Eventually(t, "every partition of the large stream is removed", func() bool {
-		return !slices.ContainsFunc(many.Partitions, func(part cluster.Partition) bool { return n.Disk.Data.Exists(disk.PartitionDir(part.Group)) })
+		return !slices.ContainsFunc(many.Partitions, func(part catalog.Partition) bool { return n.Disk.Data.Exists(disk.PartitionDir(part.Group)) })
 	})
 	n.Replicas.Partitions.Mu().Lock()
 	defer n.Replicas.Partitions.Mu().Unlock()
@@ -178,8 +178,8 @@ func TestManyPartitions(t *testing.T) {
 func TestMoreReplicasNeedRoom(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.MemoryLimit = 64 << 20 }) // room for 512
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "wide", Partitions: 513, Replicas: 1})
-	_, err := Operator(nodes[0]).UpdateStream(t.Context(), "wide", cluster.StreamUpdate{Replicas: new(uint8(3))}, false)
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "wide", Partitions: 513, Replicas: 1})
+	_, err := Operator(nodes[0]).UpdateStream(t.Context(), "wide", catalog.StreamUpdate{Replicas: new(uint8(3))}, false)
 	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.CodeLimit || e.Value != 512 {
 		t.Errorf("three replicas of 513 partitions: %v", err)
 	}

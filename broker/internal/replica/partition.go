@@ -6,12 +6,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/traffic"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/broker/internal/replica/traffic"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -22,9 +22,9 @@ type Partition struct {
 	Number   uint32
 	Group    uint64
 	Raft     *raft.Partition
-	meta     atomic.Pointer[cluster.Stream]
-	opened   cluster.Partition              // as the catalog had it when the replica was opened; a recovery opens it again
-	Upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
+	meta     atomic.Pointer[catalog.Stream]
+	opened   catalog.Partition              // as the catalog had it when the replica was opened; a recovery opens it again
+	Upcoming atomic.Pointer[catalog.Stream] // what meta is about to become, or has become; nil if the stream never changed
 	Wakers   []Waker                        // what Listener.Wakers has returned
 	noted    disk.Commit                    // see commitNote
 	verified verification
@@ -57,7 +57,7 @@ type Partition struct {
 	arrival  arrival       // only KeepMembers uses it
 }
 
-func (p *Partition) Stream() *cluster.Stream { return p.meta.Load() }
+func (p *Partition) Stream() *catalog.Stream { return p.meta.Load() }
 
 // Latest returns nil if the stream keeps all records of each key. Once it has returned a Keeper, it always returns that one.
 func (p *Partition) Latest() *latest.Keeper { return p.latest.Load() }
@@ -202,7 +202,7 @@ func (p *Partition) ResolveByStamp(start wire.Start) (uint64, error) {
 }
 
 // PlaceIn returns where the catalog places the partition, or nil if the stream is deleted.
-func (p *Partition) PlaceIn(state *cluster.State) *cluster.Partition {
+func (p *Partition) PlaceIn(state *catalog.State) *catalog.Partition {
 	st := state.Streams[p.Stream().ID]
 	if st == nil || st.Deleted != 0 || int(p.Number) >= len(st.Partitions) {
 		return nil

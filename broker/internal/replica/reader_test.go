@@ -3,15 +3,15 @@ package replica_test
 import (
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Recent batches are read without an allocation. An offset without a record is another answer than a deleted one.
 func TestReader(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	Publish(t, n, st, Values("orders", 4, "%d")...)
 	p := ReplicaOn(t, n, st)
 	r := p.Reader(0)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 // A missing partition, a failed write and a node that stops each make the node not ready, and the answer names the reason. The node stays

@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -22,7 +22,7 @@ import (
 // A partition answers only after the node has learned the current catalog. It may have been recovered while the node was
 // down, and the former replicas must not form a majority then.
 func (rs *Replicas) Addressed(id uint64) *raft.Group {
-	if id == cluster.CatalogGroup {
+	if id == catalog.CatalogGroup {
 		return rs.Group(id)
 	}
 	group, generation := raft.SplitGroup(id)
@@ -37,39 +37,39 @@ func (rs *Replicas) Addressed(id uint64) *raft.Group {
 }
 
 // survives reports whether this node is the survivor in a recovery that has not ended.
-func (rs *Replicas) survives(at *cluster.Partition) bool {
+func (rs *Replicas) survives(at *catalog.Partition) bool {
 	return at.Recovery != nil && at.Recovery.Server == rs.Self
 }
 
 // lostWithDisk reports whether the only replica of a partition was on the disk that this node has replaced.
-func (rs *Replicas) lostWithDisk(at *cluster.Partition) bool {
+func (rs *Replicas) lostWithDisk(at *catalog.Partition) bool {
 	isNew := !at.Moved && slices.Contains(at.Servers, rs.Self)
 	if !rs.Clustered || rs.Identity.Incarnation == 1 || len(at.Nodes) > 1 || !rs.Holds(at) || isNew ||
 		rs.disk.Data.Exists(disk.PartitionDir(at.Group)) {
 		return false
 	}
 	votes, err := rs.disk.Stable.Group(at.Group)
-	return err == nil && !votes.Voted() && rs.Catalog.State().AllRead(cluster.FormatKnownLosses) == nil
+	return err == nil && !votes.Voted() && rs.Catalog.State().AllRead(catalog.FormatKnownLosses) == nil
 }
 
 // awaitsRecovery reports whether a replica that is closed must stay so until Recover has run.
-func (rs *Replicas) awaitsRecovery(at *cluster.Partition) bool {
+func (rs *Replicas) awaitsRecovery(at *catalog.Partition) bool {
 	return rs.survives(at) || rs.lostWithDisk(at)
 }
 
 // outlivesPartner reports whether the other one of two replicas was replaced, and this one can continue without a loss.
-func (p *Partition) outlivesPartner(at *cluster.Partition) bool {
+func (p *Partition) outlivesPartner(at *catalog.Partition) bool {
 	if len(at.Nodes) != 2 || p.Serves() {
 		return false
 	}
 	rs, c := p.replicas, p.candidate()
 	replaced := func(server raft.ServerID) bool { return rs.NodeOf(server) == 0 }
 	return c.Complete(at) && c.Damaged == 0 && slices.ContainsFunc(c.Voters, replaced) &&
-		rs.Catalog.State().AllRead(cluster.FormatKnownLosses) == nil
+		rs.Catalog.State().AllRead(catalog.FormatKnownLosses) == nil
 }
 
 // ToRecover returns the partitions of a stream for which Recover has something to do.
-func (rs *Replicas) ToRecover(st *cluster.Stream) (numbers []int) {
+func (rs *Replicas) ToRecover(st *catalog.Stream) (numbers []int) {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
 		at, p := &st.Partitions[i], all[Key{st.ID, uint32(i)}]
@@ -110,7 +110,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 }
 
 // confirmed returns a stream as it is now; nil if it is deleted, or if the catalog has no leader.
-func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *cluster.Stream {
+func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *catalog.Stream {
 	ctx, cancel := context.WithTimeout(ctx, env.RequestTimeout)
 	defer cancel()
 	if rs.Ctx.Err() != nil || rs.Catalog.Confirm(ctx) != nil {
@@ -123,14 +123,14 @@ func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *cluster.Strea
 }
 
 // recoverPartition takes the remaining steps for a partition that ToRecover has named, and leaves it closed.
-func (rs *Replicas) recoverPartition(ctx context.Context, st *cluster.Stream, number int, log *zap.Logger) (err error) {
+func (rs *Replicas) recoverPartition(ctx context.Context, st *catalog.Stream, number int, log *zap.Logger) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, env.RequestTimeout)
 	defer cancel()
-	at, r := &st.Partitions[number], cluster.Recovery{Node: rs.Identity.Node, Server: rs.Self}
+	at, r := &st.Partitions[number], catalog.Recovery{Node: rs.Identity.Node, Server: rs.Self}
 	switch p := rs.Partitions.Group(at.Group); {
 	case rs.survives(at):
 	case p == nil:
-		r.Cause = cluster.LostWithDisk
+		r.Cause = catalog.LostWithDisk
 		err = rs.Catalog.BeginRecovery(ctx, at, r)
 	case p.opened.Generation == at.Generation:
 		err = rs.Catalog.BeginRecovery(ctx, at, r)
@@ -146,7 +146,7 @@ func (rs *Replicas) recoverPartition(ctx context.Context, st *cluster.Stream, nu
 }
 
 // surviving returns the partition of a group if this node is its survivor, or nil.
-func (rs *Replicas) surviving(group uint64) *cluster.Partition {
+func (rs *Replicas) surviving(group uint64) *catalog.Partition {
 	if st, number := rs.Catalog.State().PartitionOf(group); st != nil && rs.survives(&st.Partitions[number]) {
 		return &st.Partitions[number]
 	}
@@ -154,7 +154,7 @@ func (rs *Replicas) surviving(group uint64) *cluster.Partition {
 }
 
 // recoverLog makes this node the only voter of a closed partition, and ends the recovery.
-func (rs *Replicas) recoverLog(ctx context.Context, at *cluster.Partition, log *zap.Logger) (err error) {
+func (rs *Replicas) recoverLog(ctx context.Context, at *catalog.Partition, log *zap.Logger) (err error) {
 	dir := disk.PartitionDir(at.Group)
 	votes, err := rs.disk.Stable.Group(at.Group)
 	if err != nil {
@@ -172,7 +172,7 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *cluster.Partition, log *
 		return err
 	}
 	if at = rs.surviving(at.Group); at == nil {
-		return cluster.ErrChanged
+		return catalog.ErrChanged
 	}
 	if err := raft.RecoverPartition(data, votes, rs.Self, storage.Offset(at.Recovery.Resume)); err != nil {
 		if errors.Is(err, storage.ErrFailed) {

@@ -5,21 +5,21 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // Remove takes records from all readers, for good. It works only on the leader, and returns when a majority has stored that. The records leave the
 // disks with the next erasure that CollectRemoved begins; with soon, without delay.
 func (p *Partition) Remove(records offsets.Set, soon bool) error {
-	return p.remove(erase.Remove(records, soon), cluster.FormatRemovals)
+	return p.remove(erase.Remove(records, soon), catalog.FormatRemovals)
 }
 
 // Drop is Remove with the commands of erase.Drop. It needs format 21.
 func (p *Partition) Drop(records offsets.Set, consumed bool) error {
-	return p.remove(erase.Drop(records, consumed), cluster.FormatStandby)
+	return p.remove(erase.Drop(records, consumed), catalog.FormatStandby)
 }
 
 func (p *Partition) remove(commands [][]byte, format int) error {

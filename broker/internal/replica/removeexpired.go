@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -49,7 +49,7 @@ func (p *Partition) mayExpire(tiered bool) error {
 	if tiered {
 		return errNoExpiry(p.Stream())
 	}
-	return p.Erasures.replicas.UseFormat(cluster.FormatErasures)
+	return p.Erasures.replicas.UseFormat(catalog.FormatErasures)
 }
 
 const (

@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -64,7 +64,7 @@ func (p *Partition) holders(ctx context.Context, _ []raft.Member) ([]raft.Server
 }
 
 // serversWithData returns the servers that may have a replica of a partition. at may be nil.
-func serversWithData(state *cluster.State, at *cluster.Partition) (servers []raft.ServerID) {
+func serversWithData(state *catalog.State, at *catalog.Partition) (servers []raft.ServerID) {
 	if at == nil {
 		return nil
 	}

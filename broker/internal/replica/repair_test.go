@@ -9,13 +9,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -29,7 +29,7 @@ func problems(t *testing.T, n *node.Node) string {
 func TestClusterRepairsDamage(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.HotMemory = 1 })
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 	leader := LeaderOf(t, nodes, st)
 	value := func(i int) string { return fmt.Sprintf("record %d %s", i, strings.Repeat("x", 1000)) }
 	var messages []Message
@@ -91,7 +91,7 @@ func TestClusterRepairsLatest(t *testing.T) {
 	nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
 	client := ConnectLatest(t, nodes[0])
 	st := client.Create(wire.CreateStream{Name: "users", Replicas: 3, KeepLatest: 1})
-	leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
+	leader := LeaderOf(t, nodes, &catalog.Stream{ID: st.ID})
 	writer := ConnectLatest(t, leader)
 	writer.Put(st, 0, 300, 300)
 	writer.Put(st, 300, 1500, 5)
@@ -123,7 +123,7 @@ func TestClusterRepairsErased(t *testing.T) {
 		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
 			nodes := StartCluster(t, 3, func(c *env.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
 			st := ConnectLatest(t, nodes[0]).Create(wire.CreateStream{Name: "users", Subjects: []string{"users.>"}, Replicas: 3, KeepLatest: keep})
-			leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
+			leader := LeaderOf(t, nodes, &catalog.Stream{ID: st.ID})
 			var d Diary
 			d.Publish(Connect(t, leader), st, 25)
 			if _, err := (leader.Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"}); err != nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/internal/pacing/atleader"
 	"github.com/tidewire/tidewire/raft"
 )
 

@@ -7,22 +7,22 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Scattered reports whether a stream has streamnotes.Scattered.
-func Scattered(st *cluster.Stream) bool { return streamnotes.Scattered.In(st.Notes) }
+func Scattered(st *catalog.Stream) bool { return streamnotes.Scattered.In(st.Notes) }
 
 // MayScatter reports whether a stream is a KV bucket with several partitions that lacks streamnotes.Scattered.
-func MayScatter(st *cluster.Stream) bool {
+func MayScatter(st *catalog.Stream) bool {
 	return st.KeepLatest > 0 && len(st.Partitions) > 1 && !Scattered(st) && st.MayHave(st.Name)
 }
 
 // Stray reports whether a native client would look for the key of a record in another partition.
-func Stray(st *cluster.Stream, partition uint32, r *wire.Record) bool {
+func Stray(st *catalog.Stream, partition uint32, r *wire.Record) bool {
 	return len(r.Key) > 0 && wire.PartitionOf("", r.Key, uint32(len(st.Partitions))) != partition
 }
 
@@ -95,7 +95,7 @@ const firstCopyTime = 24 * time.Hour
 
 // awaitsValues reports whether a restore or a mirror fills a bucket whose keys may be scattered. Its partitions advance
 // independently, so a tombstone can arrive long before the older value that it hides.
-func awaitsValues(st *cluster.Stream, now time.Time) bool {
+func awaitsValues(st *catalog.Stream, now time.Time) bool {
 	undecided := MayScatter(st) && (st.FromBackup() || now.Sub(time.UnixMilli(st.Created)) < firstCopyTime)
 	return st.Restoring && (Scattered(st) || undecided)
 }

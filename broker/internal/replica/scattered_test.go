@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestValuesElsewhereNeedsAllLeaders(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3)
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Partitions: 3, Replicas: 1, KeepLatest: 1,
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Partitions: 3, Replicas: 1, KeepLatest: 1,
 		Notes: streamnotes.Scattered.Set(nil)})
 	first := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[0].Nodes[0] })]
 	second := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[1].Nodes[0] })]

@@ -1,8 +1,8 @@
 package replica
 
 import (
-	"github.com/tidewire/tidewire/broker/seed"
-	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/broker/internal/replica/seed"
+	"github.com/tidewire/tidewire/internal/backup/objects"
 )
 
 // seeding lets new replicas take their records from backups. Both fields are nil if the node has no setting backup.store.

@@ -17,15 +17,15 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/archive"
-	"github.com/tidewire/tidewire/backup"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/objects"
-	"github.com/tidewire/tidewire/objects/s3test"
+	"github.com/tidewire/tidewire/internal/backup"
+	"github.com/tidewire/tidewire/internal/backup/archive"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/s3test"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -40,7 +40,7 @@ const (
 type seedScene struct {
 	t      *testing.T
 	leader *node.Node
-	stream *cluster.Stream
+	stream *catalog.Stream
 	dir    string
 	parts  []string // paths
 	values []string // by offset; empty if the record was removed
@@ -48,7 +48,7 @@ type seedScene struct {
 
 func newSeedScene(t *testing.T) *seedScene {
 	s := &seedScene{t: t, dir: t.TempDir(), leader: StartCluster(t, 1, func(c *env.Config) { c.SegmentBytes = 256 << 10 })[0]}
-	s.stream = CreateOn(t, s.leader, cluster.StreamSpec{Name: "orders"})
+	s.stream = CreateOn(t, s.leader, catalog.StreamSpec{Name: "orders"})
 	c, err := client.Connect(t.Context(), s.leader.Addr().String())
 	s.must(err)
 	defer c.Close()

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -147,7 +147,7 @@ func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 	st := rs.Catalog.State().Streams[stream]
 	switch {
 	case st == nil || st.Deleted != 0:
-		return nil, cluster.UnknownStream(fmt.Sprintf("#%d", stream), "does not exist: ask METADATA again")
+		return nil, catalog.UnknownStream(fmt.Sprintf("#%d", stream), "does not exist: ask METADATA again")
 	case int(number) >= len(st.Partitions):
 		return nil, &wire.Error{Code: wire.CodeUnknownPart, Value: uint64(len(st.Partitions)),
 			Stream: st.Name, Partition: number, HasPartition: true,
@@ -165,7 +165,7 @@ func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 }
 
 // Serves reports whether every partition of the stream that has a replica here is open.
-func (rs *Replicas) Serves(st *cluster.Stream) bool {
+func (rs *Replicas) Serves(st *catalog.Stream) bool {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
 		if p := all[Key{st.ID, uint32(i)}]; (p == nil || p.Gone.Load()) && rs.Holds(&st.Partitions[i]) {
@@ -210,7 +210,7 @@ func (rs *Replicas) FindLed(stream uint64, number uint32) (*Partition, error) {
 
 // Group returns a Raft group; nil if this node does not have it at present.
 func (rs *Replicas) Group(id uint64) *raft.Group {
-	if id == cluster.CatalogGroup {
+	if id == catalog.CatalogGroup {
 		if rs.Catalog == nil {
 			return nil
 		}
@@ -246,7 +246,7 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 // because it needs two syncs.
 func (rs *Replicas) WriteAge() time.Duration {
 	oldest := rs.disk.CatalogLog.WriteAge()
-	if g := rs.Group(cluster.CatalogGroup); g != nil {
+	if g := rs.Group(catalog.CatalogGroup); g != nil {
 		oldest = max(oldest, g.BallotWriteAge()/2)
 	}
 	for _, p := range rs.Partitions.All() {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/internal/backup/objects"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )

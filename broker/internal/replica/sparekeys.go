@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
 	"github.com/tidewire/tidewire/raft"
 )
 

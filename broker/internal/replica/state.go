@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -146,10 +146,10 @@ func (rs *Replicas) answerReplicas(ctx context.Context, r replicasRequest) ([]St
 
 // AwaitLeaders waits up to 3 s until the new partitions of a stream, from number first on, have leaders. Otherwise the client's first requests
 // would have to be repeated. It returns what lookFrom does.
-func (rs *Replicas) AwaitLeaders(ctx context.Context, st *cluster.Stream, first int) map[uint64]State {
+func (rs *Replicas) AwaitLeaders(ctx context.Context, st *catalog.Stream, first int) map[uint64]State {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	looked := rs.lookFrom(ctx, []*cluster.Stream{st}, first, true)
+	looked := rs.lookFrom(ctx, []*catalog.Stream{st}, first, true)
 	for _, s := range looked {
 		if s.Leader == "" {
 			rs.Log.Info("a new partition still has no leader", zap.String("stream", st.Name), zap.Uint64("group", s.Group))

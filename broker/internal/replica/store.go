@@ -8,10 +8,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -92,7 +92,7 @@ func (rs *Replicas) OpenTiering() error {
 }
 
 // MayTier refuses a stream whose records shall move while this node has no store.
-func (rs *Replicas) MayTier(stream string, t *cluster.Tiering) error {
+func (rs *Replicas) MayTier(stream string, t *catalog.Tiering) error {
 	if !t.Moves() || rs.Tiering.Store != nil {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (rs *Replicas) tierPrefix(stream, group uint64) string {
 }
 
 // removeTiers removes all objects of a stream that is purged.
-func (rs *Replicas) removeTiers(st *cluster.Stream) error {
+func (rs *Replicas) removeTiers(st *catalog.Stream) error {
 	if st.Tiering == nil {
 		return nil
 	}
@@ -128,7 +128,7 @@ func (rs *Replicas) removeTiers(st *cluster.Stream) error {
 }
 
 // ListedBytes returns the size of the objects of each partition of a stream; nil if the store does not tell.
-func (rs *Replicas) ListedBytes(ctx context.Context, st *cluster.Stream) []uint64 {
+func (rs *Replicas) ListedBytes(ctx context.Context, st *catalog.Stream) []uint64 {
 	if rs.Tiering.Store == nil {
 		return nil
 	}
@@ -163,13 +163,13 @@ func (p *Partition) InStore(offset uint64) bool {
 func (p *Partition) Tiered() bool { return p.Stream().Tiering != nil || p.Tier.State().Count > 0 }
 
 // ErrNoErasure refuses to erase single records of a stream whose records may be in the object store.
-func ErrNoErasure(st *cluster.Stream) error {
+func ErrNoErasure(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to object storage, where single records cannot be erased: "+
 		"lower its limits to delete the oldest records, or copy what shall stay to another stream and purge this one", st.Name)}
 }
 
 // errNoExpiry refuses records with a time to live for the same reason.
-func errNoExpiry(st *cluster.Stream) error {
+func errNoExpiry(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to object storage, so single records cannot expire: "+
 		"publish without a time to live, and limit the age of all records with --max-age", st.Name)}
 }

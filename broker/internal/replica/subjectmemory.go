@@ -1,8 +1,8 @@
 package replica
 
 import (
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 )
 
 // IndexedKeyBytes is what a key of NATS clients with one value needs in the subject index, without its name.

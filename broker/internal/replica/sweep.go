@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
 	"github.com/tidewire/tidewire/storage"
 )
 

@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // StreamChanged is called by the catalog's state machine. It must not block. When the node starts, the state machine also calls it for
 // changes that it applies again; then there is nothing to do yet. A node that is closing stops everything anyway, and ignores the call.
 // What it has not purged, it purges after the next start.
-func (rs *Replicas) StreamChanged(st *cluster.Stream, gone bool) {
+func (rs *Replicas) StreamChanged(st *catalog.Stream, gone bool) {
 	select {
 	case <-rs.CatalogOpen:
 	default:
@@ -42,7 +42,7 @@ func (rs *Replicas) StreamChanged(st *cluster.Stream, gone bool) {
 
 // update has the partition serve st, unless the partition already serves a later change of the stream. It returns what the partition served
 // before.
-func (p *Partition) update(st *cluster.Stream) *cluster.Stream {
+func (p *Partition) update(st *catalog.Stream) *catalog.Stream {
 	for {
 		old := p.meta.Load()
 		if old.Revision >= st.Revision || p.meta.CompareAndSwap(old, st) {
@@ -52,7 +52,7 @@ func (p *Partition) update(st *cluster.Stream) *cluster.Stream {
 }
 
 // Announce tells subscriptions that begin from now on what the stream is about to become.
-func (p *Partition) Announce(st *cluster.Stream) {
+func (p *Partition) Announce(st *catalog.Stream) {
 	for {
 		old := p.Upcoming.Load()
 		if old != nil && old.Revision >= st.Revision || p.Upcoming.CompareAndSwap(old, st) {
@@ -63,7 +63,7 @@ func (p *Partition) Announce(st *cluster.Stream) {
 
 // StreamUpdated takes over a change of a stream, in three steps. First, cursors that read without a filter get one if they may not see the
 // new subjects. Then publishers may use the change. Then subscriptions that match the stream for the first time follow it.
-func (rs *Replicas) StreamUpdated(st *cluster.Stream) {
+func (rs *Replicas) StreamUpdated(st *catalog.Stream) {
 	var parts []*Partition
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
@@ -123,7 +123,7 @@ func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothi
 
 // grown tells the clients that publish to a stream that it has more partitions than before. First it waits until these take publishes, so that no
 // client has to.
-func (rs *Replicas) grown(st *cluster.Stream, before int) {
+func (rs *Replicas) grown(st *catalog.Stream, before int) {
 	if !rs.Serves(st) {
 		rs.StartHere(st)
 	}

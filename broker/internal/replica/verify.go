@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -34,7 +34,7 @@ type verifyRequest struct {
 }
 
 // MayShrink reports whether the leader may remove the replicas that a move gives up. The caller asks again later.
-func (rs *Replicas) MayShrink(ctx context.Context, at *cluster.Partition, staying []raft.ServerID) bool {
+func (rs *Replicas) MayShrink(ctx context.Context, at *catalog.Partition, staying []raft.ServerID) bool {
 	isNew := func(node uint64) bool { return slices.Contains(at.Joining, node) }
 	if at.Target == nil || len(at.Target) >= len(at.Nodes)-len(at.Joining) || slices.ContainsFunc(at.Target, isNew) {
 		return true

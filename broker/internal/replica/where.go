@@ -7,29 +7,29 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
 
 // Holds reports whether this node has a replica of the partition.
-func (rs *Replicas) Holds(p *cluster.Partition) bool {
+func (rs *Replicas) Holds(p *catalog.Partition) bool {
 	return slices.Contains(p.Nodes, rs.Identity.Node)
 }
 
 // HoldsAny reports whether this node has a replica of any partition of the stream.
-func (rs *Replicas) HoldsAny(st *cluster.Stream) bool {
-	return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return rs.Holds(&p) })
+func (rs *Replicas) HoldsAny(st *catalog.Stream) bool {
+	return slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return rs.Holds(&p) })
 }
 
 // HasData reports whether this node may have data of any partition of the stream, also of replicas that have moved to other nodes.
-func (rs *Replicas) HasData(st *cluster.Stream) bool {
-	return rs.HoldsAny(st) || slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return rs.Leaves(&p) })
+func (rs *Replicas) HasData(st *catalog.Stream) bool {
+	return rs.HoldsAny(st) || slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return rs.Leaves(&p) })
 }
 
 // replicaElsewhere returns a server that has a replica of a partition, if clients cannot read it here. It is the preferred leader, which knows
 // the present one.
-func (rs *Replicas) replicaElsewhere(p *cluster.Partition) raft.ServerID {
+func (rs *Replicas) replicaElsewhere(p *catalog.Partition) raft.ServerID {
 	state := rs.Catalog.State()
 	for _, id := range rs.readNodes(p, nil) {
 		if m := state.Nodes[id]; m != nil && id != rs.Identity.Node {
@@ -40,7 +40,7 @@ func (rs *Replicas) replicaElsewhere(p *cluster.Partition) raft.ServerID {
 }
 
 // Describe is what the node tells clients about a stream. looked is the result of LookAt, or nil.
-func (rs *Replicas) Describe(st *cluster.Stream, looked map[uint64]State) wire.StreamInfo {
+func (rs *Replicas) Describe(st *catalog.Stream, looked map[uint64]State) wire.StreamInfo {
 	info := wire.StreamInfo{ID: st.ID, Name: st.Name, MapVersion: st.MapVersion, Created: uint64(st.Created),
 		Replicas: st.Replicas, Retention: st.Retention, Subjects: st.Subjects}
 	if st.Deleted != 0 {
@@ -70,18 +70,18 @@ func (rs *Replicas) Describe(st *cluster.Stream, looked map[uint64]State) wire.S
 // LookAt asks other nodes about the partitions of streams that this node does not hold. With confirm, the replicas, also those of this
 // node, first apply all that was acknowledged before the call. If the leader of one does not confirm that within ConfirmTime, the result
 // has no leader for it. A partition is left out if no node answers for it.
-func (rs *Replicas) LookAt(ctx context.Context, streams []*cluster.Stream, confirm bool) map[uint64]State {
+func (rs *Replicas) LookAt(ctx context.Context, streams []*catalog.Stream, confirm bool) map[uint64]State {
 	return rs.lookFrom(ctx, streams, 0, confirm)
 }
 
 // lookFrom is LookAt for the partitions of each stream from number first on.
-func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, first int, confirm bool) map[uint64]State {
+func (rs *Replicas) lookFrom(ctx context.Context, streams []*catalog.Stream, first int, confirm bool) map[uint64]State {
 	if !rs.Clustered {
 		return nil
 	}
 	all := rs.Partitions.All()
 	groups := make(map[raft.ServerID][]uint64)
-	elsewhere := make(map[Key]*cluster.Partition)
+	elsewhere := make(map[Key]*catalog.Partition)
 	for _, st := range streams {
 		for i := first; i < len(st.Partitions); i++ {
 			at := &st.Partitions[i]
@@ -126,7 +126,7 @@ func (rs *Replicas) askReplicas(ctx context.Context, groups map[raft.ServerID][]
 }
 
 // reachable returns a server with a replica of a partition that this node does not hold. It prefers one that works.
-func (rs *Replicas) reachable(p *cluster.Partition) raft.ServerID {
+func (rs *Replicas) reachable(p *catalog.Partition) raft.ServerID {
 	state := rs.Catalog.State()
 	for _, server := range rs.peers.WorkingServers() {
 		for _, id := range rs.readNodes(p, nil) {
@@ -149,12 +149,12 @@ func (rs *Replicas) otherMembers(p *Partition) (servers []raft.ServerID) {
 }
 
 // Leaves reports whether the partition has moved to other nodes, and this one must still remove its data.
-func (rs *Replicas) Leaves(at *cluster.Partition) bool {
+func (rs *Replicas) Leaves(at *catalog.Partition) bool {
 	return slices.Contains(at.Leaving, rs.Identity.Node)
 }
 
 // reads reports whether clients read the partition here. p is this node's replica, or nil if it is not open.
-func (rs *Replicas) reads(at *cluster.Partition, p *Partition) bool {
+func (rs *Replicas) reads(at *catalog.Partition, p *Partition) bool {
 	if p == nil && rs.failedToStart(at) {
 		return false
 	}
@@ -162,7 +162,7 @@ func (rs *Replicas) reads(at *cluster.Partition, p *Partition) bool {
 }
 
 // ReadsAll reports whether clients can read every partition of the stream here.
-func (rs *Replicas) ReadsAll(st *cluster.Stream) bool {
+func (rs *Replicas) ReadsAll(st *catalog.Stream) bool {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
 		if !rs.reads(&st.Partitions[i], all[Key{st.ID, uint32(i)}]) {
@@ -173,7 +173,7 @@ func (rs *Replicas) ReadsAll(st *cluster.Stream) bool {
 }
 
 // readNodes returns the nodes from which clients can read a partition. p is this node's replica, or nil.
-func (rs *Replicas) readNodes(at *cluster.Partition, p *Partition) []uint64 {
+func (rs *Replicas) readNodes(at *catalog.Partition, p *Partition) []uint64 {
 	if len(at.Joining) == 0 && (p == nil || !p.Joining.Load()) {
 		return at.Nodes
 	}

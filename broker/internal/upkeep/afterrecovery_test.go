@@ -5,15 +5,15 @@ package upkeep_test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestErasureDoesNotWaitForAbandonedNodes(t *testing.T) {
 	nodes := StartCluster(t, 2)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 2})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 2})
 	dir := nodes[0].Disk.Data.Dir
 	for _, n := range nodes {
 		StopNode(t, n)

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -20,11 +20,11 @@ func TestAgeLimitsAfterWrongTime(t *testing.T) {
 	var clock WrongClock
 	n := StartNode(t, t.TempDir(), clock.Use, Tiers(t.TempDir()), func(c *env.Config) { c.ClockSettle = time.Millisecond })
 	short := wire.Retention{MaxAge: time.Second}
-	local := CreateOn(t, n, cluster.StreamSpec{Name: "local", Retention: short})
-	kept := CreateOn(t, n, cluster.StreamSpec{Name: "kept", Retention: wire.Retention{MaxAge: time.Hour}})
-	tiered := CreateOn(t, n, cluster.StreamSpec{Name: "tiered", Tiering: &cluster.Tiering{After: 1000}})
+	local := CreateOn(t, n, catalog.StreamSpec{Name: "local", Retention: short})
+	kept := CreateOn(t, n, catalog.StreamSpec{Name: "kept", Retention: wire.Retention{MaxAge: time.Hour}})
+	tiered := CreateOn(t, n, catalog.StreamSpec{Name: "tiered", Tiering: &catalog.Tiering{After: 1000}})
 	publish := func() {
-		for _, st := range []*cluster.Stream{kept, local, tiered} {
+		for _, st := range []*catalog.Stream{kept, local, tiered} {
 			Publish(t, n, st, Message{Subject: st.Name})
 		}
 	}
@@ -32,7 +32,7 @@ func TestAgeLimitsAfterWrongTime(t *testing.T) {
 	publish()
 	Eventually(t, "the local records are deleted", func() bool { return ReplicaOn(t, n, local).Start() == 2 })
 	Eventually(t, "the records are in the object store", func() bool { return ReplicaOn(t, n, tiered).Tier.State().End == 2 })
-	if _, err := n.Catalog.UpdateStream(t.Context(), tiered.Name, cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: 1100 * time.Millisecond}}); err != nil {
+	if _, err := n.Catalog.UpdateStream(t.Context(), tiered.Name, catalog.StreamUpdate{Retention: &wire.Retention{MaxAge: 1100 * time.Millisecond}}); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the tiered records are deleted", func() bool { return ReplicaOn(t, n, tiered).Start() == 2 })
@@ -44,7 +44,7 @@ func TestAgeLimitsAfterWrongTime(t *testing.T) {
 func TestTTLWhileOneClockIsAhead(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "sessions"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "sessions"})
 	leader := LeaderOf(t, nodes, st)
 	c, err := client.Connect(t.Context(), leader.Addr().String())
 	if err != nil {

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,7 +22,7 @@ func brisk(c *env.Config) { c.SegmentBytes, c.KeepInterval = 64<<10, 20*time.Mil
 // A consumer group commits 1.2 MB while few records arrive, and one node is down. All records stay, and the logs shrink.
 func TestBookkeepingIsBoundedAndDeletesNoRecord(t *testing.T) {
 	t.Parallel()
-	for _, spec := range []cluster.StreamSpec{
+	for _, spec := range []catalog.StreamSpec{
 		{Name: "limited", Retention: wire.Retention{MaxBytes: 64 << 10}},
 		{Name: "unlimited"},
 		{Name: "compacted", KeepLatest: 8},

@@ -5,7 +5,7 @@ import (
 	"maps"
 
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -24,7 +24,7 @@ func (c *closedLogs) erase(jb *Jobs) error {
 	maps.DeleteFunc(c.clean, func(id uint64, deleted int64) bool {
 		return state.Streams[id] == nil || state.Streams[id].Deleted != deleted
 	})
-	for _, streams := range []map[uint64]*cluster.Stream{state.Streams, state.Purged} {
+	for _, streams := range []map[uint64]*catalog.Stream{state.Streams, state.Purged} {
 		for id, st := range streams {
 			if _, clean := c.clean[id]; clean || !jb.replicas.HasData(st) {
 				continue
@@ -41,7 +41,7 @@ func (c *closedLogs) erase(jb *Jobs) error {
 }
 
 // eraseClosed looks after the replicas of a stream that is deleted, and those that have moved away.
-func (jb *Jobs) eraseClosed(st *cluster.Stream, purged bool) error {
+func (jb *Jobs) eraseClosed(st *catalog.Stream, purged bool) error {
 	for i := range st.Partitions {
 		at := &st.Partitions[i]
 		if st.Deleted == 0 && !purged && !jb.replicas.Leaves(at) {

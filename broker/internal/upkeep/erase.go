@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -123,7 +123,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	if hasBegun(p, r, &e, &out) || r.Check {
 		return out, nil
 	}
-	if err := jb.Catalog.State().AllRead(cluster.FormatErasures); err != nil {
+	if err := jb.Catalog.State().AllRead(catalog.FormatErasures); err != nil {
 		return out, err
 	}
 	whole := r.Subject == "" && len(r.Key) == 0
@@ -142,7 +142,7 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
 		}
 	}
-	if err := jb.UseFormat(cluster.FormatErasures); err != nil {
+	if err := jb.UseFormat(catalog.FormatErasures); err != nil {
 		return out, err
 	}
 	if sparesOlder(r) {
@@ -151,14 +151,14 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 		}
 	}
 	// The erasure moves the log start itself (erase.State.LogStart), but not in version 0.2.0.
-	if whole && !jb.Catalog.State().Uses(cluster.FormatUpgrade) {
+	if whole && !jb.Catalog.State().Uses(catalog.FormatUpgrade) {
 		if err := p.Raft.DeleteBelow(e.Below); err != nil {
 			return out, err
 		}
 	}
 	e.Began = jb.Config().Clock().UnixMilli()
 	begin := erase.Begin
-	if jb.UseFormat(cluster.FormatBackups) == nil {
+	if jb.UseFormat(catalog.FormatBackups) == nil {
 		begin = erase.BeginCounted
 	}
 	if err := p.Raft.ControlToFree(begin(&e)); err != nil {
@@ -309,8 +309,8 @@ func (jb *Jobs) prepare(ctx context.Context, e api.Erase) {
 }
 
 // Removals returns erase.State.Removals of a stream, as its leader knows it.
-func (jb *Jobs) Removals(ctx context.Context, st *cluster.Stream) (uint64, error) {
-	if jb.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
+func (jb *Jobs) Removals(ctx context.Context, st *catalog.Stream) (uint64, error) {
+	if jb.Catalog.State().AllRead(catalog.FormatRemovals) != nil {
 		return 0, nil
 	}
 	var a eraseAnswer
@@ -322,7 +322,7 @@ func (jb *Jobs) Removals(ctx context.Context, st *cluster.Stream) (uint64, error
 }
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
-func (jb *Jobs) Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32) {
+func (jb *Jobs) Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, 3*peer.StatusTime) // a leader waits up to StatusTime for a majority, and again for all replicas
 	defer cancel()
 	request := eraseRequest{Stream: st.ID}

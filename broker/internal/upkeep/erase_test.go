@@ -10,14 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -97,8 +97,8 @@ func TestRefusedErasureAnywhere(t *testing.T) {
 func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 	t.Parallel()
 	nodes := StartUpgradedCluster(t, 3)
-	Announce(t, nodes, cluster.FormatErasures-1)
-	created := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})
+	Announce(t, nodes, catalog.FormatErasures-1)
+	created := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Replicas: 1})
 	leader := LeaderOf(t, nodes, created)
 	e := api.Erase{ID: "e", Stream: created.ID, Key: []byte("k")}
 	refused := "node 2.1"
@@ -127,7 +127,7 @@ func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 func TestErasureWaitsForReplicaThatLeaves(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 4)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3})
 	Publish(t, LeaderOf(t, nodes, st), st, Message{Subject: "users", Key: "alice", Value: Secret}, Message{Subject: "users", Key: "bob", Value: "stays"})
 	var away *node.Node
 	var target []uint64
@@ -170,14 +170,14 @@ func TestErasureReachesDeletedStreams(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	n := StartNode(t, dir)
-	users := CreateOn(t, n, cluster.StreamSpec{Name: "users"})
+	users := CreateOn(t, n, catalog.StreamSpec{Name: "users"})
 	Publish(t, n, users, Message{Subject: "users", Key: "alice", Value: strings.Repeat("x", 200_000) + Secret})
 	part := ReplicaOn(t, n, users)
 	if err := part.Raft.DeleteBelow(1); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "retention recycles the file", func() bool { return len(filesWith(t, n.Disk.Data.Path("pool"), Secret)) > 0 })
-	other := CreateOn(t, n, cluster.StreamSpec{Name: "other"})
+	other := CreateOn(t, n, catalog.StreamSpec{Name: "other"})
 	Publish(t, n, other, Message{Subject: "other", Key: "", Value: "stays"})
 	Administer(t, n).Delete("other")
 	StopNode(t, n)

@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // eraseOnce is erase for a request whose ID a client has chosen. If it has succeeded before, it erases no newer records.
@@ -23,7 +23,7 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 		defer cancel()
 		return do(ctx)
 	}
-	remembers, digest := jb.Catalog.State().Uses(cluster.FormatUpgrade), digestOf(e)
+	remembers, digest := jb.Catalog.State().Uses(catalog.FormatUpgrade), digestOf(e)
 	if remembers && !e.Check {
 		_ = briefly(jb.Catalog.Confirm) // another node may have served the first request
 	}
@@ -39,7 +39,7 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 	}
 	begun, err = jb.erase(ctx, e)
 	if slices.ContainsFunc(begun, func(one api.Erasure) bool { return one.Other }) {
-		return nil, fmt.Errorf("%w: an erasure of other records has the id %q", cluster.ErrRequestReused, e.ID)
+		return nil, fmt.Errorf("%w: an erasure of other records has the id %q", catalog.ErrRequestReused, e.ID)
 	}
 	if err != nil || e.Check || !remembers {
 		return begun, err

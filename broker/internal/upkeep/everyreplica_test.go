@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,14 +19,14 @@ import (
 type diaryCluster struct {
 	Diary
 	t         *testing.T
-	st        *cluster.Stream
+	st        *catalog.Stream
 	leader    *node.Node
 	followers []*node.Node
 }
 
 func startDiaryCluster(t *testing.T) *diaryCluster {
 	nodes := StartCluster(t, 3, brisk)
-	c := &diaryCluster{t: t, st: CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users"})}
+	c := &diaryCluster{t: t, st: CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users"})}
 	c.leader = LeaderOf(t, nodes, c.st)
 	c.followers = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == c.leader })
 	c.publish()
@@ -97,7 +97,7 @@ func TestErasureReachesAFullFollower(t *testing.T) {
 func TestErasureBySubjectFreesAFullFollowerOfACompactedStream(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, brisk)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", KeepLatest: 1})
 	leader := LeaderOf(t, nodes, st)
 	full := nodes[(slices.Index(nodes, leader)+1)%3]
 	Publish(t, leader, st, Message{Subject: "users", Key: "alice", Value: Secret})
@@ -131,7 +131,7 @@ func TestErasureWithAFullMajority(t *testing.T) {
 func TestErasureEndsInAnEmptyPartition(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users"})
 	keeper := LeaderOf(t, nodes, st).Jobs
 	for _, e := range []api.Erase{{ID: "key", Stream: st.ID, Key: []byte("alice")}, {ID: "all", Stream: st.ID}} {
 		if begun, err := keeper.Erase(t.Context(), e); len(begun) != 1 {
@@ -148,7 +148,7 @@ func TestErasureEndsInAnEmptyPartition(t *testing.T) {
 func TestAgeLimitFreesTheSegmentOfAFollower(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Retention: wire.Retention{MaxAge: time.Hour}})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Retention: wire.Retention{MaxAge: time.Hour}})
 	leader := LeaderOf(t, nodes, st)
 	follower := nodes[(slices.Index(nodes, leader)+1)%3]
 	Publish(t, leader, st, Message{Subject: "users", Value: strings.Repeat("x", 10_000)})
@@ -165,10 +165,10 @@ func TestAgeLimitFreesTheSegmentOfAFollower(t *testing.T) {
 func TestCompactionFreesAFullDisk(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), brisk)
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "flags", KeepLatest: 1})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "flags", KeepLatest: 1})
 	Publish(t, n, st, slices.Repeat([]Message{{Subject: "flags", Value: strings.Repeat("x", 20_000)}}, 50)...)
 	FillDisk(t, n)
-	if _, err := n.Catalog.UpdateStream(t.Context(), "flags", cluster.StreamUpdate{Retention: &wire.Retention{MaxBytes: 1}}); err != nil {
+	if _, err := n.Catalog.UpdateStream(t.Context(), "flags", catalog.StreamUpdate{Retention: &wire.Retention{MaxBytes: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	p := ReplicaOn(t, n, st)

@@ -6,22 +6,22 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // endsExpiry reports whether an update would show values of scattered keys that only their age hides. Retention may
 // have deleted their tombstones in other partitions.
-func endsExpiry(st *cluster.Stream, u *cluster.StreamUpdate) bool {
+func endsExpiry(st *catalog.Stream, u *catalog.StreamUpdate) bool {
 	was := st.Retention.MaxAge
 	longer := u.Retention != nil && (u.Retention.MaxAge == 0 || u.Retention.MaxAge > was)
 	return replica.Scattered(st) && was > 0 && !st.Sealed && !st.FromBackup() && (longer || u.Seal)
 }
 
 // purgeExpired deletes the records that are past the maximum age, in all partitions up to the same time.
-func (jb *Jobs) purgeExpired(ctx context.Context, st *cluster.Stream) error {
+func (jb *Jobs) purgeExpired(ctx context.Context, st *catalog.Stream) error {
 	now, trusted := jb.Now()
 	if !trusted { // a wrong clock would delete values that have not expired
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 // A few short rounds of the keeper say nothing about whether the node is idle. The test counts for the whole process, so it runs alone.

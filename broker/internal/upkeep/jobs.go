@@ -8,16 +8,16 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/broker/internal/traffic"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/traffic"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
@@ -91,7 +91,7 @@ func (jb *Jobs) Run() {
 		if steady {
 			clock.EndDoubt()
 		}
-		jb.purgeDeleted(func(st *cluster.Stream) bool {
+		jb.purgeDeleted(func(st *catalog.Stream) bool {
 			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || waited.Over(st, grace))
 		})
 		if !jb.untilNext(tick) {
@@ -154,7 +154,7 @@ func (jb *Jobs) PackHeap() {
 }
 
 // purgeDeleted purges the streams whose grace time is over.
-func (jb *Jobs) purgeDeleted(over func(*cluster.Stream) bool) {
+func (jb *Jobs) purgeDeleted(over func(*catalog.Stream) bool) {
 	if !jb.disk.MayDelete() || !jb.Catalog.Leads() { // one node decides for all
 		return
 	}
@@ -163,7 +163,7 @@ func (jb *Jobs) purgeDeleted(over func(*cluster.Stream) bool) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(jb.Ctx, env.RequestTimeout)
-		_, err := jb.Catalog.PurgeStream(ctx, id, cluster.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
+		_, err := jb.Catalog.PurgeStream(ctx, id, catalog.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
 		cancel()
 		if err != nil && jb.Ctx.Err() == nil {
 			jb.TaskFailed("purge", st, err)

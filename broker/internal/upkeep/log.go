@@ -6,9 +6,9 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,7 +24,7 @@ func (jb *Jobs) LogOf(p *replica.Partition) Log { return Log{jb, p} }
 // Rules lends what the rules know of a stream with one partition.
 func (l Log) Rules() *streamrules.Stream { return l.jobs.rules.Of(l) }
 
-func (l Log) Stream() *cluster.Stream { return l.p.Stream() }
+func (l Log) Stream() *catalog.Stream { return l.p.Stream() }
 
 func (l Log) Gone() bool { return l.p.Gone.Load() }
 
@@ -112,7 +112,7 @@ func (l Log) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 }
 
 func (l Log) Removes() bool {
-	return !l.p.Tiered() && l.jobs.Catalog.State().AllRead(cluster.FormatRemovals) == nil
+	return !l.p.Tiered() && l.jobs.Catalog.State().AllRead(catalog.FormatRemovals) == nil
 }
 
 func (l Log) Remove(records offsets.Set) error { return l.drop(records, false) }
@@ -120,7 +120,7 @@ func (l Log) Remove(records offsets.Set) error { return l.drop(records, false) }
 func (l Log) Consume(records offsets.Set) error { return l.drop(records, true) }
 
 func (l Log) drop(records offsets.Set, consumed bool) error {
-	if l.jobs.Catalog.State().AllRead(cluster.FormatStandby) != nil {
+	if l.jobs.Catalog.State().AllRead(catalog.FormatStandby) != nil {
 		return l.p.Remove(records, false)
 	}
 	return l.p.Drop(records, consumed)

@@ -3,8 +3,8 @@ package upkeep_test
 import (
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // The count of lost records raises a critical alert. Consumers that have moved to another cluster lose nothing here.
@@ -21,7 +21,7 @@ func TestMovedConsumersLoseNothing(t *testing.T) {
 		Expect(t, n, Figures{"tidewire_stream_lost_records_total{stream=orders}": 3})
 	}
 	deleteBelow(3)
-	if _, err := n.Catalog.UpdateStream(t.Context(), "orders", cluster.StreamUpdate{ReadOnly: &cluster.ReadOnly{MovesTo: "paris"}}); err != nil {
+	if _, err := n.Catalog.UpdateStream(t.Context(), "orders", catalog.StreamUpdate{ReadOnly: &catalog.ReadOnly{MovesTo: "paris"}}); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "read-only", func() bool { return part.Stream().Frozen() })

@@ -6,9 +6,9 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -46,7 +46,7 @@ func (jb *Jobs) retainIn(p *replica.Partition, now time.Time) {
 
 // retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count. For a
 // stream that package streamrules tends, they count what it holds, so Free applies them.
-func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
+func retentionOf(st *catalog.Stream, now time.Time) raft.Retention {
 	r := st.Retention
 	var keep raft.Retention
 	if r == (wire.Retention{}) || st.Sealed {
@@ -80,7 +80,7 @@ func (jb *Jobs) retentionFailed(p *replica.Partition, err error) {
 }
 
 // retainTiered applies the stream's retention to a partition that this node leads. The oldest records go first, so those in the store.
-func (jb *Jobs) retainTiered(p *replica.Partition, st *cluster.Stream) {
+func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 	if !jb.disk.MayDelete() {
 		return
 	}
@@ -124,7 +124,7 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *cluster.Stream) {
 
 // MarkAges lets records age in partitions whose time is ahead of the clock, until the node stops.
 func (jb *Jobs) MarkAges() {
-	allowed := func() bool { return jb.UseFormat(cluster.FormatAges) == nil }
+	allowed := func() bool { return jb.UseFormat(catalog.FormatAges) == nil }
 	for range jb.Every(raft.AgeInterval) {
 		now := jb.disk.ClusterTime.Cap(jb.Config().Clock())
 		for _, p := range jb.replicas.Partitions.All() {

@@ -9,13 +9,13 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -67,13 +67,13 @@ func (jb *Jobs) TendStreams(publish Publish) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer jb.rules.Close()
-	var catalog *cluster.State
-	var tended []*cluster.Stream
+	var state *catalog.State
+	var tended []*catalog.Stream
 	var busy sync.Map // has the streams that a goroutine tends
 	for range jb.Every(streamrules.TendEvery) {
-		if now := jb.Catalog.State(); now != catalog {
-			catalog = now
-			tended = slices.DeleteFunc(slices.Clone(now.Living()), func(st *cluster.Stream) bool { return !streamrules.RulesOf(st).Tended() })
+		if now := jb.Catalog.State(); now != state {
+			state = now
+			tended = slices.DeleteFunc(slices.Clone(now.Living()), func(st *catalog.Stream) bool { return !streamrules.RulesOf(st).Tended() })
 		}
 		for _, st := range tended {
 			if p, err := jb.replicas.FindLed(st.ID, 0); err == nil {
@@ -117,7 +117,7 @@ func (jb *Jobs) tend(p *replica.Partition, s *streamrules.Stream, publish Publis
 }
 
 // StoreDropped has package streamrules store what it has dropped in a stream that this node leads.
-func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
+func (jb *Jobs) StoreDropped(st *catalog.Stream) error {
 	if st == nil || !streamrules.RulesOf(st).Stores() {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (jb *Jobs) StoreDropped(st *cluster.Stream) error {
 
 // BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
 // update that would bring records back. With check it stores nothing.
-func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
+func (jb *Jobs) BeforeUpdate(ctx context.Context, st *catalog.Stream, u *catalog.StreamUpdate, check bool) error {
 	note := streamnotes.NATS.In(u.Notes)
 	sameFields := u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && !u.Uncompact
 	sameNote := note == "" || note == streamnotes.NATS.In(st.Notes)
@@ -156,7 +156,7 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster
 	if !check && endsExpiry(st, u) {
 		return jb.purgeExpired(ctx, st)
 	}
-	if check || !rules.Stores() || jb.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
+	if check || !rules.Stores() || jb.Catalog.State().AllRead(catalog.FormatRemovals) != nil {
 		return nil
 	}
 	if err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil); err != nil && streamrules.Raises(st, u) {

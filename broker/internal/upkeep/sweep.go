@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
 	"github.com/tidewire/tidewire/raft"
 )
 

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/tier"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -67,7 +67,7 @@ func (jb *Jobs) noteTierProblem(err error) {
 }
 
 // tierPartition moves records of a partition that this node leads. With up false the store has just failed, so it is not asked again.
-func (jb *Jobs) tierPartition(p *replica.Partition, st *cluster.Stream, up bool) error {
+func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, up bool) error {
 	state := p.Tier.State()
 	if state.End > p.Raft.LocalStart() { // the node that led before has not come to this
 		if err := p.Raft.DeleteBelow(state.End); err != nil {
@@ -118,7 +118,7 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 		p.NoteDamage(err)
 		return err
 	}
-	if jb.Config().KafkaEnabled && jb.Catalog.State().AllRead(cluster.FormatKafka) == nil {
+	if jb.Config().KafkaEnabled && jb.Catalog.State().AllRead(catalog.FormatKafka) == nil {
 		chunk.Newest = p.NewestTimestamp(uint64(chunk.First), uint64(chunk.End))
 	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, tierTime)

@@ -11,16 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/broker/internal/replica/tier"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/objects"
-	"github.com/tidewire/tidewire/objects/s3test"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/s3test"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -177,7 +177,7 @@ func TestTieringRetention(t *testing.T) {
 	p := TierOf(t, n, st)
 	PublishMany(t, n, 3000, 1500)
 	Eventually(t, "there are several chunks", func() bool { return len(p.Tier.State().Chunks) > 1 })
-	if _, err := Operator(n).UpdateStream(t.Context(), st.Name, cluster.StreamUpdate{Retention: &wire.Retention{MaxRecords: 1000}}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), st.Name, catalog.StreamUpdate{Retention: &wire.Retention{MaxRecords: 1000}}, false); err != nil {
 		t.Fatal(err)
 	}
 	objectCount := func() (count int) {
@@ -201,7 +201,7 @@ func TestTieringRetention(t *testing.T) {
 	if e := c.RecvError(wire.CodeOffsetRange); e.Value != uint64(p.Raft.LogStart()) {
 		t.Fatalf("%+v, want the log start %d", e, p.Raft.LogStart())
 	}
-	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID, cluster.WithForce()); err != nil {
+	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID, catalog.WithForce()); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the purge has removed the objects", func() bool { return objectCount() == 0 && n.Catalog.State().Purged[st.ID] == nil })
@@ -211,10 +211,10 @@ func TestTieringRetention(t *testing.T) {
 func TestTieringRefuses(t *testing.T) {
 	n := StartNode(t, t.TempDir(), Tiers(filepath.Join(t.TempDir(), "store")))
 	st := TieredStream(t, n)
-	for what, update := range map[string]cluster.StreamSpec{
-		"keep latest": {Name: "users", KeepLatest: 1, Tiering: &cluster.Tiering{Bytes: 1}},
+	for what, update := range map[string]catalog.StreamSpec{
+		"keep latest": {Name: "users", KeepLatest: 1, Tiering: &catalog.Tiering{Bytes: 1}},
 	} {
-		if _, err := Operator(n).CreateStream(t.Context(), update, false); !errors.Is(err, cluster.ErrUnsupported) {
+		if _, err := Operator(n).CreateStream(t.Context(), update, false); !errors.Is(err, catalog.ErrUnsupported) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -233,7 +233,7 @@ func TestTieringRefuses(t *testing.T) {
 		t.Errorf("an erasure: %v", err)
 	}
 	other := StartNode(t, t.TempDir())
-	if err := other.Replicas.MayTier("orders", &cluster.Tiering{Bytes: 1}); err == nil || !strings.Contains(err.Error(), "tiering.store") {
+	if err := other.Replicas.MayTier("orders", &catalog.Tiering{Bytes: 1}); err == nil || !strings.Contains(err.Error(), "tiering.store") {
 		t.Errorf("a node without a store: %v", err)
 	}
 }
@@ -277,7 +277,7 @@ func TestTieringReplicas(t *testing.T) {
 	t.Parallel()
 	store := filepath.Join(t.TempDir(), "store")
 	nodes := StartCluster(t, 4, Tiers(store))
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Replicas: 3, Tiering: &cluster.Tiering{Bytes: 1}})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders", Replicas: 3, Tiering: &catalog.Tiering{Bytes: 1}})
 	count := PublishMany(t, LeaderOf(t, nodes, st), 0, 500)
 	leader := LeaderOf(t, nodes, st)
 	var away *node.Node
@@ -342,7 +342,7 @@ func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
 			t.Parallel()
 			shared, own := filepath.Join(t.TempDir(), "store"), filepath.Join(t.TempDir(), "store")
 			nodes := StartCluster(t, 3, Tiers(shared))
-			st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+			st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 			leader := LeaderOf(t, nodes, st)
 			count := PublishMany(t, leader, 0, 1000)
 			away := nodes[(slices.Index(nodes, leader)+1)%3]
@@ -351,7 +351,7 @@ func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
 			StopNode(t, away)
 			count = PublishMany(t, leader, count, missed)
 			Eventually(t, "the stream has tiering", func() bool {
-				_, err := leader.Catalog.UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Tiering: &cluster.Tiering{Bytes: 1}})
+				_, err := leader.Catalog.UpdateStream(t.Context(), "orders", catalog.StreamUpdate{Tiering: &catalog.Tiering{Bytes: 1}})
 				return err == nil
 			})
 			AwaitMoved(t, []*node.Node{leader}, st)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -15,7 +15,7 @@ import (
 // turns off compaction, each replica closes and opens again, as after a restart. Such a stream has one partition.
 
 // EndCompaction has this node and others open their replicas again, all at once, and waits for the election.
-func (jb *Jobs) EndCompaction(ctx context.Context, st *cluster.Stream, others []raft.ServerID) {
+func (jb *Jobs) EndCompaction(ctx context.Context, st *catalog.Stream, others []raft.ServerID) {
 	asking, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	for r := range peer.AskAll[peer.Nothing](asking, jb.peers, append(others, jb.Self), peer.AskUncompact, st.ID) {

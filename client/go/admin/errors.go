@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/internal/bearer"
+	"github.com/tidewire/tidewire/internal/auth/bearer"
 )
 
 // WithTokenSource sends a token of source with each call. It keeps the token, and asks for the next one as

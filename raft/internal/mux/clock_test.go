@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/testenv"
+	"github.com/tidewire/tidewire/internal/testing/testenv"
 )
 
 // Nodes judge each other by time.Since(Link.Heard), which follows the wall clock unless Heard has a monotonic reading.

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	netlink "github.com/tidewire/tidewire/internal/link"
+	netlink "github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/internal/pacing/atleader"
 	"github.com/tidewire/tidewire/storage"
 )
 

@@ -6,29 +6,29 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/actor"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/timeline"
+	"github.com/tidewire/tidewire/internal/timeline/actor"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Change implements consume.CatalogDefiner.
 func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume.Applicant) (moved []api.ConsumerState, err error) {
 	defer d.names.Claim(r.Name)()
-	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *cluster.State) (*change, error) {
+	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *catalog.State) (*change, error) {
 		old := state.Consumers.Owner(r.Name, r.ID)
 		if old == nil && r.Remove {
 			return nil, nil
 		} else if old == nil {
 			return nil, errChanged(r.Name)
 		}
-		streams := where(streamsOf(state, old), func(st *cluster.Stream) bool { return r.Streams == nil || slices.Contains(r.Streams, st.ID) })
+		streams := where(streamsOf(state, old), func(st *catalog.Stream) bool { return r.Streams == nil || slices.Contains(r.Streams, st.ID) })
 		err := d.mayChange(r, who, old, streams)
 		next := old.Next()
 		c := &change{Edit: state.Consumers.Edit(r.Name, next), streams: streams, await: question{Moved: r.PauseUntil == nil}}
@@ -52,7 +52,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 	return moved, err
 }
 
-func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *definitions.Consumer, streams []*cluster.Stream) error {
+func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *definitions.Consumer, streams []*catalog.Stream) error {
 	err := authorize(who, c)
 	for i := 0; i < len(streams) && err == nil; i++ {
 		err = cmp.Or(who.CheckShare(r.Name, streams[i]), d.consumers.CheckRoom(streams[i], r))
@@ -60,7 +60,7 @@ func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *def
 	return err
 }
 
-func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams []*cluster.Stream) error {
+func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams []*catalog.Stream) error {
 	if *r.PauseUntil == 0 {
 		return nil
 	}
@@ -72,8 +72,8 @@ func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams [
 }
 
 // seek adds a seek to next, and returns what it does in the partitions that answer.
-func (d *Definer) seek(ctx context.Context, state *cluster.State, r api.ConsumerChange, next *definitions.Consumer,
-	streams []*cluster.Stream) ([]api.ConsumerState, error) {
+func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.ConsumerChange, next *definitions.Consumer,
+	streams []*catalog.Stream) ([]api.ConsumerState, error) {
 	all := streams
 	if r.Streams == nil {
 		all = append(api.DeletedOf(state, next), streams...)
@@ -96,7 +96,7 @@ func (d *Definer) seek(ctx context.Context, state *cluster.State, r api.Consumer
 }
 
 // leave returns the change that removes streams from a consumer. With its last stream, it deletes the consumer.
-func leave(state *cluster.State, old *definitions.Consumer, streams []*cluster.Stream) *change {
+func leave(state *catalog.State, old *definitions.Consumer, streams []*catalog.Stream) *change {
 	if len(streams) == 0 {
 		return nil
 	}

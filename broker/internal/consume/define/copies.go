@@ -6,25 +6,25 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // streamCopies are the copies of one name in the partitions of a stream.
 type streamCopies struct {
-	stream *cluster.Stream
+	stream *catalog.Stream
 	views  []*consume.View
 }
 
 // fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and filters
 // share a consumer. Other streams get their own, because they may belong to other applications. unheard are the
 // streams whose copies are still unknown. The result includes earlier consumers that lose a stream.
-func fromCopies(state *cluster.State, name string, all []streamCopies, unheard []*cluster.Stream) (made []*definitions.Consumer) {
+func fromCopies(state *catalog.State, name string, all []streamCopies, unheard []*catalog.Stream) (made []*definitions.Consumer) {
 	owners := make(map[uint64]*definitions.Consumer) // by stream
 	views := make(map[*definitions.Consumer][]*consume.View)
 	for _, one := range all {
@@ -38,7 +38,7 @@ func fromCopies(state *cluster.State, name string, all []streamCopies, unheard [
 		used := func(v *consume.View) bool { return v.Live || v.Definition != 0 }
 		c.Restored = c.Restored && !state.Consumers.Unsurveyed[one.stream.ID] && !slices.ContainsFunc(one.views, used)
 		if since := earliestSince(one.views); since != 0 && len(one.views) < len(one.stream.Partitions) {
-			addMove(c, definitions.Begin, []*cluster.Stream{one.stream}, wire.Start{From: wire.FromTime, Value: uint64(since)})
+			addMove(c, definitions.Begin, []*catalog.Stream{one.stream}, wire.Start{From: wire.FromTime, Value: uint64(since)})
 		}
 	}
 	for _, c := range made {
@@ -61,7 +61,7 @@ func fromCopies(state *cluster.State, name string, all []streamCopies, unheard [
 }
 
 // staleFor returns the consumer that only needs the settings of c, whose copies come from promoted streams; or nil.
-func staleFor(state *cluster.State, c *definitions.Consumer, all []streamCopies) *definitions.Consumer {
+func staleFor(state *catalog.State, c *definitions.Consumer, all []streamCopies) *definitions.Consumer {
 	old := state.Consumers.Reading(c.Name, all[0].stream.ForConsumers())
 	if old == nil || !definitions.SameRecords(&old.Config, &c.Config) {
 		return nil
@@ -76,11 +76,11 @@ func staleFor(state *cluster.State, c *definitions.Consumer, all []streamCopies)
 
 // divide gives each stream to one of the consumers with a name. owners has the streams with new copies. It returns the new
 // consumers, and the earlier ones that lose a stream.
-func divide(state *cluster.State, made []*definitions.Consumer, owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
-	streams := slices.SortedFunc(maps.Values(state.Streams), func(a, b *cluster.Stream) int { return cmp.Compare(a.ID, b.ID) })
+func divide(state *catalog.State, made []*definitions.Consumer, owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
+	streams := slices.SortedFunc(maps.Values(state.Streams), func(a, b *catalog.Stream) int { return cmp.Compare(a.ID, b.ID) })
 	for _, old := range state.Consumers.Named(made[0].Name) {
 		next, loses := old.Next(), false
-		for _, st := range where(streams, func(st *cluster.Stream) bool { return old.Reads(st.ForConsumers()) }) {
+		for _, st := range where(streams, func(st *catalog.Stream) bool { return old.Reads(st.ForConsumers()) }) {
 			loses, owners[st.ID] = loses || owners[st.ID] != nil, cmp.Or(owners[st.ID], next)
 		}
 		if next.Awaits, next.Restored = old.Awaits, old.Restored; loses {
@@ -108,7 +108,7 @@ const reachedAnother = "its filters reached a stream of another consumer with it
 // if it overlaps another one and reaches its stream, because a member with its filters would have changed that one too.
 // Usually the application has narrowed its filters since. That follows only for the copies of an upgrade: backups can be of
 // different times, and clients may rely on a consumer that is in the catalog.
-func narrowStale(all []*definitions.Consumer, streams []*cluster.Stream, owners map[uint64]*definitions.Consumer) {
+func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners map[uint64]*definitions.Consumer) {
 	narrowed := make(map[*definitions.Consumer][]string)
 	for _, c := range all {
 		var own []string
@@ -145,7 +145,7 @@ func within(filters, subjects []string) (both []string) {
 }
 
 // dropCeded removes the filters that reach only ceded streams. No member could join with them, and no file declare them.
-func dropCeded(state *cluster.State, c *definitions.Consumer) {
+func dropCeded(state *catalog.State, c *definitions.Consumer) {
 	if len(c.Without) == 0 {
 		return
 	}

@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestFromCopies(t *testing.T) {
-	state := &cluster.State{Consumers: new(definitions.Table), Streams: map[uint64]*cluster.Stream{
-		1: {ID: 1, Subjects: []string{"a.>"}, Partitions: make([]cluster.Partition, 3)},
-		2: {ID: 2, Subjects: []string{"b.>"}, Partitions: make([]cluster.Partition, 1)},
+	state := &catalog.State{Consumers: new(definitions.Table), Streams: map[uint64]*catalog.Stream{
+		1: {ID: 1, Subjects: []string{"a.>"}, Partitions: make([]catalog.Partition, 3)},
+		2: {ID: 2, Subjects: []string{"b.>"}, Partitions: make([]catalog.Partition, 1)},
 	}}
 	state.Consumers.Unsurveyed = map[uint64]bool{1: true, 2: true}
 	queue := func(filter string, deliveries uint32, dead string, expire time.Duration) *consume.View {

@@ -6,21 +6,21 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/actor"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/timeline"
+	"github.com/tidewire/tidewire/internal/timeline/actor"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Declare implements consume.Definer. An update names its consumer by q.ID, and keeps the filters if q has none.
-func (d *Definer) Declare(ctx context.Context, _ []*cluster.Stream, q *wire.Consume, who consume.Applicant) error {
+func (d *Definer) Declare(ctx context.Context, _ []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
 	defer d.names.Claim(q.Consumer)()
 	_, err := d.declare(ctx, q, who)
 	return err
@@ -32,7 +32,7 @@ func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Appl
 		return "", err
 	}
 	var made func()
-	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *cluster.State) (*change, error) {
+	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *catalog.State) (*change, error) {
 		x := declaration{Definer: d, state: state, q: new(*q), who: who}
 		c, err := x.plan(ctx)
 		if c != nil && x.next.ID == 0 && made == nil {
@@ -52,7 +52,7 @@ func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Appl
 // declaration plans one attempt to create or change a consumer.
 type declaration struct {
 	*Definer
-	state *cluster.State
+	state *catalog.State
 	q     *wire.Consume
 	who   consume.Applicant
 
@@ -139,7 +139,7 @@ func (x *declaration) find() error {
 	var collision error
 	var provisional []*definitions.Consumer // these collide with none, and come last
 	for _, c := range table.Named(q.Consumer) {
-		shared := slices.IndexFunc(reached, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
+		shared := slices.IndexFunc(reached, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
 		included := c.Config.Kind == q.Config.Kind && definitions.Subset(c.Config.Filters, q.Config.Filters)
 		if shared < 0 && !included {
 			continue
@@ -206,7 +206,7 @@ func (x *declaration) merge() error {
 
 // fitPartitions checks the change against what the partitions have, and adds its moves.
 func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
-	var added, left, widened []*cluster.Stream
+	var added, left, widened []*catalog.Stream
 	for _, st := range c.streams {
 		is := st.ForConsumers()
 		switch i := slices.IndexFunc(x.old, func(c *definitions.Consumer) bool { return c.Reads(is) }); {
@@ -271,7 +271,7 @@ func (x *declaration) checkMembers(s *survey) error {
 
 // mayEnter returns an error unless the consumer may take over what has its name in a stream, such as the offsets of a
 // Kafka group.
-func (x *declaration) mayEnter(s *survey, st *cluster.Stream) error {
+func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 	name := x.q.Consumer
 	if x.who.Intent == scope.ToUpdate && x.state.Consumers.Reading(name, st.ForConsumers()) != nil {
 		return definitions.ErrCollision(name, st.Name)

@@ -12,14 +12,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/internal/namelock"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
 // Definer implements consume.CatalogDefiner.
@@ -45,14 +45,14 @@ func New(cs *consume.Consumers, ps *peer.Peers) *Definer {
 // change is a planned edit, with the question that tells when the leaders have followed it.
 type change struct {
 	definitions.Edit
-	streams []*cluster.Stream // to wait for
+	streams []*catalog.Stream // to wait for
 	await   question
 	widens  bool
 }
 
 // apply proposes what plan returns, and waits briefly until the partitions have followed. It plans again after a
 // conflict. plan returns nil if there is nothing to do.
-func (d *Definer) apply(ctx context.Context, plan func(*cluster.State) (*change, error)) error {
+func (d *Definer) apply(ctx context.Context, plan func(*catalog.State) (*change, error)) error {
 	for {
 		state := d.Catalog.State()
 		c, err := plan(state)
@@ -82,7 +82,7 @@ func (d *Definer) propose(ctx context.Context, c *change) error {
 }
 
 // streamsOf returns the streams that any of the consumers reads.
-func streamsOf(state *cluster.State, all ...*definitions.Consumer) (streams []*cluster.Stream) {
+func streamsOf(state *catalog.State, all ...*definitions.Consumer) (streams []*catalog.Stream) {
 	for _, st := range state.Living() {
 		if slices.ContainsFunc(all, func(c *definitions.Consumer) bool { return c.Reads(st.ForConsumers()) }) {
 			streams = append(streams, st)
@@ -92,8 +92,8 @@ func streamsOf(state *cluster.State, all ...*definitions.Consumer) (streams []*c
 }
 
 // where returns the streams for which keep returns true.
-func where(streams []*cluster.Stream, keep func(*cluster.Stream) bool) []*cluster.Stream {
-	return slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return !keep(st) })
+func where(streams []*catalog.Stream, keep func(*catalog.Stream) bool) []*catalog.Stream {
+	return slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return !keep(st) })
 }
 
 func authorize(who consume.Applicant, c *definitions.Consumer) error {

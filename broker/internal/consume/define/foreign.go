@@ -4,21 +4,21 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Kafka groups and NATS consumers stay out of the catalog, but share their names with its consumers.
 
 // reading returns the consumer that reads a stream under a name; nil if there is none, as before format 21.
-func reading(state *cluster.State, name string, st *cluster.Stream) *definitions.Consumer {
+func reading(state *catalog.State, name string, st *catalog.Stream) *definitions.Consumer {
 	if state.Consumers == nil {
 		return nil
 	}
@@ -26,7 +26,7 @@ func reading(state *cluster.State, name string, st *cluster.Stream) *definitions
 }
 
 // Holders implements consume.Definer.
-func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
+func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
 	if !who.NameIsFree {
 		if err := d.awaitImport(ctx, q, who); err != nil {
 			return nil, err
@@ -47,7 +47,7 @@ func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consu
 }
 
 // MayCapture implements consume.Definer. The catalog itself refuses to merge two of its own consumers.
-func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []string) error {
+func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []string) error {
 	state, arriving, mayHideGroup := d.Catalog.State(), make(map[string]bool), false
 	for c := range state.Consumers.All {
 		cedes := c.Provisional && reading(state, c.Name, st) != nil
@@ -69,21 +69,21 @@ func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []st
 }
 
 // Leave implements consume.CatalogDefiner.
-func (d *Definer) Leave(ctx context.Context, name string, st *cluster.Stream) error {
+func (d *Definer) Leave(ctx context.Context, name string, st *catalog.Stream) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
-	return d.apply(ctx, func(state *cluster.State) (*change, error) {
+	return d.apply(ctx, func(state *catalog.State) (*change, error) {
 		if c := reading(state, name, st); c != nil {
-			return leave(state, c, []*cluster.Stream{st}), nil
+			return leave(state, c, []*catalog.Stream{st}), nil
 		}
 		return nil, nil
 	})
 }
 
 // FitKafka implements consume.CatalogDefiner.
-func (d *Definer) FitKafka(ctx context.Context, name string, st *cluster.Stream) (changed string, err error) {
+func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream) (changed string, err error) {
 	defer d.names.Claim(name)()
-	err = d.apply(ctx, func(state *cluster.State) (*change, error) {
+	err = d.apply(ctx, func(state *catalog.State) (*change, error) {
 		old := reading(state, name, st)
 		if old == nil {
 			return nil, errChanged(name)
@@ -101,7 +101,7 @@ func (d *Definer) FitKafka(ctx context.Context, name string, st *cluster.Stream)
 		if changed = settings.Differences(&old.Config, &next.Config); changed == "" {
 			return nil, nil
 		}
-		return &change{Edit: state.Consumers.Edit(name, next), streams: []*cluster.Stream{st}}, nil
+		return &change{Edit: state.Consumers.Edit(name, next), streams: []*catalog.Stream{st}}, nil
 	})
 	return changed, err
 }

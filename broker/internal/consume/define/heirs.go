@@ -3,13 +3,13 @@ package define
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
 // withHeirs completes an edit: if a consumer gives up a stream in any way, a namesake that had ceded it gets it back, and
 // reads it from its first record. Otherwise its next member would begin there at its own start, and could skip records.
-func withHeirs(state *cluster.State, e definitions.Edit) definitions.Edit {
+func withHeirs(state *catalog.State, e definitions.Edit) definitions.Edit {
 	before, after := state.Consumers.Named(e.Name), slices.Clone(e.Put)
 	for _, c := range before {
 		replaced := slices.ContainsFunc(e.Put, func(put *definitions.Consumer) bool { return put.Owns(c.ID) })

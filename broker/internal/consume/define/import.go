@@ -8,11 +8,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -47,11 +47,11 @@ func (d *Definer) tendStrays() {
 }
 
 // unsurveyed returns the streams that have not reported their copies since the upgrade.
-func unsurveyed(state *cluster.State) []*cluster.Stream {
+func unsurveyed(state *catalog.State) []*catalog.Stream {
 	if len(state.Consumers.Unsurveyed) == 0 {
 		return nil
 	}
-	return where(state.Living(), func(st *cluster.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.HoldsCopies() })
+	return where(state.Living(), func(st *catalog.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.HoldsCopies() })
 }
 
 // awaitImport returns a retriable error while a stream that has been down since the upgrade may have the consumer of q.
@@ -99,7 +99,7 @@ func (d *Definer) importCopies(ctx context.Context) error {
 			copies[name] = append(copies[name], streamCopies{st, views})
 		}
 	}
-	unheard := where(slices.Collect(maps.Values(state.Streams)), func(st *cluster.Stream) bool {
+	unheard := where(slices.Collect(maps.Values(state.Streams)), func(st *catalog.Stream) bool {
 		return len(s.in(st)) == 0
 	})
 	names, imports := slices.Sorted(maps.Keys(copies)), state.Consumers.Imports

@@ -6,14 +6,14 @@ import (
 	"errors"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -107,7 +107,7 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 }
 
 // admit returns the consumer that q can join as it is. Without an error, nil means that q has to declare it.
-func admit(table *definitions.Table, st *cluster.Stream, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
+func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
 	reading, own := table.Reading(q.Consumer, st.ForConsumers()), table.Owner(q.Consumer, q.ID)
 	c, running := cmp.Or(own, reading), q.Join == wire.JoinAgain || q.ID != 0
 	switch {

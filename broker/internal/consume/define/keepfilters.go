@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -29,7 +29,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	x.next.Without = x.stillWithout()
 
 	reads := streamsOf(x.state, &definitions.Consumer{Config: x.q.Config})
-	mixed := where(reads, func(st *cluster.Stream) bool { return definitions.Widens(own, all, st.ForConsumers()) })
+	mixed := where(reads, func(st *catalog.Stream) bool { return definitions.Widens(own, all, st.ForConsumers()) })
 	if len(mixed) == 0 {
 		return nil
 	}
@@ -48,7 +48,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	hasNamesakes := len(x.state.Consumers.Named(x.q.Consumer)) > 1
 	var lacking, waiting []string
 	for _, f := range definitions.Uncovered(all, own) {
-		skips := func(st *cluster.Stream) bool { return definitions.Widens(own, []string{f}, st.ForConsumers()) }
+		skips := func(st *catalog.Stream) bool { return definitions.Widens(own, []string{f}, st.ForConsumers()) }
 		if slices.ContainsFunc(mixed, skips) {
 			lacking = append(lacking, f)
 		} else {
@@ -104,7 +104,7 @@ func (d *Definer) hasLocalMember(c *definitions.Consumer) bool {
 }
 
 // mayHaveMembers reports whether the consumer has members in the streams, or a leader cannot tell.
-func (s *survey) mayHaveMembers(streams []*cluster.Stream) bool {
+func (s *survey) mayHaveMembers(streams []*catalog.Stream) bool {
 	rejoining := slices.ContainsFunc(s.in(streams...), func(r *report) bool { return r.Rejoining })
 	return len(s.members) > 0 || rejoining || !s.complete(streams...)
 }

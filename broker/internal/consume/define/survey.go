@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -119,12 +119,12 @@ type survey struct {
 
 // survey asks the leaders of some streams. It waits for an election, for up to peer.StatusTime in all. It leaves out
 // streams that are being restored.
-func (d *Definer) survey(ctx context.Context, streams []*cluster.Stream, q question) *survey {
+func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q question) *survey {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	s := &survey{reports: make(map[replica.Key]*report), members: make(map[string]member), idle: make(map[uint64]time.Duration)}
 	state := d.Catalog.State()
-	q.Stamp, streams = consume.StampOf(state), where(streams, func(st *cluster.Stream) bool { return !st.HoldsCopies() })
+	q.Stamp, streams = consume.StampOf(state), where(streams, func(st *catalog.Stream) bool { return !st.HoldsCopies() })
 	for wait := 5 * time.Millisecond; (len(streams) > 0 || q.Idle) && ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
 		q.Streams = nil
 		for _, st := range streams {
@@ -142,7 +142,7 @@ func (d *Definer) survey(ctx context.Context, streams []*cluster.Stream, q quest
 				break
 			}
 		}
-		if streams = where(streams, func(st *cluster.Stream) bool { return s.mayAnswer(st, down) }); len(streams) == 0 || !d.Pause(wait) {
+		if streams = where(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) }); len(streams) == 0 || !d.Pause(wait) {
 			break
 		}
 	}
@@ -167,12 +167,12 @@ func (s *survey) add(from raft.ServerID, a *answer) {
 }
 
 // of returns the report of a partition, or nil.
-func (s *survey) of(st *cluster.Stream, partition int) *report {
+func (s *survey) of(st *catalog.Stream, partition int) *report {
 	return s.reports[replica.Key{Stream: st.ID, Number: uint32(partition)}]
 }
 
 // in returns the reports of the streams, in their order.
-func (s *survey) in(streams ...*cluster.Stream) (all []*report) {
+func (s *survey) in(streams ...*catalog.Stream) (all []*report) {
 	for _, st := range streams {
 		for i := range st.Partitions {
 			if r := s.of(st, i); r != nil {
@@ -184,12 +184,12 @@ func (s *survey) in(streams ...*cluster.Stream) (all []*report) {
 }
 
 // complete reports whether all partitions of the streams have answered.
-func (s *survey) complete(streams ...*cluster.Stream) bool {
-	return !slices.ContainsFunc(streams, func(st *cluster.Stream) bool { return len(s.in(st)) < len(st.Partitions) })
+func (s *survey) complete(streams ...*catalog.Stream) bool {
+	return !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return len(s.in(st)) < len(st.Partitions) })
 }
 
 // mayAnswer reports whether a partition of the stream has not answered, and can elect a leader without some nodes.
-func (s *survey) mayAnswer(st *cluster.Stream, down []uint64) bool {
+func (s *survey) mayAnswer(st *catalog.Stream, down []uint64) bool {
 	for i, p := range st.Partitions {
 		up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(down, id) })
 		if s.of(st, i) == nil && 2*len(up) > len(p.Nodes) {
@@ -200,7 +200,7 @@ func (s *survey) mayAnswer(st *cluster.Stream, down []uint64) bool {
 }
 
 // addMove adds a move in the streams to c, with the offsets that the leaders have reported. The other partitions get start.
-func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cluster.Stream, start wire.Start) error {
+func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*catalog.Stream, start wire.Start) error {
 	m := definitions.Move{Kind: kind, Start: start, Offsets: make(map[uint64][]int64)}
 	for _, st := range streams {
 		for i := 0; i < len(st.Partitions) && !st.HoldsCopies(); i++ {
@@ -224,7 +224,7 @@ func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, str
 }
 
 // addMove is survey.addMove without a survey.
-func addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cluster.Stream, start wire.Start) {
+func addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*catalog.Stream, start wire.Start) {
 	_ = new(survey).addMove(c, kind, streams, start) // only a report can have an error
 }
 

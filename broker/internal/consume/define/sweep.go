@@ -9,9 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -62,12 +62,12 @@ func (d *Definer) Sweep(now time.Time) {
 			}
 		}
 	}
-	streams := where(state.Living(), func(st *cluster.Stream) bool {
+	streams := where(state.Living(), func(st *catalog.Stream) bool {
 		open[st.ID] = open[st.ID] || state.Consumers.Imported[st.ID] != nil
 		return open[st.ID] || len(expiring) > 0
 	})
 	s := d.survey(ctx, streams, question{Idle: len(expiring) > 0})
-	silent := where(streams, func(st *cluster.Stream) bool { return !s.complete(st) })
+	silent := where(streams, func(st *catalog.Stream) bool { return !s.complete(st) })
 	d.expire(ctx, state, d.expired(expiring, s, silent, now))
 
 	followed := make(map[uint64]uint64)
@@ -83,12 +83,12 @@ func (d *Definer) Sweep(now time.Time) {
 
 // expired returns the consumers that had no member for as long as they say. A change, a pause and a silent partition
 // count as a use. asked is the time before the survey.
-func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*cluster.Stream, asked time.Time) (all []*definitions.Consumer) {
+func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
 	used, answered := make(map[uint64]lastUse, len(expiring)), time.Now()
 	for _, c := range expiring {
 		last := d.used[c.ID]
 		idle, had := s.idle[c.ID]
-		unknown := slices.ContainsFunc(silent, func(st *cluster.Stream) bool { return c.Reads(st.ForConsumers()) })
+		unknown := slices.ContainsFunc(silent, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
 		inUse, paused := had && idle == 0, c.PausedUntil > last.at.UnixMilli()
 		if inUse || paused || unknown || last.revision != c.Revision {
 			used[c.ID] = lastUse{answered, c.Revision}
@@ -108,7 +108,7 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []
 // editsAtOnce is how many names one command of a sweep or an import changes.
 const editsAtOnce = 256
 
-func (d *Definer) expire(ctx context.Context, state *cluster.State, expired []*definitions.Consumer) {
+func (d *Definer) expire(ctx context.Context, state *catalog.State, expired []*definitions.Consumer) {
 	ids := make(map[string][]uint64)
 	for _, c := range expired {
 		ids[c.Name] = append(ids[c.Name], c.ID)

@@ -11,8 +11,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -42,7 +42,7 @@ func (w *waiting) note(c *definitions.Consumer) {
 }
 
 // addTo adds the waiting members to the result of consume.Consumers.Idle.
-func (w *waiting) addTo(idle map[uint64]time.Duration, state *cluster.State) {
+func (w *waiting) addTo(idle map[uint64]time.Duration, state *catalog.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for id, m := range w.byID {
@@ -92,7 +92,7 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 // takePrecedence gives a provisional consumer the latest revision among its namesakes, so that a stream goes to the one
 // that is in use. A running member does that only once for each new namesake, or two of them would take turns for ever.
 func (d *Definer) takePrecedence(ctx context.Context, of *definitions.Consumer, starts bool) error {
-	return d.apply(ctx, func(state *cluster.State) (*change, error) {
+	return d.apply(ctx, func(state *catalog.State) (*change, error) {
 		c := state.Consumers.Owner(of.Name, of.ID)
 		ahead := func(other *definitions.Consumer) bool {
 			changedSince := starts && other.Revision > c.Revision

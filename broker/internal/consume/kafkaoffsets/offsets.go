@@ -10,14 +10,14 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/atleader"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/pacing/atleader"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -37,7 +37,7 @@ func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Store {
 
 // Offset is the position of a consumer in one partition.
 type Offset struct {
-	Stream    *cluster.Stream
+	Stream    *catalog.Stream
 	Partition uint32
 	Next      uint64 // the first record that the consumer has not finished. A client may commit one that the log does not have
 	Metadata  string
@@ -75,7 +75,7 @@ func (s *Store) Remove(ctx context.Context, name string, g Generation, offsets [
 func (s *Store) Commit(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
-	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.CommitOffset}, g, offsets, who, func(ctx context.Context, st *cluster.Stream) error {
+	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
 			err = s.mayCommitNew(ctx, name, st, who)
@@ -92,7 +92,7 @@ func (s *Store) Commit(ctx context.Context, name string, g Generation, offsets [
 }
 
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
-func (s *Store) mayCommitNew(ctx context.Context, name string, st *cluster.Stream, who consume.Applicant) error {
+func (s *Store) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who consume.Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
 	found, err := s.consumers.Definer(false).Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
@@ -112,7 +112,7 @@ type openOffset struct {
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *cluster.Stream) error) {
+func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
@@ -121,7 +121,7 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 	}
 	err := wire.ValidConsumerName(r.Name)
 	if err == nil {
-		err = s.Catalog.State().AllRead(cluster.FormatCommits)
+		err = s.Catalog.State().AllRead(catalog.FormatCommits)
 	}
 	var open []*openOffset
 	for _, o := range offsets {
@@ -133,7 +133,7 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: consume.MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), consume.MaxMetadataBytes)}
 		}
 		if o.Err == nil && r.Action == consume.CommitOffset {
-			o.Err = s.UseFormat(cluster.FormatCommits)
+			o.Err = s.UseFormat(catalog.FormatCommits)
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})
@@ -151,7 +151,7 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 }
 
 // resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
-func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *consume.OffsetAnswer, who consume.Applicant, mayMake func(context.Context, *cluster.Stream) error) (final bool) {
+func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *consume.OffsetAnswer, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
 	if o.Found = a.Has != nil; o.Found {
 		has := *a.Has
 		if r.Action == consume.FetchOffset {
@@ -209,7 +209,7 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 		for i, o := range led[got.From] {
 			a := &consume.OffsetAnswer{Err: NoLeader(o.Stream, o.Partition)}
 			if st := s.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
-				a.Err = s.WireError(cluster.UnknownStream(o.Stream.Name, "was deleted"))
+				a.Err = s.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))
 			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].LacksPartition() {
 				a = &got.Reply[i]
 			}
@@ -238,7 +238,7 @@ func keysOf(open []*openOffset) []replica.Key {
 }
 
 // NoLeader returns the retriable error for a partition whose offsets are not known.
-func NoLeader(st *cluster.Stream, partition uint32) *wire.Error {
+func NoLeader(st *catalog.Stream, partition uint32) *wire.Error {
 	about := wire.About{Stream: st.Name, Partition: partition, HasPartition: true, Detail: wire.DetailNoLeader}
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, About: about, Message: fmt.Sprintf(
 		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause", st.Name, partition)}

@@ -4,18 +4,18 @@ import (
 	"context"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
 // MayCapture implements consume.Definer. If a stream that could change the decision does not answer for longer than an
 // election, the error is retriable.
-func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []string) error {
+func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []string) error {
 	for began := time.Now(); time.Since(began) < replica.ConfirmTime && ctx.Err() == nil && d.Ctx.Err() == nil; {
-		if decided, err := d.checkCapture(ctx, st, &cluster.Stream{Subjects: added}); decided {
+		if decided, err := d.checkCapture(ctx, st, &catalog.Stream{Subjects: added}); decided {
 			return err
 		}
 		d.Pause(time.Second / 4)
@@ -24,7 +24,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *cluster.Stream, added []st
 }
 
 // checkCapture asks all nodes once. One partition answers for its stream.
-func (d *Definer) checkCapture(ctx context.Context, st, added *cluster.Stream) (decided bool, err error) {
+func (d *Definer) checkCapture(ctx context.Context, st, added *catalog.Stream) (decided bool, err error) {
 	all, silent := d.consumers.Routine(ctx)
 	here, arriving := make(map[string]bool), make(map[string]bool) // by name
 	for _, c := range all {

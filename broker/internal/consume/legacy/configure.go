@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -65,7 +65,7 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.C
 	}
 	at, since, err := d.startOf(a, q, elsewhere, since)
 	if err == nil {
-		err = d.UseFormat(cluster.FormatConsumers)
+		err = d.UseFormat(catalog.FormatConsumers)
 	}
 	if err != nil {
 		return "", err
@@ -74,7 +74,7 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.C
 		if c.Configure(q.Consumer, at, &p.config); len(elsewhere) > 0 {
 			a.InheritPause(c, &elsewhere[0].ConsumerState)
 		}
-		if !p.exists && since != 0 && len(part.Stream().Partitions) > 1 && d.UseFormat(cluster.FormatStarts) == nil {
+		if !p.exists && since != 0 && len(part.Stream().Partitions) > 1 && d.UseFormat(catalog.FormatStarts) == nil {
 			c.Since(q.Consumer, since)
 		}
 	})

@@ -7,12 +7,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -30,8 +30,8 @@ const declaresAtOnce = 32
 
 // Declare implements consume.Definer, in one stream after the other. It first
 // asks all leaders, and changes nothing if one refuses.
-func (d *Definer) Declare(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, who consume.Applicant) error {
-	if err := d.Catalog.State().AllRead(cluster.FormatConsumers); err != nil {
+func (d *Definer) Declare(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
+	if err := d.Catalog.State().AllRead(catalog.FormatConsumers); err != nil {
 		return err
 	}
 	for _, check := range []bool{true, false} {
@@ -51,7 +51,7 @@ func (d *Definer) Declare(ctx context.Context, streams []*cluster.Stream, q *wir
 	return nil
 }
 
-func (d *Definer) askDeclare(ctx context.Context, st *cluster.Stream, r *declareRequest) error {
+func (d *Definer) askDeclare(ctx context.Context, st *catalog.Stream, r *declareRequest) error {
 	var refused *wire.Error
 	err := d.replicas.AtLeader(ctx, st, r.Consume.Partition, peer.AskDeclare, r, &refused)
 	at := fmt.Sprintf("the leader of %s/%d", st.Name, r.Consume.Partition)

@@ -5,12 +5,12 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,17 +24,17 @@ import (
 // since is the earliest Since of that consumer in the stream here. If q needs it, elsewhere waits for all leaders of that stream, up to peer.StatusTime.
 //
 // If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
-func (d *Definer) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who consume.Applicant) (found []consume.State, since int64, err error) {
-	others := slices.DeleteFunc(slices.Clone(d.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
+func (d *Definer) elsewhere(ctx context.Context, here *catalog.Stream, q *wire.Consume, who consume.Applicant) (found []consume.State, since int64, err error) {
+	others := slices.DeleteFunc(slices.Clone(d.Catalog.State().Living()), func(st *catalog.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	again := q.Join == wire.JoinAgain // the partitions in which it has not expired may have newer settings than the member
 	asksHere := again || moves(q.Start)
 	found = d.consumers.AskSettings(ctx, q.Consumer, func(answered map[uint64]bool) bool {
-		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
-			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
+		others = slices.DeleteFunc(others, func(st *catalog.Stream) bool {
+			return slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return answered[p.Group] })
 		})
-		return len(others) == 0 && !(asksHere && slices.ContainsFunc(here.Partitions, func(p cluster.Partition) bool { return !answered[p.Group] }))
+		return len(others) == 0 && !(asksHere && slices.ContainsFunc(here.Partitions, func(p catalog.Partition) bool { return !answered[p.Group] }))
 	})
 	for i := range found {
 		if found[i].StreamID == here.ID {
@@ -53,7 +53,7 @@ func (d *Definer) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.C
 	// that the consumer is not new, or that it is paused.
 	keeps := q.Join != wire.JoinDeclare || settings.Kept(q, who.Intent) != 0
 	inherits := q.Config.Kind == wire.KindQueue && keeps || q.Start.From != wire.FromFirst ||
-		d.Catalog.State().Uses(cluster.FormatPauses)
+		d.Catalog.State().Uses(catalog.FormatPauses)
 	for _, silent := range others {
 		if who.ByRules && !who.ReadsAll && !who.NameIsFree || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, 0, refuse.MayExist(q.Consumer, here)
@@ -63,7 +63,7 @@ func (d *Definer) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.C
 }
 
 // Holders implements consume.Definer.
-func (d *Definer) Holders(ctx context.Context, st *cluster.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
+func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
 	found, _, err := d.elsewhere(ctx, st, q, who)
 	for i := range found {
 		all = append(all, found[i].Config)

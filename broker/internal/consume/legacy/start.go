@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

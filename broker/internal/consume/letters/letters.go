@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -42,7 +42,7 @@ func Origin(rec *wire.Record, stream string, partition uint32, consumer string, 
 }
 
 // Batches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
-func Batches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
+func Batches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
 		// A record has Headers if it was a dead letter before, and was published again. Its times are over with the letter.

@@ -12,15 +12,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -72,7 +72,7 @@ type redriveAnswer struct {
 // Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
 func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
 	state := s.Catalog.State()
-	if err := state.AllRead(cluster.FormatRedrive); err != nil {
+	if err := state.AllRead(catalog.FormatRedrive); err != nil {
 		return out, err
 	}
 	st := state.StreamOf(r.DeadLetter)

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -89,19 +89,19 @@ func OfNATS(name, changes string) error {
 }
 
 // MayExist refuses a new consumer while a stream does not answer that may have a copy of it.
-func MayExist(name string, in *cluster.Stream) error {
+func MayExist(name string, in *catalog.Stream) error {
 	return Undecided("consumer %q is new in stream %q, and may exist in another stream that does not answer: "+
 		"`tidewire why` shows an administrator which", name, in.Name)
 }
 
 // MayMerge refuses new subjects while a stream does not answer.
-func MayMerge(st *cluster.Stream) error {
+func MayMerge(st *catalog.Stream) error {
 	return Undecided("the new subjects of stream %q could merge two consumers with one name, and a stream that may have "+
 		"one does not answer: `tidewire why` shows an administrator which", st.Name)
 }
 
 // Elsewhere refuses to move or pause a consumer whose clients use another cluster. The next copy would undo that.
-func Elsewhere(st *cluster.Stream, c *api.ConsumerChange) error {
+func Elsewhere(st *catalog.Stream, c *api.ConsumerChange) error {
 	if c.Remove || st.FromBackup() {
 		return nil
 	}

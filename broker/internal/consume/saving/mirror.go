@@ -10,15 +10,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -61,7 +61,7 @@ type Other struct {
 const mirrorAtOnce = 64
 
 // Mirror gives a partition of a mirror consumers of its source.
-func (s *Saver) Mirror(ctx context.Context, st *cluster.Stream, r *Mirrored) (out Outcome, err error) {
+func (s *Saver) Mirror(ctx context.Context, st *catalog.Stream, r *Mirrored) (out Outcome, err error) {
 	if err = s.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out); err == nil && out.Err != nil {
 		err = out.Err
 	}
@@ -109,7 +109,7 @@ func (m *mirroring) outdated() error {
 }
 
 // ErrChanged refuses consumers that were saved before the last change of their mirror.
-func ErrChanged(st *cluster.Stream) error {
+func ErrChanged(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable,
 		Message: fmt.Sprintf("stream %q has changed since its consumers were saved: save them again", st.Name)}
 }

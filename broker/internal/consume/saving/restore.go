@@ -4,15 +4,15 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/consume/settings"
-	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -28,7 +28,7 @@ type restoreRequest struct {
 }
 
 // MayRestore returns an error unless the client could have created this consumer in the stream.
-func (s *Saver) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Consumer, who consume.Applicant) error {
+func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Consumer, who consume.Applicant) error {
 	if err := validRestored(c); err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *cluster.Stream, c *saved.Con
 	return err
 }
 
-func scopeOf(st *cluster.Stream, c *saved.Consumer) *scope.Consumer {
+func scopeOf(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
 	return consume.StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 }
 
@@ -66,16 +66,16 @@ func validRestored(c *saved.Consumer) error {
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
-func (s *Saver) Restore(ctx context.Context, st *cluster.Stream, partition uint32, c *saved.Consumer) error {
+func (s *Saver) Restore(ctx context.Context, st *catalog.Stream, partition uint32, c *saved.Consumer) error {
 	return s.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, Consumer: c.Encode()})
 }
 
 // RemoveRestored removes all consumers from a partition of a stream that is being restored.
-func (s *Saver) RemoveRestored(ctx context.Context, st *cluster.Stream, partition uint32) error {
+func (s *Saver) RemoveRestored(ctx context.Context, st *catalog.Stream, partition uint32) error {
 	return s.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
 }
 
-func (s *Saver) askRestore(ctx context.Context, st *cluster.Stream, r restoreRequest) error {
+func (s *Saver) askRestore(ctx context.Context, st *catalog.Stream, r restoreRequest) error {
 	var refused *wire.Error
 	if err := s.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
 		return err

@@ -4,14 +4,14 @@ package saving
 import (
 	"context"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
 // Saver saves and restores consumers at the leaders.
@@ -59,7 +59,7 @@ type Consumer struct {
 }
 
 // Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
-func (s *Saver) Save(ctx context.Context, st *cluster.Stream, partition uint32, after string) (page Page, err error) {
+func (s *Saver) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page Page, err error) {
 	err = s.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, consume.StampOf(s.Catalog.State())}, &page)
 	return page, err
 }

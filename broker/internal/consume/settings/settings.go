@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -98,7 +98,7 @@ func Differences(from, to *wire.ConsumerConfig) string {
 
 // CheckDeadLetters returns an error if a queue cannot get the settings next by q. has is nil for a new queue.
 // byRules says that clients may have different permissions.
-func CheckDeadLetters(catalog *cluster.State, q *wire.Consume, byRules bool, has, next *wire.ConsumerConfig) error {
+func CheckDeadLetters(state *catalog.State, q *wire.Consume, byRules bool, has, next *wire.ConsumerConfig) error {
 	dead := q.Config.DeadLetter
 	switch {
 	case next.DeadLetter != dead && byRules && !env.CoversFilters(has.Filters, next.Filters):
@@ -106,7 +106,7 @@ func CheckDeadLetters(catalog *cluster.State, q *wire.Consume, byRules bool, has
 		return refuse.Exists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
 			"give the settings of the queue, or choose another name", q.Consumer)
 	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
-	case dead != "" && q.Join == wire.JoinDeclare && catalog.StreamOf(dead) == nil:
+	case dead != "" && q.Join == wire.JoinDeclare && state.StreamOf(dead) == nil:
 		return &wire.Error{Code: wire.CodeNoDeadLetters, Subject: dead, Consumer: q.Consumer, Message: fmt.Sprintf(
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
 	}

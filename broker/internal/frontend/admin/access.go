@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -133,7 +133,7 @@ func onlyLooks(action auth.Action) bool {
 }
 
 // sees returns a function that reports whether the caller may know of a stream.
-func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
+func (s *Server) sees(ctx context.Context) func(*catalog.Stream) bool {
 	return s.node.Sees(calls.Caller(ctx))
 }
 
@@ -167,7 +167,7 @@ func (s *Server) resource(request any) string {
 // streams concerns all of them.
 func (s *Server) subjects(request any) (all []string) {
 	state, name := s.node.State(), nameOf(request)
-	var streams []*cluster.Stream
+	var streams []*catalog.Stream
 	switch r := request.(type) {
 	case *adminv1.CreateStreamRequest:
 		if all = r.GetStream().GetSubjects(); len(all) == 0 {

@@ -5,10 +5,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 )
 
 // ErrNoTokens refuses to make a token that no node would accept.
@@ -22,13 +22,13 @@ func accessFailure(err error) *failure {
 	switch {
 	case errors.Is(err, auth.ErrRule), errors.Is(err, auth.ErrQuota):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "rule", err.Error()}
-	case errors.Is(err, cluster.ErrToken):
+	case errors.Is(err, catalog.ErrToken):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "token", err.Error()}
-	case errors.Is(err, cluster.ErrRevocation), errors.Is(err, ErrNoCertificates):
+	case errors.Is(err, catalog.ErrRevocation), errors.Is(err, ErrNoCertificates):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "key_id", err.Error()}
-	case errors.Is(err, cluster.ErrUnknownRule):
+	case errors.Is(err, catalog.ErrUnknownRule):
 		return &failure{explain.UnknownRule, "UNKNOWN_RULE", codes.NotFound, "", err.Error()}
-	case errors.Is(err, cluster.ErrLockout):
+	case errors.Is(err, catalog.ErrLockout):
 		return &failure{explain.Lockout, "LOCKOUT", codes.FailedPrecondition, "", err.Error()}
 	case errors.Is(err, ErrNoTokens):
 		return &failure{explain.NoTokens, "NO_TOKENS", codes.FailedPrecondition, "", err.Error()}

@@ -18,17 +18,17 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
-	"github.com/tidewire/tidewire/broker/internal/outlook"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -44,9 +44,9 @@ type Node interface {
 	calls.Node
 	StreamNode
 	// Sees returns a function that reports whether the client may know of a stream. Only one goroutine at a time may call it.
-	Sees(id *auth.Identity) func(*cluster.Stream) bool
+	Sees(id *auth.Identity) func(*catalog.Stream) bool
 	// PartitionsOf returns the partitions of streams that are not deleted, by the id of the stream. It asks each other node once.
-	PartitionsOf(streams []*cluster.Stream) map[uint64][]api.Partition
+	PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Partition
 	// MayList and MayRead report whether a client may see a consumer of these filters, and the keys of its records. That
 	// it may not is no refusal.
 	MayList(id *auth.Identity, filters []string) bool
@@ -69,20 +69,20 @@ type Node interface {
 	Outlook(context.Context) (*outlook.Cluster, error)
 	AskClients(context.Context, *roster.Query) (roster.Answer, error)
 	// Removals returns a number that changes when single records of a stream are removed by their offsets.
-	Removals(context.Context, *cluster.Stream) (uint64, error)
+	Removals(context.Context, *catalog.Stream) (uint64, error)
 	// ArchivedBytes returns what each partition of a stream has in object storage.
-	ArchivedBytes(*cluster.Stream) []uint64
+	ArchivedBytes(*catalog.Stream) []uint64
 	// Restore adds records from a backup to a partition, and returns where the partition ends then.
 	Restore(context.Context, api.Restore) (end uint64, err error)
 	// DeclareConsumer creates a consumer of the streams, with the caller's permissions. Only
 	// with ToUpdate may it change an existing one.
-	DeclareConsumer(ctx context.Context, streams []*cluster.Stream, q *wire.Consume, intent scope.Intent) error
+	DeclareConsumer(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, intent scope.Intent) error
 	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.
 	DeclaresConsumers() error
 	// ConsumerPage returns the first consumers of a range. It needs a node for which Consumers succeeds.
 	ConsumerPage(context.Context, api.ConsumerRange) api.ConsumerPage
 	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
-	SetAutopilot(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
+	SetAutopilot(ctx context.Context, mode catalog.Mode, check bool) (before catalog.Mode, err error)
 	// SetThrottling says whether the autopilot gives streams rate limits. With check it changes nothing.
 	SetThrottling(ctx context.Context, on, check bool) error
 	// Upgrade begins the newest data format, and returns the format before. With check it changes nothing.
@@ -92,17 +92,17 @@ type Node interface {
 // StreamNode is also part of the released Node of broker/admin, so it cannot change. The methods that change a
 // stream return when this node serves the change. With check they change nothing.
 type StreamNode interface {
-	State() *cluster.State
+	State() *catalog.State
 	// Replay returns the result of an earlier request with that id, when this node serves it. err can also say that this node does not
 	// serve it.
-	Replay(id, digest string) (st *cluster.Stream, found bool, err error)
-	CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error)
-	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error)
-	DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error)
-	UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
-	PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
-	Partitions(st *cluster.Stream) []wire.PartitionInfo
-	DeletedBytes(st *cluster.Stream) uint64 // what the files of a deleted stream take on this node; reads the disk
+	Replay(id, digest string) (st *catalog.Stream, found bool, err error)
+	CreateStream(ctx context.Context, spec catalog.StreamSpec, check bool, options ...catalog.Option) (*catalog.Stream, error)
+	UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, check bool, options ...catalog.Option) (*catalog.Stream, error)
+	DeleteStream(ctx context.Context, name string, check bool, options ...catalog.Option) (*catalog.Stream, error)
+	UndeleteStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error)
+	PurgeStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error)
+	Partitions(st *catalog.Stream) []wire.PartitionInfo
+	DeletedBytes(st *catalog.Stream) uint64 // what the files of a deleted stream take on this node; reads the disk
 	DeleteGrace() time.Duration
 	Info() Info
 }

@@ -25,15 +25,15 @@ import (
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -56,7 +56,7 @@ func (*broken) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.
 func (*broken) Identify(context.Context, *auth.Identity, string) error         { return nil }
 func (*broken) Claimed(auth.Identity, string) (string, bool)                   { return "", false }
 func (*broken) Authorize(*auth.Identity, auth.Action, string, ...string) error { return nil }
-func (b *broken) State() *cluster.State                                        { return &cluster.State{} }
+func (b *broken) State() *catalog.State                                        { return &catalog.State{} }
 func (b *broken) Info() Info                                                   { return b.info() }
 func (b *broken) WireError(err error) *wire.Error {
 	if we, ok := errors.AsType[*wire.Error](err); ok {

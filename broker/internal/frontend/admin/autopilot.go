@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -30,7 +30,7 @@ func (s *Server) GetAutopilot(ctx context.Context, _ *adminv1.GetAutopilotReques
 // SetAutopilot implements adminv1.AutopilotServiceServer.
 func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotRequest) (*adminv1.SetAutopilotResponse, error) {
 	keepsMode := r.Mode == "" && r.Throttle != nil
-	if !keepsMode && !slices.Contains(cluster.Modes, cluster.Mode(r.Mode)) {
+	if !keepsMode && !slices.Contains(catalog.Modes, catalog.Mode(r.Mode)) {
 		return nil, badField("mode", "%.32q is none of off, advise and on", r.Mode)
 	}
 	if r.Throttle != nil { // first, so that a cluster that is too old for it keeps its mode
@@ -41,7 +41,7 @@ func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotReques
 	before := s.node.State().CurrentAutopilot().Mode
 	if !keepsMode {
 		var err error
-		if before, err = s.node.SetAutopilot(ctx, cluster.Mode(r.Mode), r.ValidateOnly); err != nil {
+		if before, err = s.node.SetAutopilot(ctx, catalog.Mode(r.Mode), r.ValidateOnly); err != nil {
 			return nil, err
 		}
 	}
@@ -49,11 +49,11 @@ func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotReques
 }
 
 // autopilotOf describes the autopilot, without the names and partitions of streams that the caller does not see.
-func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Stream) bool) *adminv1.GetAutopilotResponse {
+func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Stream) bool) *adminv1.GetAutopilotResponse {
 	pilot := state.CurrentAutopilot()
 	out := &adminv1.GetAutopilotResponse{Mode: string(pilot.Mode), Throttle: pilot.Throttling}
 	named := make(map[uint64][]*adminv1.AutopilotMove) // by group; they lack their names so far
-	add := func(to []*adminv1.AutopilotStep, a *cluster.Action, status string) []*adminv1.AutopilotStep {
+	add := func(to []*adminv1.AutopilotStep, a *catalog.Action, status string) []*adminv1.AutopilotStep {
 		step := &adminv1.AutopilotStep{Status: status, Kind: string(a.Kind), Node: a.Node, Reason: a.Reason, Change: a.Change}
 		if st := state.Streams[a.Stream]; st != nil && sees(st) {
 			nameStream(step, st.Name, a.Throttle.Rate)
@@ -69,7 +69,7 @@ func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Str
 	}
 	alone := len(state.Nodes) < 2 // it can only throttle
 	switch {
-	case pilot.Mode == cluster.ModeOff, alone && (info.Decision == nil || info.Decision.Mode != pilot.Mode):
+	case pilot.Mode == catalog.ModeOff, alone && (info.Decision == nil || info.Decision.Mode != pilot.Mode):
 	case info.Decision == nil || info.Decision.Mode != pilot.Mode:
 		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, does not answer, or runs an older version"
 	default:
@@ -77,8 +77,8 @@ func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Str
 			if alone && step.Stream == 0 {
 				continue
 			}
-			if step.Status == cluster.StatusDue {
-				step.Status = cluster.StatusDoing
+			if step.Status == catalog.StatusDue {
+				step.Status = catalog.StatusDoing
 			}
 			out.Steps = add(out.Steps, &step.Action, string(step.Status))
 		}
@@ -105,7 +105,7 @@ func autopilotOf(state *cluster.State, info *ClusterInfo, sees func(*cluster.Str
 func nameStream(step *adminv1.AutopilotStep, stream string, rate uint64) {
 	step.Stream, step.PublishRate = stream, rate
 	step.Reason += fmt.Sprintf(" That is stream %s.", stream)
-	if step.Status == string(cluster.StatusWould) || step.Status == string(cluster.StatusWaits) {
+	if step.Status == string(catalog.StatusWould) || step.Status == string(catalog.StatusWaits) {
 		step.Change += fmt.Sprintf(" To limit it yourself, run `tidewire stream edit %s --max-publish-rate %dKiB`.", stream, rate>>10)
 	}
 }

@@ -6,23 +6,23 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A caller learns of all actions, but not the names of streams that it may not see.
 func TestAutopilotHidesStreams(t *testing.T) {
-	action := cluster.Action{Time: 1, Kind: cluster.KindNodeDown, Node: 2, Shifts: []cluster.Shift{{Group: 7}, {Group: 8}, {Group: 9}}}
-	state := &cluster.State{
-		Nodes: map[uint64]*cluster.Node{1: {}, 2: {}},
-		Streams: map[uint64]*cluster.Stream{
-			1: {Name: "secret", Partitions: []cluster.Partition{{Group: 7}}},
-			2: {Name: "orders", Partitions: []cluster.Partition{{Group: 6}, {Group: 8}}},
+	action := catalog.Action{Time: 1, Kind: catalog.KindNodeDown, Node: 2, Shifts: []catalog.Shift{{Group: 7}, {Group: 8}, {Group: 9}}}
+	state := &catalog.State{
+		Nodes: map[uint64]*catalog.Node{1: {}, 2: {}},
+		Streams: map[uint64]*catalog.Stream{
+			1: {Name: "secret", Partitions: []catalog.Partition{{Group: 7}}},
+			2: {Name: "orders", Partitions: []catalog.Partition{{Group: 6}, {Group: 8}}},
 		},
-		Autopilot: &cluster.Autopilot{Mode: cluster.ModeOn, Actions: []cluster.Action{action}},
+		Autopilot: &catalog.Autopilot{Mode: catalog.ModeOn, Actions: []catalog.Action{action}},
 	}
-	info := &ClusterInfo{Decision: &api.Decision{Mode: cluster.ModeOn, Steps: []cluster.Step{{Action: action, Status: cluster.StatusDue}}}}
-	got := autopilotOf(state, info, func(st *cluster.Stream) bool { return st.Name != "secret" })
+	info := &ClusterInfo{Decision: &api.Decision{Mode: catalog.ModeOn, Steps: []catalog.Step{{Action: action, Status: catalog.StatusDue}}}}
+	got := autopilotOf(state, info, func(st *catalog.Stream) bool { return st.Name != "secret" })
 	if len(got.Steps) != 1 || got.Steps[0].Status != "doing" || len(got.Actions) != 1 || strings.Contains(prototext.Format(got), "secret") {
 		t.Fatalf("got %v", got)
 	}
@@ -31,17 +31,17 @@ func TestAutopilotHidesStreams(t *testing.T) {
 	}
 
 	for id, want := range map[uint64]string{1: "", 2: "orders"} {
-		flood := cluster.Action{Kind: cluster.KindFlood, Stream: id, Throttle: cluster.Throttle{Rate: 4 << 10}}
-		info.Decision.Steps = []cluster.Step{{Action: flood, Status: cluster.StatusWould}}
-		step := autopilotOf(state, info, func(st *cluster.Stream) bool { return st.Name != "secret" }).Steps[0]
+		flood := catalog.Action{Kind: catalog.KindFlood, Stream: id, Throttle: catalog.Throttle{Rate: 4 << 10}}
+		info.Decision.Steps = []catalog.Step{{Action: flood, Status: catalog.StatusWould}}
+		step := autopilotOf(state, info, func(st *catalog.Stream) bool { return st.Name != "secret" }).Steps[0]
 		if text := prototext.Format(step); step.Stream != want || strings.Contains(text, "secret") ||
 			strings.Contains(text, "stream edit orders --max-publish-rate 4KiB") != (want != "") {
 			t.Errorf("the advice for stream %d is %v", id, step)
 		}
 	}
 
-	info.Decision.Mode = cluster.ModeAdvise
-	if got := autopilotOf(state, info, func(*cluster.Stream) bool { return true }); got.UnknownReason == "" || len(got.Steps) > 0 {
+	info.Decision.Mode = catalog.ModeAdvise
+	if got := autopilotOf(state, info, func(*catalog.Stream) bool { return true }); got.UnknownReason == "" || len(got.Steps) > 0 {
 		t.Errorf("with a decision of the mode before: %v", got)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/internal/timeline"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -27,7 +27,7 @@ type Cluster interface {
 	// Transfer moves leaderships and returns how many it has moved. If a requested one has not moved, it returns an error as well.
 	Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error)
 	// Replicas describes the replicas of each partition of st, in the order of Partition.Nodes.
-	Replicas(ctx context.Context, st *cluster.Stream) [][]Replica
+	Replicas(ctx context.Context, st *catalog.Stream) [][]Replica
 	Mover
 }
 
@@ -105,10 +105,10 @@ func (s *Server) UpgradeCluster(ctx context.Context, r *adminv1.UpgradeClusterRe
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.UpgradeClusterResponse{PreviousFormat: uint32(before), Format: cluster.NewestFormat}, nil
+	return &adminv1.UpgradeClusterResponse{PreviousFormat: uint32(before), Format: catalog.NewestFormat}, nil
 }
 
-func dataFormat(r cluster.Rollback) *adminv1.DataFormat {
+func dataFormat(r catalog.Rollback) *adminv1.DataFormat {
 	out := &adminv1.DataFormat{Used: uint32(r.Used), Allowed: uint32(r.Allowed), MaxFormat: uint32(r.Max)}
 	for _, to := range r.To {
 		out.RollbackTo = append(out.RollbackTo, &adminv1.EarlierBuild{Name: to.Name, Format: uint32(to.Format)})
@@ -199,7 +199,7 @@ func movable(r *api.TransferRequest) error {
 }
 
 // addReplicas adds the replicas to the partitions of a stream.
-func (s *Server) addReplicas(ctx context.Context, st *cluster.Stream, to []*adminv1.Partition) {
+func (s *Server) addReplicas(ctx context.Context, st *catalog.Stream, to []*adminv1.Partition) {
 	from, err := s.node.Cluster()
 	if err != nil || len(to) == 0 {
 		return

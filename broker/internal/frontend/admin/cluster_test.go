@@ -3,12 +3,12 @@ package admin
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestMovable(t *testing.T) {
-	orders := &cluster.Stream{Name: "orders", Partitions: []cluster.Partition{{Nodes: []uint64{1, 2}}, {Nodes: []uint64{2, 3}}}}
+	orders := &catalog.Stream{Name: "orders", Partitions: []catalog.Partition{{Nodes: []uint64{1, 2}}, {Nodes: []uint64{2, 3}}}}
 	for _, tc := range []struct {
 		partitions []uint32
 		to         uint64

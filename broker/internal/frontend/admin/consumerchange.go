@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -31,8 +31,8 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err != nil {
 		return nil, err
 	}
-	catalog, change := s.node.State(), api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
-	if st := catalog.Stream(r.Stream); r.Stream != "" {
+	state, change := s.node.State(), api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
+	if st := state.Stream(r.Stream); r.Stream != "" {
 		if n = n.in(st); st != nil {
 			change.Streams = []uint64{st.ID}
 		}
@@ -54,12 +54,12 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err != nil {
 		return nil, err
 	}
-	silent := n.notAmong(moved, catalog, r.Stream)
+	silent := n.notAmong(moved, state, r.Stream)
 	if r.ValidateOnly && !r.PartialPreview && len(silent) > 0 { // the caller would take the preview for complete
 		return nil, errSilent("nothing was changed, because these partitions do not answer", silent, s.sees(ctx))
 	}
 	if r.Stream == "" {
-		silent = append(silent, n.deleted(catalog)...)
+		silent = append(silent, n.deleted(state)...)
 	}
 	out := &adminv1.SeekConsumerResponse{Unanswered: unanswered(silent, s.sees(ctx))}
 	for i := range moved {
@@ -106,12 +106,12 @@ func (s *Server) choosePartition(ctx context.Context, n *named, r *adminv1.SeekC
 }
 
 // notAmong returns the partitions of the catalog's consumers that have no state, in one stream or in all for "".
-func (n *named) notAmong(states []api.ConsumerState, catalog *cluster.State, stream string) (silent []api.SilentPartition) {
+func (n *named) notAmong(states []api.ConsumerState, state *catalog.State, stream string) (silent []api.SilentPartition) {
 	has := make(map[wire.PartitionRef]bool)
 	for i := range states {
 		has[wire.PartitionRef{Stream: states[i].Stream.ID, Partition: states[i].Partition}] = true
 	}
-	for _, st := range catalog.Living() {
+	for _, st := range state.Living() {
 		if n.definedIn(st) == nil || stream != "" && st.Name != stream {
 			continue
 		}
@@ -125,9 +125,9 @@ func (n *named) notAmong(states []api.ConsumerState, catalog *cluster.State, str
 }
 
 // deleted returns the partitions of the deleted streams that the consumers would read again.
-func (n *named) deleted(catalog *cluster.State) (all []api.SilentPartition) {
+func (n *named) deleted(state *catalog.State) (all []api.SilentPartition) {
 	for _, c := range n.defined {
-		for _, st := range api.DeletedOf(catalog, c) {
+		for _, st := range api.DeletedOf(state, c) {
 			for i := range uint32(len(st.Partitions)) {
 				all = append(all, api.SilentPartition{Stream: st, Partition: i})
 			}

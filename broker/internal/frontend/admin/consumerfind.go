@@ -10,15 +10,15 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/importnames"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -52,11 +52,11 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 	unconfirmed := s.node.Confirm(ctx)
 	page := s.node.ConsumerPage(ctx, api.ConsumerRange{Name: name})
 	n = &named{name: name, states: page.States, silent: page.Silent}
-	catalog, may := page.Catalog, s.rightsOf(calls.Caller(ctx))
-	if defined := catalog.Consumers != nil && catalog.Consumers.Named(name) != nil; n.empty() && !defined {
+	state, may := page.Catalog, s.rightsOf(calls.Caller(ctx))
+	if defined := state.Consumers != nil && state.Consumers.Named(name) != nil; n.empty() && !defined {
 		return nil, nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
 	}
-	if n.defined, n.states = usable(catalog, name, n.states, may, why); n.empty() { // the error names no subject, because the caller may not know of the stream
+	if n.defined, n.states = usable(state, name, n.states, may, why); n.empty() { // the error names no subject, because the caller may not know of the stream
 		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: scope.SeeConsumer, Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
 		if why == toChange {
 			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the permission publish on all that it writes"
@@ -108,10 +108,10 @@ func (s *Server) notFound(ctx context.Context, name, stream string, silent []api
 }
 
 // mayHaveLocally reports whether the partitions of a stream may have a consumer that the catalog does not define.
-func mayHaveLocally(catalog *cluster.State, st *cluster.Stream, name string) bool {
-	hasCopies := catalog.Consumers == nil || catalog.Consumers.Unsurveyed[st.ID] || st.Restoring
+func mayHaveLocally(state *catalog.State, st *catalog.Stream, name string) bool {
+	hasCopies := state.Consumers == nil || state.Consumers.Unsurveyed[st.ID] || st.Restoring
 	ofNATSOrRedrive := len(st.Partitions) == 1 && strings.Contains(name, ".") || strings.HasSuffix(name, api.RedriveSuffix)
-	return hasCopies || ofNATSOrRedrive || catalog.KafkaGroups[name] != nil
+	return hasCopies || ofNATSOrRedrive || state.KafkaGroups[name] != nil
 }
 
 func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
@@ -122,7 +122,7 @@ func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 
 // usable returns the consumers of the catalog with a name that a client may use. From states, it removes the streams in
 // which the client may not use the consumer in every partition.
-func usable(catalog *cluster.State, name string, states []api.ConsumerState, may scope.Rights, why purpose) (
+func usable(state *catalog.State, name string, states []api.ConsumerState, may scope.Rights, why purpose) (
 	defined []*definitions.Consumer, _ []api.ConsumerState) {
 	answers := make(map[string]bool) // by scope, so that a refusal is audited once
 	allowed := func(has scope.Consumer) bool {
@@ -132,8 +132,8 @@ func usable(catalog *cluster.State, name string, states []api.ConsumerState, may
 		}
 		return answers[key]
 	}
-	if catalog.Consumers != nil {
-		defined = slices.DeleteFunc(slices.Clone(catalog.Consumers.Named(name)), func(c *definitions.Consumer) bool {
+	if state.Consumers != nil {
+		defined = slices.DeleteFunc(slices.Clone(state.Consumers.Named(name)), func(c *definitions.Consumer) bool {
 			return !allowed(scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter})
 		})
 	}
@@ -152,7 +152,7 @@ func (s *Server) allAnswer(ctx context.Context, n *named) error {
 }
 
 // errSilent returns a retriable error that names the silent partitions that the caller may see, or nil if there are none.
-func errSilent(text string, silent []api.SilentPartition, sees func(*cluster.Stream) bool) error {
+func errSilent(text string, silent []api.SilentPartition, sees func(*catalog.Stream) bool) error {
 	var missing []string
 	for _, p := range silent {
 		name := "one of a stream that you may not see"

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -65,16 +65,16 @@ func (s *Server) pauseCopies(ctx context.Context, all Consumers, found []api.Con
 
 // streamsAfter returns the streams of a consumer with new filters. Those that have it come first, because the others
 // inherit its settings from them.
-func (s *Server) streamsAfter(ctx context.Context, all Consumers, q *wire.Consume, before []*cluster.Stream) ([]*cluster.Stream, error) {
+func (s *Server) streamsAfter(ctx context.Context, all Consumers, q *wire.Consume, before []*catalog.Stream) ([]*catalog.Stream, error) {
 	matched, err := s.streamsFor(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	kept := slices.DeleteFunc(before, func(st *cluster.Stream) bool { return !hasStream(matched, st) })
+	kept := slices.DeleteFunc(before, func(st *catalog.Stream) bool { return !hasStream(matched, st) })
 	if len(kept) == 0 {
 		return nil, errOtherStreams
 	}
-	added := slices.DeleteFunc(matched, func(st *cluster.Stream) bool { return hasStream(kept, st) })
+	added := slices.DeleteFunc(matched, func(st *catalog.Stream) bool { return hasStream(kept, st) })
 	others, silent := all.Consumers(ctx, q.Consumer)
 	if i := slices.IndexFunc(others, func(c api.ConsumerState) bool { return hasStream(added, c.Stream) }); i >= 0 {
 		return nil, definitions.ErrCollision(q.Consumer, others[i].Stream.Name)
@@ -83,15 +83,15 @@ func (s *Server) streamsAfter(ctx context.Context, all Consumers, q *wire.Consum
 }
 
 // streamsWith returns the streams of sorted states.
-func streamsWith(found []api.ConsumerState) (streams []*cluster.Stream) {
+func streamsWith(found []api.ConsumerState) (streams []*catalog.Stream) {
 	for i := range found {
 		streams = append(streams, found[i].Stream)
 	}
 	return slices.Compact(streams)
 }
 
-func hasStream(streams []*cluster.Stream, st *cluster.Stream) bool {
-	return slices.ContainsFunc(streams, func(other *cluster.Stream) bool { return other.ID == st.ID })
+func hasStream(streams []*catalog.Stream, st *catalog.Stream) bool {
+	return slices.ContainsFunc(streams, func(other *catalog.Stream) bool { return other.ID == st.ID })
 }
 
 // complete creates a consumer in the partitions of its streams that no member has joined yet. It fails if one of them has
@@ -105,7 +105,7 @@ func (s *Server) complete(ctx context.Context, found []api.ConsumerState) (_ []a
 		}
 		if rest = rest[n:]; n < len(first.Stream.Partitions) {
 			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
-			err := s.node.DeclareConsumer(ctx, []*cluster.Stream{first.Stream}, q, scope.ToComplete)
+			err := s.node.DeclareConsumer(ctx, []*catalog.Stream{first.Stream}, q, scope.ToComplete)
 			if errors.Is(err, &wire.Error{Code: wire.CodeUnsupported}) && slices.ContainsFunc(found, func(c api.ConsumerState) bool { return len(c.Members) > 0 }) {
 				err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
 					"the members have not joined all partitions of stream %q yet: repeat the call", first.Stream.Name)}

@@ -6,8 +6,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -44,7 +44,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 	}
 	sees := s.sees(ctx)
 	l.out.InCatalog = s.node.State().Consumers != nil
-	l.out.Unanswered = unanswered(l.silent, func(st *cluster.Stream) bool { return l.wants(st) && sees(st) })
+	l.out.Unanswered = unanswered(l.silent, func(st *catalog.Stream) bool { return l.wants(st) && sees(st) })
 	if unconfirmed != nil && len(l.out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
 		return nil, unconfirmed
 	}
@@ -59,7 +59,7 @@ type consumerList struct {
 	out     *adminv1.ListConsumersResponse
 }
 
-func (l *consumerList) wants(st *cluster.Stream) bool {
+func (l *consumerList) wants(st *catalog.Stream) bool {
 	return l.request.Stream == "" || st.Name == l.request.Stream
 }
 
@@ -97,14 +97,14 @@ func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.Consumer
 
 // byName sorts the states, and yields them name by name. It includes the wanted names of the catalog, which have no state
 // if they read no stream or if no partition answers.
-func byName(catalog *cluster.State, states []api.ConsumerState, wanted func(name string) bool) iter.Seq2[string, []api.ConsumerState] {
+func byName(state *catalog.State, states []api.ConsumerState, wanted func(name string) bool) iter.Seq2[string, []api.ConsumerState] {
 	slices.SortFunc(states, byPartition)
 	var names []string
 	for i := range states {
 		names = append(names, states[i].Name)
 	}
-	if names = slices.Compact(names); catalog.Consumers != nil {
-		for c := range catalog.Consumers.All {
+	if names = slices.Compact(names); state.Consumers != nil {
+		for c := range state.Consumers.All {
 			if wanted(c.Name) {
 				names = append(names, c.Name)
 			}

@@ -3,10 +3,10 @@ package admin
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/definitions"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -29,7 +29,7 @@ func (n *named) config() *wire.ConsumerConfig {
 }
 
 // definedIn returns the consumer of the catalog that reads a stream, or nil.
-func (n *named) definedIn(st *cluster.Stream) *definitions.Consumer {
+func (n *named) definedIn(st *catalog.Stream) *definitions.Consumer {
 	for _, c := range n.defined {
 		if st != nil && c.Reads(st.ForConsumers()) {
 			return c
@@ -69,7 +69,7 @@ func (n *named) reading() *named {
 }
 
 // in returns the part that concerns a stream, which is empty for nil.
-func (n *named) in(st *cluster.Stream) *named {
+func (n *named) in(st *catalog.Stream) *named {
 	if st == nil {
 		return &named{name: n.name}
 	}

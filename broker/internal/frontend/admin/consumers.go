@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -27,7 +27,7 @@ func byPartition(a, b api.ConsumerState) int {
 }
 
 // unanswered lists silent partitions by stream, each once.
-func unanswered(silent []api.SilentPartition, sees func(*cluster.Stream) bool) (out []*adminv1.UnansweredPartitions) {
+func unanswered(silent []api.SilentPartition, sees func(*catalog.Stream) bool) (out []*adminv1.UnansweredPartitions) {
 	of := make(map[uint64]*adminv1.UnansweredPartitions)
 	for _, p := range silent {
 		if !sees(p.Stream) {

@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -79,7 +79,7 @@ func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *named, n
 	if err != nil {
 		return err
 	}
-	reads := func(st *cluster.Stream) bool { return n.definedIn(st) != nil }
+	reads := func(st *catalog.Stream) bool { return n.definedIn(st) != nil }
 	if !slices.ContainsFunc(streams, reads) && slices.ContainsFunc(s.node.State().Living(), reads) {
 		return errOtherStreams
 	}
@@ -173,7 +173,7 @@ func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.Consu
 }
 
 // streamsFor returns the streams that the filters match, if the caller may have such a consumer.
-func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*cluster.Stream, error) {
+func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*catalog.Stream, error) {
 	wants := &scope.Consumer{Reads: q.Config.Filters, DeadLetter: q.Config.DeadLetter}
 	if err := scope.Authorize(s.rightsOf(calls.Caller(ctx)), q.Consumer, nil, wants); err != nil {
 		return nil, err
@@ -181,7 +181,7 @@ func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*cluster.St
 	if err := s.node.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	streams := slices.DeleteFunc(slices.Clone(s.node.State().Living()), func(st *cluster.Stream) bool { return !scope.Reaches(wants.Reads, st) })
+	streams := slices.DeleteFunc(slices.Clone(s.node.State().Living()), func(st *catalog.Stream) bool { return !scope.Reaches(wants.Reads, st) })
 	if len(streams) == 0 {
 		return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(
 			"no stream captures the subjects %s: create the stream before its consumers", prose.SomeNames(wants.Reads))}

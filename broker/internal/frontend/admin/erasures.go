@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -24,7 +24,7 @@ type Erasures interface {
 	// Erase begins an erasure in each partition that it concerns. Otherwise it returns an error, and the partitions in which it has.
 	Erase(ctx context.Context, e api.Erase) (begun []api.Erasure, err error)
 	// Erasures returns the erasures of a stream that are not finished. unknown is the partitions that have no leader at present.
-	Erasures(ctx context.Context, st *cluster.Stream) (found []api.Erasure, unknown []uint32)
+	Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32)
 }
 
 func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
@@ -36,7 +36,7 @@ func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
 }
 
 // erasing returns the stream of a request about erasures.
-func (s *Server) erasing(name string) (Erasures, *cluster.Stream, error) {
+func (s *Server) erasing(name string) (Erasures, *catalog.Stream, error) {
 	all, err := s.node.Eraser()
 	if err != nil {
 		return nil, nil, err
@@ -94,7 +94,7 @@ func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([
 		return begun, nil
 	case e.Check:
 		return nil, fmt.Errorf("nothing was erased: %w", err)
-	case errors.Is(err, cluster.ErrRequestReused): // a concurrent call has taken the id
+	case errors.Is(err, catalog.ErrRequestReused): // a concurrent call has taken the id
 		return nil, fmt.Errorf("the erasure may have begun in some partitions; repeat it with a new id: %w", err)
 	}
 	return nil, fmt.Errorf("the erasure has begun in %d of %d partitions; repeat the call: %w", len(begun), partitions, err)
@@ -144,11 +144,11 @@ func erasureToProto(e *api.Erasure) *adminv1.Erasure {
 }
 
 // checkErase refuses what cannot be meant.
-func checkErase(e *api.Erase, st *cluster.Stream) error {
+func checkErase(e *api.Erase, st *catalog.Stream) error {
 	captures := strings.Join(st.Subjects, " and ")
 	switch {
-	case len(e.ID) > cluster.MaxRequestID:
-		return badField("request_id", "%d bytes, limit %d: a UUID has 36", len(e.ID), cluster.MaxRequestID)
+	case len(e.ID) > catalog.MaxRequestID:
+		return badField("request_id", "%d bytes, limit %d: a UUID has 36", len(e.ID), catalog.MaxRequestID)
 	case e.Subject == "" && len(e.Key) == 0 && e.Before == nil:
 		return badField("subject", "say which records go: give a subject, a key or before")
 	case len(e.Key) > wire.MaxBatch:

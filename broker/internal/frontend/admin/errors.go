@@ -13,13 +13,13 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/errorinfo"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -142,7 +142,7 @@ func fieldOf(request any, err error) string {
 }
 
 func isStream(err error) bool {
-	var st *cluster.StreamError
+	var st *catalog.StreamError
 	return errors.As(err, &st)
 }
 
@@ -151,17 +151,17 @@ func ours(err error) *failure {
 	switch {
 	case errors.Is(err, h2flow.ErrUndecodable):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "request", err.Error()}
-	case errors.Is(err, cluster.ErrChanged):
+	case errors.Is(err, catalog.ErrChanged):
 		return &failure{explain.ETagMismatch, "ETAG_MISMATCH", codes.Aborted, "", err.Error()}
-	case errors.Is(err, cluster.ErrRequestReused):
+	case errors.Is(err, catalog.ErrRequestReused):
 		return &failure{explain.RequestIDReused, "REQUEST_ID_REUSED", codes.InvalidArgument, "request_id", err.Error()}
-	case errors.Is(err, cluster.ErrUnknownNode), errors.Is(err, cluster.ErrNodeRemoved):
+	case errors.Is(err, catalog.ErrUnknownNode), errors.Is(err, catalog.ErrNodeRemoved):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "node", err.Error()}
-	case errors.Is(err, cluster.ErrUnsafe):
+	case errors.Is(err, catalog.ErrUnsafe):
 		return &failure{explain.UnsafeChange, "UNSAFE_CHANGE", codes.FailedPrecondition, "", err.Error()}
 	case errors.As(err, new(*api.RecoveryRefusedError)):
 		return &failure{explain.NotRecoverable, "NOT_RECOVERABLE", codes.FailedPrecondition, "", err.Error()}
-	case errors.Is(err, cluster.ErrLiving):
+	case errors.Is(err, catalog.ErrLiving):
 		return &failure{explain.NotDeleted, "NOT_DELETED", codes.FailedPrecondition, "", err.Error()}
 	}
 	return accessFailure(err)

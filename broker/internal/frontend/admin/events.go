@@ -8,13 +8,13 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/broker/internal/steps"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/actor"
+	"github.com/tidewire/tidewire/broker/internal/observe/steps"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/timeline"
+	"github.com/tidewire/tidewire/internal/timeline/actor"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -88,12 +88,12 @@ func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timel
 	}
 	var scopes []*timeline.Scope
 	if r.Stream != "" {
-		scope := s.scopeOf(v, func(st *cluster.Stream) bool { return st.Name == r.Stream })
+		scope := s.scopeOf(v, func(st *catalog.Stream) bool { return st.Name == r.Stream })
 		scope.Streams = append(scope.Streams, timeline.Stream{Name: r.Stream}) // it may be deleted
 		scopes = append(scopes, scope)
 	}
 	if r.Consumer != "" {
-		scope := s.scopeOf(v, func(st *cluster.Stream) bool {
+		scope := s.scopeOf(v, func(st *catalog.Stream) bool {
 			return v.catalog.Consumers != nil && v.catalog.Consumers.Reading(r.Consumer, st.ForConsumers()) != nil && v.seesConsumer(st, r.Consumer)
 		})
 		scope.Consumer = r.Consumer
@@ -108,10 +108,10 @@ func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timel
 }
 
 // scopeOf returns the scope of some of the streams that the viewer sees.
-func (s *Server) scopeOf(v *viewer, wanted func(*cluster.Stream) bool) *timeline.Scope {
+func (s *Server) scopeOf(v *viewer, wanted func(*catalog.Stream) bool) *timeline.Scope {
 	streams, uses := only(only(v.catalog.Living(), wanted), v.sees), s.usesIn(v.catalog)
 	scope := &timeline.Scope{UsedBy: func(holder string) bool {
-		return slices.ContainsFunc(streams, func(st *cluster.Stream) bool { return uses(holder, st.ID) })
+		return slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return uses(holder, st.ID) })
 	}}
 	for _, st := range streams {
 		scope.Streams, scope.Subjects = append(scope.Streams, timeline.Stream{ID: st.ID, Name: st.Name}), append(scope.Subjects, st.AllSubjects()...)
@@ -120,16 +120,16 @@ func (s *Server) scopeOf(v *viewer, wanted func(*cluster.Stream) bool) *timeline
 }
 
 // usesIn returns a function that reports whether a client, or a member of a role, has a permission for a stream.
-func (s *Server) usesIn(catalog *cluster.State) func(holder string, stream uint64) bool {
-	known := make(map[string][]func(*cluster.Stream) bool)
+func (s *Server) usesIn(state *catalog.State) func(holder string, stream uint64) bool {
+	known := make(map[string][]func(*catalog.Stream) bool)
 	return func(holder string, stream uint64) bool {
 		if known[holder] == nil {
-			for _, name := range auth.Holders(catalog.CurrentAccess().Rules, holder) {
+			for _, name := range auth.Holders(state.CurrentAccess().Rules, holder) {
 				known[holder] = append(known[holder], s.node.Sees(&auth.Identity{Name: name}))
 			}
 		}
-		st := catalog.Streams[stream]
-		return st != nil && slices.ContainsFunc(known[holder], func(sees func(*cluster.Stream) bool) bool { return sees(st) })
+		st := state.Streams[stream]
+		return st != nil && slices.ContainsFunc(known[holder], func(sees func(*catalog.Stream) bool) bool { return sees(st) })
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/outlook"
+	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

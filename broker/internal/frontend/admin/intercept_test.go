@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
 // abandoned is a stream whose caller has gone.

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // Intercept runs a call that did not come over gRPC through the same steps as one that did: the rate limit, the identity, the permission for

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -46,9 +46,9 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	if err != nil {
 		return nil, err
 	}
-	catalog, await := v.catalog, func() (stored, bool) { return stored{}, false }
+	catalogState, await := v.catalog, func() (stored, bool) { return stored{}, false }
 	if list != nil {
-		await = s.readStored(ctx, catalog, list)
+		await = s.readStored(ctx, catalogState, list)
 	}
 	l := new(look)
 	if l.info, err = from.Cluster(ctx); err != nil {
@@ -60,7 +60,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 		l.state.Nodes = append(l.state.Nodes, l.info.Nodes[i].proto())
 	}
 	read, inTime := await()
-	for _, st := range slices.SortedFunc(maps.Values(catalog.Streams), byPlace) {
+	for _, st := range slices.SortedFunc(maps.Values(catalogState.Streams), byPlace) {
 		p := s.toProto(st, false)
 		p.DeletedBytes, p.NatsSettings = read.deletedBytes[st.ID], ""
 		l.state.Streams = append(l.state.Streams, p)
@@ -89,15 +89,15 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 			l.Withheld[c.Stream] = true
 		}
 	}
-	l.NoRecovery = catalog.AllRead(cluster.FormatKnownLosses) != nil
-	l.NoKafkaFormat = catalog.AllRead(cluster.FormatKafka) != nil
-	l.NoJWTFormat = catalog.AllRead(cluster.FormatIssuers) != nil
+	l.NoRecovery = catalogState.AllRead(catalog.FormatKnownLosses) != nil
+	l.NoKafkaFormat = catalogState.AllRead(catalog.FormatKafka) != nil
+	l.NoJWTFormat = catalogState.AllRead(catalog.FormatIssuers) != nil
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
-	l.Autopilot = autopilotOf(catalog, &l.info, v.sees)
+	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)
 	l.Unmirrored = v.unmirrored()
 	l.Hide(v.hides)
 	activity.Streams = only(activity.Streams, v.seesActivity)
-	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalog.Streams[st.Id]) }
+	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalogState.Streams[st.Id]) }
 	l.state.Streams, l.Deleted = slices.DeleteFunc(l.state.Streams, unseen), slices.DeleteFunc(l.Deleted, unseen)
 	return l, nil
 }
@@ -139,7 +139,7 @@ const (
 )
 
 // readStored begins to read, and returns a function that waits for the result.
-func (s *Server) readStored(ctx context.Context, catalog *cluster.State, list lister) (await func() (read stored, inTime bool)) {
+func (s *Server) readStored(ctx context.Context, state *catalog.State, list lister) (await func() (read stored, inTime bool)) {
 	if s.reading.Add(1) > mostReading {
 		s.reading.Add(-1)
 		return func() (stored, bool) { return stored{}, false }
@@ -148,7 +148,7 @@ func (s *Server) readStored(ctx context.Context, catalog *cluster.State, list li
 	go func() {
 		defer s.reading.Add(-1)
 		read := stored{deletedBytes: make(map[uint64]uint64)}
-		for _, st := range catalog.Streams {
+		for _, st := range state.Streams {
 			if st.Deleted != 0 && len(read.deletedBytes) < mostSized {
 				read.deletedBytes[st.ID] = s.node.DeletedBytes(st)
 			}

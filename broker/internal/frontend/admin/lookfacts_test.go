@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -57,7 +57,7 @@ func filled[T any]() *T {
 }
 
 // withPrivateStream returns a catalog whose stream 1 has the name "private".
-func withPrivateStream(t *testing.T) *cluster.State {
+func withPrivateStream(t *testing.T) *catalog.State {
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -68,19 +68,19 @@ func withPrivateStream(t *testing.T) *cluster.State {
 	files, err := storage.OSFS(dir)
 	check(err)
 	defer files.Close()
-	log, err := storage.Open(storage.Config{FS: files, Dir: "catalog", Partition: cluster.CatalogGroup})
+	log, err := storage.Open(storage.Config{FS: files, Dir: "catalog", Partition: catalog.CatalogGroup})
 	check(err)
 	defer log.Close()
 	store, err := raft.OpenCatalogStable(filepath.Join(dir, "catalog.db"))
 	check(err)
 	defer store.Close()
-	stable, err := store.Group(cluster.CatalogGroup)
+	stable, err := store.Group(catalog.CatalogGroup)
 	check(err)
-	c, err := cluster.OpenCatalog(t.Context(), cluster.CatalogConfig{Node: 1, Server: "1.1", Log: log, Stable: stable,
+	c, err := catalog.OpenCatalog(t.Context(), catalog.CatalogConfig{Node: 1, Server: "1.1", Log: log, Stable: stable,
 		Fatal: func(err error) { t.Error(err) }})
 	check(err)
 	defer c.Stop()
-	_, err = c.CreateStream(t.Context(), cluster.StreamSpec{Name: "private"})
+	_, err = c.CreateStream(t.Context(), catalog.StreamSpec{Name: "private"})
 	check(err)
 	return c.State()
 }
@@ -100,7 +100,7 @@ func TestOperatorSeesAllFacts(t *testing.T) {
 
 func TestGuestSeesNoNames(t *testing.T) {
 	v := nodeViewer(withPrivateStream(t))
-	v.clients, v.user, v.lists, v.sees = false, "guest", v.reads, func(*cluster.Stream) bool { return false }
+	v.clients, v.user, v.lists, v.sees = false, "guest", v.reads, func(*catalog.Stream) bool { return false }
 	facts := *filled[diagnose.NodeFacts]()   // with a failure of a kind that only a later version knows
 	facts.DialError, facts.Budgets = "", nil // these are about the node alone
 	facts.Issuers[0].Prefix, facts.Issuers[0].URL = "", ""
@@ -112,8 +112,8 @@ func TestGuestSeesNoNames(t *testing.T) {
 
 // Groups, failures and forecasts show a consumer to the same callers as the list of consumers does.
 func TestFactsOfConsumers(t *testing.T) {
-	catalog := withPrivateStream(t)
-	st := catalog.Stream("private")
+	state := withPrivateStream(t)
+	st := state.Stream("private")
 	facts, activity := *filled[diagnose.NodeFacts](), []*adminv1.NodeActivity{filled[adminv1.NodeActivity]()}
 	facts.Failures[0].Kind = diagnose.Rebalanced
 	for name, c := range map[string]struct {
@@ -127,7 +127,7 @@ func TestFactsOfConsumers(t *testing.T) {
 		"no commit, reader of part": {[]string{"private.eu"}, nil, 0},
 		"no commit, reader of all":  {st.Subjects, nil, 1},
 	} {
-		v := nodeViewer(catalog)
+		v := nodeViewer(state)
 		v.clients, v.lists = false, func(filters []string) bool { return slices.Equal(filters, c.mayRead) }
 		v.load = func() []api.ConsumerState {
 			if c.filters == nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
@@ -41,17 +41,17 @@ func VisibleMetrics(ctx context.Context, s *Server, id *auth.Identity, all prome
 // scrape is a viewer of metrics.
 type scrape struct {
 	*viewer
-	streamsOf func() map[string][]*cluster.Stream // by the name of a consumer
+	streamsOf func() map[string][]*catalog.Stream // by the name of a consumer
 }
 
 func newScrape(v *viewer) *scrape {
 	load := sync.OnceValue(v.load)
 	v.load = func() []api.ConsumerState { return slices.Clone(load()) }
-	return &scrape{viewer: v, streamsOf: sync.OnceValue(func() map[string][]*cluster.Stream {
+	return &scrape{viewer: v, streamsOf: sync.OnceValue(func() map[string][]*catalog.Stream {
 		if !slices.ContainsFunc(v.catalog.Living(), v.sees) {
 			return nil // a client without permissions makes the node ask nobody
 		}
-		streams := make(map[string][]*cluster.Stream)
+		streams := make(map[string][]*catalog.Stream)
 		for _, c := range load() {
 			streams[c.Name] = append(streams[c.Name], c.Stream)
 		}
@@ -93,7 +93,7 @@ func (sc *scrape) sees(series *dto.Metric) bool {
 // seesAllNamed reports whether the viewer sees every consumer with a name. A series without a stream adds them up.
 func (sc *scrape) seesAllNamed(consumer string) bool {
 	streams := sc.streamsOf()[consumer]
-	return len(streams) > 0 && !slices.ContainsFunc(streams, func(st *cluster.Stream) bool { return !sc.seesConsumer(st, consumer) })
+	return len(streams) > 0 && !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return !sc.seesConsumer(st, consumer) })
 }
 
 // seesTarget reports whether the viewer may know of what a finding is about.

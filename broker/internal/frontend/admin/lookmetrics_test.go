@@ -5,9 +5,9 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func labelled(name, value string) *dto.Metric {
@@ -16,13 +16,13 @@ func labelled(name, value string) *dto.Metric {
 
 // A new label fails this test until lookmetrics.go says who may see it.
 func TestWhoSeesEachLabel(t *testing.T) {
-	catalog := withPrivateStream(t)
-	owner, guest := nodeViewer(catalog), nodeViewer(catalog)
+	state := withPrivateStream(t)
+	owner, guest := nodeViewer(state), nodeViewer(state)
 	owner.load = func() []api.ConsumerState {
-		return []api.ConsumerState{{Stream: catalog.Stream("private"), Name: "private"}}
+		return []api.ConsumerState{{Stream: state.Stream("private"), Name: "private"}}
 	}
 	guest.load, guest.clients, guest.user = owner.load, false, "guest"
-	guest.sees = func(*cluster.Stream) bool { return false }
+	guest.sees = func(*catalog.Stream) bool { return false }
 	ofOwner, ofGuest := newScrape(owner), newScrape(guest)
 
 	for _, m := range telemetry.Catalogue() {

@@ -8,19 +8,19 @@ import (
 	"time"
 
 	acl "github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // Mirrors sums up the mirrors and read-only streams that the caller may see; nil if there are none. It asks no other node.
 func Mirrors(ctx context.Context, s *Server) *diagnose.Mirrors {
-	catalog, sees := s.node.State(), s.sees(ctx)
+	state, sees := s.node.State(), s.sees(ctx)
 	var all []*adminv1.Stream
-	for _, st := range catalog.Living() {
+	for _, st := range state.Living() {
 		if (st.Mirror != nil || st.ReadOnly != nil) && sees(st) {
 			all = append(all, new(adminv1.Stream))
-			describeRole(catalog, st, all[len(all)-1])
+			describeRole(state, st, all[len(all)-1])
 		}
 	}
 	return diagnose.SumMirrors(all...)
@@ -30,7 +30,7 @@ func Mirrors(ctx context.Context, s *Server) *diagnose.Mirrors {
 func (v *viewer) unmirrored() (all []diagnose.Unmirrored) {
 	for _, name := range slices.Sorted(maps.Keys(v.catalog.Mirrors)) {
 		r := v.catalog.Mirrors[name]
-		if r.Stream == 0 && v.sees(cmp.Or(v.catalog.Stream(name), &cluster.Stream{Name: name, Subjects: acl.NewSubjects(name, nil)})) {
+		if r.Stream == 0 && v.sees(cmp.Or(v.catalog.Stream(name), &catalog.Stream{Name: name, Subjects: acl.NewSubjects(name, nil)})) {
 			all = append(all, diagnose.Unmirrored{Name: name, Problem: r.Problem, Heard: time.UnixMilli(r.Heard)})
 		}
 	}

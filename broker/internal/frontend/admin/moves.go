@@ -5,9 +5,9 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -16,12 +16,12 @@ type Mover interface {
 	Drain(ctx context.Context, node uint64, on, check bool) error
 	Keep(ctx context.Context, node uint64, check bool) error
 	// Remove and Rebalance return the moves that follow from the change.
-	Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error)
-	Rebalance(ctx context.Context, on, check bool) (ahead []cluster.Move, err error)
+	Remove(ctx context.Context, node, successor uint64, check bool) (ahead []catalog.Move, err error)
+	Rebalance(ctx context.Context, on, check bool) (ahead []catalog.Move, err error)
 	// Moves returns the partitions whose replicas are moving now, and those whose leader is drained and cannot pass the leadership on, ordered by
 	// stream and partition, and the work that is left. The work
 	// consists of the moves in ahead, and of the leaderships of node from. If from is 0, it is that of all drained and leaving nodes.
-	Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []api.Move, left api.Work)
+	Moves(ctx context.Context, ahead []catalog.Move, from uint64) (now []api.Move, left api.Work)
 }
 
 // checkNode returns an error if the cluster does not have the node that a field of a request names.
@@ -51,7 +51,7 @@ func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*a
 	_, work := to.Moves(ctx, nil, r.Node)
 	out := &adminv1.DrainNodeResponse{Work: workToProto(work)}
 	sees := s.sees(ctx)
-	onlyHere := func(p cluster.Partition) bool { return len(p.Nodes) == 1 && p.Nodes[0] == r.Node }
+	onlyHere := func(p catalog.Partition) bool { return len(p.Nodes) == 1 && p.Nodes[0] == r.Node }
 	for _, st := range s.node.State().Living() {
 		if slices.ContainsFunc(st.Partitions, onlyHere) && sees(st) {
 			out.OnlyHere = append(out.OnlyHere, st.Name)
@@ -97,7 +97,7 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 	}
 	before := s.node.State()
 	ahead, err := to.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
-	if errors.Is(err, cluster.ErrNodeRemoved) {
+	if errors.Is(err, catalog.ErrNodeRemoved) {
 		return left, nil
 	}
 	if err != nil {
@@ -173,7 +173,7 @@ func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*a
 }
 
 // leaving returns the moves that take a replica away from a node.
-func leaving(state *cluster.State, moves []cluster.Move, node uint64) []cluster.Move {
+func leaving(state *catalog.State, moves []catalog.Move, node uint64) []catalog.Move {
 	held := make(map[uint64]bool) // groups with a replica on the node
 	for _, st := range state.Streams {
 		for i := range st.Partitions {
@@ -182,18 +182,18 @@ func leaving(state *cluster.State, moves []cluster.Move, node uint64) []cluster.
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(moves), func(m cluster.Move) bool { return !held[m.Group] || slices.Contains(m.Target, node) })
+	return slices.DeleteFunc(slices.Clone(moves), func(m catalog.Move) bool { return !held[m.Group] || slices.Contains(m.Target, node) })
 }
 
 // of returns the moves of a stream. Without a stream there are none.
-func of(st *cluster.Stream, moves []cluster.Move) []cluster.Move {
+func of(st *catalog.Stream, moves []catalog.Move) []catalog.Move {
 	groups := make(map[uint64]bool)
 	if st != nil {
 		for i := range st.Partitions {
 			groups[st.Partitions[i].Group] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(moves), func(m cluster.Move) bool { return !groups[m.Group] })
+	return slices.DeleteFunc(slices.Clone(moves), func(m catalog.Move) bool { return !groups[m.Group] })
 }
 
 func workToProto(w api.Work) *adminv1.Work {

@@ -5,7 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -20,16 +20,16 @@ type place struct {
 }
 
 // byPlace orders streams by name, and those with the same name by number, the newest first. A deletion does not change the order.
-func byPlace(a, b *cluster.Stream) int {
+func byPlace(a, b *catalog.Stream) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(b.ID, a.ID))
 }
 
 // before reports whether st comes after the place.
-func (p place) before(st *cluster.Stream) bool {
+func (p place) before(st *catalog.Stream) bool {
 	return p.begins || cmp.Or(cmp.Compare(p.Name, st.Name), cmp.Compare(st.ID, p.ID)) < 0
 }
 
-func token(r *adminv1.ListStreamsRequest, last *cluster.Stream) string {
+func token(r *adminv1.ListStreamsRequest, last *catalog.Stream) string {
 	b, err := json.Marshal(place{Name: last.Name, ID: last.ID, Prefix: r.NamePrefix, ShowDeleted: r.ShowDeleted})
 	if err != nil {
 		panic(err) // strings and numbers

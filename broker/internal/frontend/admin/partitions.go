@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -20,13 +20,13 @@ type Recoverer interface {
 	// partition that can elect a leader.
 	PlanRecovery(ctx context.Context, group uint64) (*api.RecoveryPlan, error)
 	// Recover carries out a plan, and returns the partition after it.
-	Recover(ctx context.Context, plan *api.RecoveryPlan) (*cluster.Partition, error)
+	Recover(ctx context.Context, plan *api.RecoveryPlan) (*catalog.Partition, error)
 	// DismissLosses is cluster.Catalog.DismissLosses.
-	DismissLosses(ctx context.Context, group uint64, losses []cluster.Loss) error
+	DismissLosses(ctx context.Context, group uint64, losses []catalog.Loss) error
 }
 
 // recoverer returns the Recoverer, and the stream that a request names.
-func (s *Server) recoverer(ctx context.Context, stream string) (Recoverer, *cluster.Stream, error) {
+func (s *Server) recoverer(ctx context.Context, stream string) (Recoverer, *catalog.Stream, error) {
 	to, err := s.node.Recoverer()
 	state := s.node.State()
 	switch st := state.Stream(stream); {
@@ -35,13 +35,13 @@ func (s *Server) recoverer(ctx context.Context, stream string) (Recoverer, *clus
 	case stream == "":
 		return nil, nil, badField("stream", "is missing: give the name of a stream")
 	case st == nil || !s.sees(ctx)(st):
-		return nil, nil, cluster.UnknownStream(stream, "does not exist")
+		return nil, nil, catalog.UnknownStream(stream, "does not exist")
 	default:
 		return to, st, nil
 	}
 }
 
-func checkPartition(st *cluster.Stream, number uint32) error {
+func checkPartition(st *catalog.Stream, number uint32) error {
 	if int(number) >= len(st.Partitions) {
 		return badField("partition", "stream %s has no partition %d: it has %d, from 0 on", st.Name, number, len(st.Partitions))
 	}
@@ -68,7 +68,7 @@ func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartiti
 	case r.Etag == "":
 		return nil, badField("etag", "is missing: get a preview with validate_only first, until it has no checking")
 	case r.Etag != out.Etag:
-		return nil, fmt.Errorf("%w: the replicas differ from the preview, so get a new one", cluster.ErrChanged)
+		return nil, fmt.Errorf("%w: the replicas differ from the preview, so get a new one", catalog.ErrChanged)
 	}
 	at, err := to.Recover(ctx, plan)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Server) ListLosses(ctx context.Context, r *adminv1.ListLossesRequest) (
 	if err != nil {
 		return nil, err
 	}
-	if err := s.node.State().AllRead(cluster.FormatKnownLosses); err != nil { // an empty list would be wrong
+	if err := s.node.State().AllRead(catalog.FormatKnownLosses); err != nil { // an empty list would be wrong
 		return nil, err
 	}
 	out := new(adminv1.ListLossesResponse)
@@ -108,7 +108,7 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 	if len(r.Losses) == 0 {
 		return nil, badField("losses", "is empty: name at least one, as ListLosses returns it")
 	}
-	byGroup := make(map[uint64][]cluster.Loss)
+	byGroup := make(map[uint64][]catalog.Loss)
 	for _, l := range r.Losses {
 		if err := checkPartition(st, l.Partition); err != nil {
 			return nil, err
@@ -117,7 +117,7 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 		if at.LossOf(l.StartOffset, l.EndOffset) == nil {
 			return nil, badField("losses", "partition %d has no loss of the offsets [%d, %d)", l.Partition, l.StartOffset, l.EndOffset)
 		}
-		byGroup[at.Group] = append(byGroup[at.Group], cluster.Loss{Start: l.StartOffset, End: l.EndOffset})
+		byGroup[at.Group] = append(byGroup[at.Group], catalog.Loss{Start: l.StartOffset, End: l.EndOffset})
 	}
 	for _, group := range slices.Sorted(maps.Keys(byGroup)) {
 		if err := to.DismissLosses(ctx, group, byGroup[group]); err != nil {
@@ -127,7 +127,7 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 	return &adminv1.DismissLossesResponse{}, nil
 }
 
-func planToProto(p *api.RecoveryPlan, st *cluster.Stream) *adminv1.RecoverPartitionResponse {
+func planToProto(p *api.RecoveryPlan, st *catalog.Stream) *adminv1.RecoverPartitionResponse {
 	at, r := p.Partition, p.Recovery
 	out := &adminv1.RecoverPartitionResponse{Survivor: r.Node, Absent: p.Absent, EndOffset: p.End, NextOffset: p.End,
 		CorruptRanges: uint32(p.Damaged)}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 

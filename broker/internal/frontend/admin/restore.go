@@ -3,8 +3,8 @@ package admin
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/network/link"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

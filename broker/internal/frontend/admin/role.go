@@ -8,15 +8,15 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // This file converts what a stream is to another cluster: its mirror, its source, or its successor.
 
-func describeRole(state *cluster.State, st *cluster.Stream, to *adminv1.Stream) {
+func describeRole(state *catalog.State, st *catalog.Stream, to *adminv1.Stream) {
 	if r := st.ReadOnly; r != nil {
 		to.ReadOnly = &adminv1.ReadOnly{MovesTo: r.MovesTo, Draining: r.Drains}
 	}
@@ -36,15 +36,15 @@ func describeRole(state *cluster.State, st *cluster.Stream, to *adminv1.Stream) 
 	}
 }
 
-func mirrorOf(m *adminv1.Mirror) *cluster.Mirror {
+func mirrorOf(m *adminv1.Mirror) *catalog.Mirror {
 	if m == nil {
 		return nil
 	}
-	return &cluster.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings, Standby: m.Standby, Generation: m.Generation}
+	return &catalog.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings, Standby: m.Standby, Generation: m.Generation}
 }
 
 // copiedNotes returns the notes that a restored stream or a mirror gets from the description of its source.
-func copiedNotes(in *adminv1.Stream) (cluster.Notes, error) {
+func copiedNotes(in *adminv1.Stream) (catalog.Notes, error) {
 	notes, err := jsapi.RestoredNotes(in.NatsSettings)
 	if err != nil {
 		return nil, badField("stream.nats_settings", "%v", err)
@@ -56,14 +56,14 @@ func copiedNotes(in *adminv1.Stream) (cluster.Notes, error) {
 }
 
 // updateRole adds one path of an update mask to update.
-func updateRole(state *cluster.State, in *adminv1.Stream, path string, update *cluster.StreamUpdate) error {
+func updateRole(state *catalog.State, in *adminv1.Stream, path string, update *catalog.StreamUpdate) error {
 	switch st := state.Stream(in.Name); {
 	case path == "read_only" && in.ReadOnly == nil:
 		update.Writable = true
 	case path == "read_only" && in.ReadOnly.MovesTo == "":
 		return badField("stream.read_only.moves_to", "is empty: tell the clients where the stream moves")
 	case path == "read_only":
-		update.ReadOnly = &cluster.ReadOnly{MovesTo: in.ReadOnly.MovesTo, Drains: in.ReadOnly.Draining}
+		update.ReadOnly = &catalog.ReadOnly{MovesTo: in.ReadOnly.MovesTo, Drains: in.ReadOnly.Draining}
 	case path == "mirror" && !in.Mirror.GetStandby():
 		return badField("update_mask", "mirror cannot be changed, except to that of a standby stream")
 	case path == "mirror":
@@ -83,7 +83,7 @@ func updateRole(state *cluster.State, in *adminv1.Stream, path string, update *c
 }
 
 // checkRole completes an update of st, which may be nil.
-func checkRole(st *cluster.Stream, paths []string, update *cluster.StreamUpdate) error {
+func checkRole(st *catalog.Stream, paths []string, update *catalog.StreamUpdate) error {
 	roles := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return p != "read_only" && p != "mirror" && p != "restoring" })
 	if len(slices.Compact(roles)) > 1 {
 		return badField("update_mask", "names more than one of read_only, mirror and restoring")

@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -35,20 +35,20 @@ func nameOf(request any) string {
 }
 
 // toProto is a stream as callers see it. With partitions it includes their state, or the size of a deleted stream.
-func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
-	return s.describeStream(st, partitions, s.partitionsOf([]*cluster.Stream{st}, partitions)[st.ID])
+func (s *Server) toProto(st *catalog.Stream, partitions bool) *adminv1.Stream {
+	return s.describeStream(st, partitions, s.partitionsOf([]*catalog.Stream{st}, partitions)[st.ID])
 }
 
 // partitionsOf returns the partitions of the streams that are not deleted, if they are wanted.
-func (s *Server) partitionsOf(streams []*cluster.Stream, wanted bool) map[uint64][]api.Partition {
+func (s *Server) partitionsOf(streams []*catalog.Stream, wanted bool) map[uint64][]api.Partition {
 	if !wanted {
 		return nil
 	}
-	return s.node.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return st.Deleted != 0 }))
+	return s.node.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st.Deleted != 0 }))
 }
 
 // describeStream is toProto for a caller that has the states of the partitions.
-func (s *Server) describeStream(st *cluster.Stream, partitions bool, states []api.Partition) *adminv1.Stream {
+func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []api.Partition) *adminv1.Stream {
 	p := api.SettingsOf(st)
 	p.Id, p.Etag, p.CreateTime = st.ID, st.ETag(), timestamppb.New(time.UnixMilli(st.Created))
 	p.Restoring, p.FormerSubjects, p.AutopilotPublishRate = st.Restoring, st.Former, s.node.State().Throttle(st.ID).Rate
@@ -89,7 +89,7 @@ func (s *Server) describeStream(st *cluster.Stream, partitions bool, states []ap
 	return p
 }
 
-func tiering(t *adminv1.Tiering) (*cluster.Tiering, error) {
+func tiering(t *adminv1.Tiering) (*catalog.Tiering, error) {
 	if t == nil {
 		return nil, nil
 	}
@@ -97,7 +97,7 @@ func tiering(t *adminv1.Tiering) (*cluster.Tiering, error) {
 	if t.After != nil && t.After.CheckValid() != nil || after < 0 || after%time.Millisecond != 0 {
 		return nil, badField("stream.tiering.after", "%s is negative, or not a whole number of milliseconds", after)
 	}
-	return &cluster.Tiering{After: after.Milliseconds(), Bytes: t.LocalBytes}, nil
+	return &catalog.Tiering{After: after.Milliseconds(), Bytes: t.LocalBytes}, nil
 }
 
 func retention(r *adminv1.Retention) (wire.Retention, error) {
@@ -122,11 +122,11 @@ type change interface {
 }
 
 // once makes a change by calling do. If the same request was made before, once returns that result instead.
-func (s *Server) once(r change, do func(options []cluster.Option) (*cluster.Stream, error)) (*adminv1.Stream, error) {
-	var options []cluster.Option
+func (s *Server) once(r change, do func(options []catalog.Option) (*catalog.Stream, error)) (*adminv1.Stream, error) {
+	var options []catalog.Option
 	if id := r.GetRequestId(); id != "" && !r.GetValidateOnly() {
-		if len(id) > cluster.MaxRequestID {
-			return nil, badField("request_id", "%d bytes, limit %d: a UUID has 36", len(id), cluster.MaxRequestID)
+		if len(id) > catalog.MaxRequestID {
+			return nil, badField("request_id", "%d bytes, limit %d: a UUID has 36", len(id), catalog.MaxRequestID)
 		}
 		digest, err := digestOf(r)
 		if err != nil {
@@ -137,10 +137,10 @@ func (s *Server) once(r change, do func(options []cluster.Option) (*cluster.Stre
 		} else if found {
 			return s.toProto(st, false), nil
 		}
-		options = append(options, cluster.WithRequest(id, digest))
+		options = append(options, catalog.WithRequest(id, digest))
 	}
 	if e, ok := r.(interface{ GetEtag() string }); ok {
-		options = append(options, cluster.WithETag(e.GetEtag()))
+		options = append(options, catalog.WithETag(e.GetEtag()))
 	}
 	st, err := do(options)
 	if err != nil {
@@ -181,7 +181,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if err != nil {
 		return nil, err
 	}
-	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
+	spec := catalog.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
 	spec.IDWindow, spec.RecordLimit, spec.RateLimit = in.IdWindow.AsDuration(), wire.RecordLimit(in.MaxRecordBytes), in.MaxPublishRate
 	spec.Mirror = mirrorOf(in.Mirror)
 	if in.Restoring || in.Mirror != nil {
@@ -198,7 +198,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 			return nil, badField("jetstream_config", "%v", err)
 		}
 	}
-	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
+	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
 		return s.node.CreateStream(ctx, spec, r.ValidateOnly, options...)
 	})
 	if err != nil {
@@ -213,7 +213,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 // GetStream implements adminv1.StreamServiceServer.
 func (s *Server) GetStream(ctx context.Context, r *adminv1.GetStreamRequest) (*adminv1.GetStreamResponse, error) {
 	state := s.node.State()
-	var st *cluster.Stream
+	var st *catalog.Stream
 	switch {
 	case r.Name == "" && r.Id == 0:
 		return nil, badField("name", "is missing")
@@ -233,14 +233,14 @@ func (s *Server) GetStream(ctx context.Context, r *adminv1.GetStreamRequest) (*a
 }
 
 // missing is the error for a stream that does not exist. It names a deleted stream with that name, if there is one.
-func missing(state *cluster.State, name string, id uint64) error {
+func missing(state *catalog.State, name string, id uint64) error {
 	if id != 0 {
-		return cluster.UnknownStream(fmt.Sprintf("#%d", id), "does not exist: it may have been purged")
+		return catalog.UnknownStream(fmt.Sprintf("#%d", id), "does not exist: it may have been purged")
 	}
 	if d := state.DeletedStreams(name); len(d) > 0 {
-		return cluster.UnknownStream(name, fmt.Sprintf("does not exist, but a deleted one of that name does (#%d): undelete it, or give its id", d[0].ID))
+		return catalog.UnknownStream(name, fmt.Sprintf("does not exist, but a deleted one of that name does (#%d): undelete it, or give its id", d[0].ID))
 	}
-	return cluster.UnknownStream(name, "does not exist: create it, or see the list of streams")
+	return catalog.UnknownStream(name, "does not exist: create it, or see the list of streams")
 }
 
 // UpdateStream implements adminv1.StreamServiceServer.
@@ -291,7 +291,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		return nil, badField("update_mask", "names nothing, and stream has nothing set that can be changed")
 	}
 	var onlyFields bool // the other fields of retention stay as they are
-	var update cluster.StreamUpdate
+	var update catalog.StreamUpdate
 	for _, path := range paths {
 		switch path {
 		case "subjects":
@@ -313,7 +313,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.RateLimit = &in.MaxPublishRate
 		case "tiering":
 			if update.Tiering = tiers; tiers == nil {
-				update.Tiering = &cluster.Tiering{} // nothing more moves
+				update.Tiering = &catalog.Tiering{} // nothing more moves
 			}
 		case "partitions":
 			if in.Partitions == 0 {
@@ -363,10 +363,10 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if onlyFields && update.Retention != nil {
 		return nil, badField("update_mask", "names retention and fields of it")
 	}
-	var ahead []cluster.Move
-	st, err := s.once(&updateOf{r}, func(options []cluster.Option) (*cluster.Stream, error) {
+	var ahead []catalog.Move
+	st, err := s.once(&updateOf{r}, func(options []catalog.Option) (*catalog.Stream, error) {
 		if r.ValidateOnly {
-			options = append(options, cluster.Foresee(&ahead))
+			options = append(options, catalog.Foresee(&ahead))
 		}
 		if onlyFields {
 			old := s.node.State().Stream(in.Name)
@@ -386,7 +386,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			}
 			update.Retention = &merged
 			if in.Etag == "" { // the change is refused if the stream has changed since
-				options = append(options, cluster.WithETag(old.ETag()))
+				options = append(options, catalog.WithETag(old.ETag()))
 			}
 		}
 		return s.node.UpdateStream(ctx, in.Name, update, r.ValidateOnly, options...)
@@ -417,7 +417,7 @@ func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamReques
 	if r.Name == "" {
 		return nil, badField("name", "is missing")
 	}
-	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
+	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
 		return s.node.DeleteStream(ctx, r.Name, r.ValidateOnly, options...)
 	})
 	if err != nil {
@@ -450,12 +450,12 @@ func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
 	case alive != nil:
 		return alive.ID, nil // the request is refused, or purges a living stream
 	}
-	return 0, cluster.UnknownStream(name, "does not exist, not among the deleted ones either: it may have been purged")
+	return 0, catalog.UnknownStream(name, "does not exist, not among the deleted ones either: it may have been purged")
 }
 
 // UndeleteStream implements adminv1.StreamServiceServer.
 func (s *Server) UndeleteStream(ctx context.Context, r *adminv1.UndeleteStreamRequest) (*adminv1.UndeleteStreamResponse, error) {
-	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
+	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
 		id, err := s.deleted(r.Name, r.Id, false)
 		if err != nil {
 			return nil, err
@@ -470,13 +470,13 @@ func (s *Server) UndeleteStream(ctx context.Context, r *adminv1.UndeleteStreamRe
 
 // PurgeStream implements adminv1.StreamServiceServer.
 func (s *Server) PurgeStream(ctx context.Context, r *adminv1.PurgeStreamRequest) (*adminv1.PurgeStreamResponse, error) {
-	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
+	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
 		id, err := s.deleted(r.Name, r.Id, r.Force)
 		if err != nil {
 			return nil, err
 		}
 		if r.Force {
-			options = append(options, cluster.WithForce())
+			options = append(options, catalog.WithForce())
 		}
 		return s.node.PurgeStream(ctx, id, r.ValidateOnly, options...)
 	})
@@ -513,7 +513,7 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 			return nil, err
 		}
 	}
-	var found []*cluster.Stream
+	var found []*catalog.Stream
 	out := &adminv1.ListStreamsResponse{}
 	state, sees := s.node.State(), s.sees(ctx)
 	for _, st := range state.Streams {

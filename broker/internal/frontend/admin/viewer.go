@@ -4,17 +4,17 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // viewer decides which streams, consumers and clients one caller may know of. Only one goroutine at a time may use it.
 type viewer struct {
-	catalog *cluster.State
-	sees    func(*cluster.Stream) bool
+	catalog *catalog.State
+	sees    func(*catalog.Stream) bool
 	lists   func(filters []string) bool // it may see a consumer with these filters
 	reads   func(filters []string) bool // and what its records contain
 	clients bool                        // it may see the clients of all users
@@ -41,12 +41,12 @@ func (s *Server) viewerFor(ctx context.Context, id *auth.Identity) *viewer {
 }
 
 // nodeViewer is the node itself. It sees all but the contents of records.
-func nodeViewer(catalog *cluster.State) *viewer {
-	return &viewer{catalog: catalog, clients: true, sees: func(*cluster.Stream) bool { return true },
+func nodeViewer(state *catalog.State) *viewer {
+	return &viewer{catalog: state, clients: true, sees: func(*catalog.Stream) bool { return true },
 		lists: func([]string) bool { return true }, reads: func([]string) bool { return false }}
 }
 
-func (v *viewer) seesStream(st *cluster.Stream) bool { return st != nil && v.sees(st) }
+func (v *viewer) seesStream(st *catalog.Stream) bool { return st != nil && v.sees(st) }
 func (v *viewer) hides(stream string) bool           { return !v.seesStream(v.catalog.Stream(stream)) }
 func (v *viewer) seesUser(user string) bool {
 	return v.clients || v.user != "" && auth.NameIn(v.user) == user
@@ -82,7 +82,7 @@ func (v *viewer) listable(all []api.ConsumerState) (shown []*named) {
 
 // seesConsumer reports whether the caller may know of a consumer of a stream. One whose filters are unknown, such as a Kafka
 // group before its first commit, counts as a reader of the whole stream.
-func (v *viewer) seesConsumer(st *cluster.Stream, name string) bool {
+func (v *viewer) seesConsumer(st *catalog.Stream, name string) bool {
 	if !v.seesStream(st) {
 		return false
 	}

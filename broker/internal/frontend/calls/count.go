@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 

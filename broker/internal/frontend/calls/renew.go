@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

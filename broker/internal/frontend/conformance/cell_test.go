@@ -14,13 +14,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -47,7 +47,7 @@ type cell struct {
 
 	name    string // of the stream and of the user
 	subject string // of the target
-	spec    cluster.StreamSpec
+	spec    catalog.StreamSpec
 	records []client.Message // with which the stream begins
 	rules   []auth.Rule      // of the user
 	record  client.Message   // that the user stores
@@ -57,7 +57,7 @@ type cell struct {
 	partition uint32 // from which the user gets a record
 	offset    uint64 // of that record
 
-	stream  *cluster.Stream
+	stream  *catalog.Stream
 	end     uint64 // offset after the last record
 	user    *user
 	admin   *rpc
@@ -69,7 +69,7 @@ type cell struct {
 // plan gives the cell a stream and a user with which its operation succeeds. A behaviour may change them before it calls build.
 func (c *cell) plan() {
 	c.name, c.offset = c.site.newName("s"), targetOffset
-	c.spec, c.subject = cluster.StreamSpec{Name: c.name, Restoring: c.op == restore}, c.name+".target"
+	c.spec, c.subject = catalog.StreamSpec{Name: c.name, Restoring: c.op == restore}, c.name+".target"
 	c.records = []client.Message{{Subject: c.name + ".first", Value: []byte(first)}, {Subject: c.subject, Key: []byte(key), Value: []byte(target)},
 		{Subject: c.name + ".last", Value: []byte(last)}}
 	c.record = client.Message{Subject: c.subject, Key: []byte(key), Value: []byte(Secret + " is new")}
@@ -131,7 +131,7 @@ func (c *cell) buildStream() {
 	}
 	c.stream = CreateOn(t, s.nodes[0], c.spec)
 	t.Cleanup(func() { // later cells have less to wait for
-		for _, st := range []*cluster.Stream{c.stream, s.nodes[0].Catalog.State().Stream(c.other())} {
+		for _, st := range []*catalog.Stream{c.stream, s.nodes[0].Catalog.State().Stream(c.other())} {
 			if st != nil {
 				_, _ = s.nodes[0].Catalog.PurgeStream(context.Background(), st.ID)
 			}
@@ -274,9 +274,9 @@ func (c *cell) must(_ []string, err error) {
 
 // state returns everything that an operation can change, as the administrator sees it.
 func (c *cell) state() string {
-	catalog := c.site.nodes[0].Catalog
-	Eventually(c.t, "the node knows the catalog", func() bool { return catalog.Confirm(c.ctx) == nil })
-	st := catalog.State().Stream(c.name)
+	cat := c.site.nodes[0].Catalog
+	Eventually(c.t, "the node knows the catalog", func() bool { return cat.Confirm(c.ctx) == nil })
+	st := cat.State().Stream(c.name)
 	if st == nil {
 		return "no stream"
 	}
@@ -294,7 +294,7 @@ func (c *cell) state() string {
 	c.must(nil, err)
 	p := ReplicaOn(c.t, c.leader(), st)
 	return fmt.Sprintf("%+v, %d partitions, offsets %d to %d, target %q, %d erasures, other stream %t, consumer %t of %q with lag %d", st.Retention, len(st.Partitions), p.Start(), p.Raft.Log().Bounds().End, found,
-		len(p.Erasures.All()), catalog.State().Stream(c.other()) != nil, consumer != nil, consumer.GetConsumer().GetFilters(), consumer.GetConsumer().GetLag().GetRecords())
+		len(p.Erasures.All()), cat.State().Stream(c.other()) != nil, consumer != nil, consumer.GetConsumer().GetFilters(), consumer.GetConsumer().GetLag().GetRecords())
 }
 
 // succeeds checks that the operation changes something, or reads all that it asks for.

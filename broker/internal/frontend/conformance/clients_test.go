@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

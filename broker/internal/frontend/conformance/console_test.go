@@ -24,7 +24,7 @@ const notInConsole = "the console publishes single records, and deletes nothing"
 var consoleDoor = &adapter[*browser]{
 	description: description{
 		name:     "console",
-		requests: func(t *testing.T) []string { return inSource(t, "../../../console/*.go", `"(\w+)":\s+callOf\(`) },
+		requests: func(t *testing.T) []string { return inSource(t, "../console/*.go", `"(\w+)":\s+callOf\(`) },
 		lacks: map[operation]string{put: notInConsole, restore: notInConsole, deleteStream: notInConsole, purge: notInConsole, erase: notInConsole,
 			removeConsumer: notInConsole, consume: "the console is no member of a consumer"},
 		beside: map[string]string{

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/internal/explain"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -162,20 +162,17 @@ func TestEveryDoorHasEveryOperation(t *testing.T) {
 
 // A node has no door that the table does not know: each protocol that it serves has a package that encodes it.
 func TestEveryPackageIsKnown(t *testing.T) {
-	for parent, known := range map[string]map[string]door{ // nil: the package has no protocol of its own
-		"../../..": {"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor, "web": httpDoor,
-			"brokertest": nil, "config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil},
-		"..": {"native": nativeDoor, "nats": natsDoor, "natsport": natsDoor, "kafka": kafkaDoor, "httpapi": httpDoor,
-			"admin": grpcDoor, "logapi": grpcDoor, "h2flow": nil,
-			"calls": nil, "conformance": nil, "httprules": nil, "inside": nil, "records": nil},
-	} {
-		found, _ := filepath.Glob(parent + "/*/*.go")
-		for i, name := range found {
-			found[i] = filepath.Base(filepath.Dir(name))
-		}
-		if got, want := slices.Compact(found), slices.Sorted(maps.Keys(known)); !slices.Equal(got, want) {
-			t.Errorf("%s has the packages %v, want %v: a new front end needs an adapter", parent, got, want)
-		}
+	known := map[string]door{ // nil: the package has no protocol of its own
+		"native": nativeDoor, "nats": natsDoor, "natsport": natsDoor, "kafka": kafkaDoor, "httpapi": httpDoor, "web": httpDoor,
+		"admin": grpcDoor, "logapi": grpcDoor, "console": consoleDoor,
+		"calls": nil, "clienterror": nil, "conformance": nil, "h2flow": nil, "httprules": nil, "inside": nil, "port": nil, "records": nil,
+	}
+	found, _ := filepath.Glob("../*/*.go")
+	for i, name := range found {
+		found[i] = filepath.Base(filepath.Dir(name))
+	}
+	if got, want := slices.Compact(found), slices.Sorted(maps.Keys(known)); !slices.Equal(got, want) {
+		t.Errorf("the front ends are %v, want %v: a new one needs an adapter", got, want)
 	}
 }
 

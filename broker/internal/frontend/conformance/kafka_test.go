@@ -22,9 +22,9 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/internal/kafkarecord"
-	"github.com/tidewire/tidewire/proto/creds"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

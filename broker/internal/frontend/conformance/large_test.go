@@ -6,10 +6,10 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -99,7 +99,7 @@ func restoresAboveLimit(c *cell) {
 func readsAboveLimit(c *cell) {
 	c.buildLarge()
 	c.must(c.persist(func(c *cell) ([]string, error) {
-		return failure(Operator(c.site.nodes[0]).UpdateStream(c.ctx, c.name, cluster.StreamUpdate{RecordLimit: new(wire.RecordLimit(1 << 10))}, false))
+		return failure(Operator(c.site.nodes[0]).UpdateStream(c.ctx, c.name, catalog.StreamUpdate{RecordLimit: new(wire.RecordLimit(1 << 10))}, false))
 	}))
 	c.site.confirm(c.t)
 	c.finds(first, target, last)

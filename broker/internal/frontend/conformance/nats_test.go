@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,7 +23,7 @@ var natsDoor = &adapter[*natsConn]{
 	description: description{
 		name: "NATS",
 		requests: func(t *testing.T) []string {
-			return slices.Concat(inSource(t, "../nats/*.go", `\{name: "([A-Z.]+)",.* serve: `), inSource(t, "../../natscodec/protocol/*.go", `\{"([A-Z]+)", Verb`))
+			return slices.Concat(inSource(t, "../nats/*.go", `\{name: "([A-Z.]+)",.* serve: `), inSource(t, "../natscodec/protocol/*.go", `\{"([A-Z]+)", Verb`))
 		},
 		lacks: map[operation]string{put: "clients of key-value stores publish", restore: "the node has no snapshots of JetStream"},
 		beside: map[string]string{

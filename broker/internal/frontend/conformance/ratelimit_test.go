@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -16,7 +16,7 @@ import (
 // exceedRate gives the stream the lowest rate limit, and has a record use that up for so many seconds.
 func (c *cell) exceedRate(seconds int) {
 	c.must(c.persist(func(c *cell) ([]string, error) {
-		return failure(Operator(c.site.nodes[0]).UpdateStream(c.ctx, c.name, cluster.StreamUpdate{RateLimit: new(uint64(wire.LeastRateLimit))}, false))
+		return failure(Operator(c.site.nodes[0]).UpdateStream(c.ctx, c.name, catalog.StreamUpdate{RateLimit: new(uint64(wire.LeastRateLimit))}, false))
 	}))
 	c.site.confirm(c.t)
 	m := client.Message{Subject: c.name + ".filler", Value: []byte(filler + strings.Repeat("x", seconds*wire.LeastRateLimit))}

@@ -16,11 +16,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -431,7 +431,7 @@ func tellsOfLoss(c *cell) {
 
 // buildTiered builds a stream whose first record and target are only in the object store.
 func (c *cell) buildTiered() {
-	c.spec.Tiering = &cluster.Tiering{Bytes: 1}
+	c.spec.Tiering = &catalog.Tiering{Bytes: 1}
 	large := client.Message{Subject: c.name + ".filler", Value: []byte(filler + strings.Repeat("x", 40<<10))}
 	c.records = slices.Insert(c.records, targetOffset+1, large, large, large)
 	c.build()

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 // requestCopies is how often the node holds a large request at once: encoded and decoded, or decoded and as a batch.

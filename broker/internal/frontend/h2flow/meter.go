@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/roster"
 )
 
 // Meter is a connection that counts what gRPC keeps for each of its calls. gRPC tells neither how much of a request has arrived, nor when

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 

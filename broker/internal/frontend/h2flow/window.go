@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 // window is the HTTP/2 flow control of the requests of one call. gRPC has one window size for all calls, and cannot ask

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 // taped is a connection that reads from one buffer and writes to another.

@@ -7,15 +7,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func testSites(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "sites"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "sites"})
 	const shop = "https://shop.example"
 	refused := func(origin string) {
 		t.Helper()
@@ -67,7 +67,7 @@ func TestOnlyOnThePortForClients(t *testing.T) {
 func TestTokens(t *testing.T) {
 	audit := filepath.Join(t.TempDir(), "audit")
 	n, u := visitSecure(t, func(c *env.Config) { c.AuditLog = audit })
-	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	AddRules(t, n, Allow("page", auth.RightRead, "orders.>"), Allow("till", auth.RightPublish, "orders.new"))
 	page, till := AddToken(t, n, "page"), "Bearer "+AddToken(t, n, "till").String()
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
-	"github.com/tidewire/tidewire/internal/hostcheck"
+	"github.com/tidewire/tidewire/internal/network/hostcheck"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

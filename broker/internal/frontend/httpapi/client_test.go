@@ -14,11 +14,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestMain(m *testing.M) { Main(m) }
@@ -51,7 +51,7 @@ func visitSecure(t *testing.T, change func(*env.Config)) (*node.Node, *user) {
 }
 
 // team creates a stream, and returns the headers of a client that may use it.
-func team(t *testing.T, n *node.Node, spec cluster.StreamSpec) []string {
+func team(t *testing.T, n *node.Node, spec catalog.StreamSpec) []string {
 	CreateOn(t, n, spec)
 	for _, subject := range []string{spec.Name, spec.Name + ".>"} {
 		AddRules(t, n, Allow(Role(spec.Name), auth.RightRead, subject), Allow(Role(spec.Name), auth.RightPublish, subject))

@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/roster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // The client takes one event from a connection, and goes to the next node. At last, its node stops.
@@ -22,13 +22,13 @@ func TestResumeAtAnyNode(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
 	users := []*user{visit(t, nodes[0]), visit(t, nodes[1]), visit(t, nodes[2])}
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "shop.a", Partitions: 3})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "shop.a", Partitions: 3})
 	u := users[0]
 	u.publish("shop.a", "before 1", "before 2", "before 3", "before 4")
 	s := u.follow("shop.>")
 	_ = s.body.Close()
 
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "shop.b", Partitions: 2})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "shop.b", Partitions: 2})
 	want := []string{"1", "2", "3", "4", "5", "6", "7", "a\r\n\r\ndata: b\rid: c\n"}
 	u.publish("shop.a", want[:4]...)
 	u.publish("shop.b", want[4:]...)
@@ -61,14 +61,14 @@ func TestResumeAtAnyNode(t *testing.T) {
 func TestEventsWithoutLeader(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "alone", Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "alone", Replicas: 1})
 	at := slices.Index(nodes, LeaderOf(t, nodes, st))
 	StopNode(t, nodes[at])
 	visit(t, nodes[(at+1)%3]).open("alone?keepalive=1s").expect("failure", "does not say where reading begins")
 }
 
 func testGaps(t *testing.T, n *node.Node, u *user) {
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "gaps"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "gaps"})
 	s := u.follow("gaps.mine?keepalive=100ms")
 	old := s.id
 	if event, data := s.block(); event != "" || data != "" || s.id != old {
@@ -86,14 +86,14 @@ func testGaps(t *testing.T, n *node.Node, u *user) {
 
 func testMadeAnew(t *testing.T, n *node.Node, u *user) {
 	none := u.follow("anew").id // no stream matches yet
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "anew"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "anew"})
 	u.publish("anew", "old 0", "old 1")
 	s := u.follow("anew", "Last-Event-ID", none)
 	s.values("old 0", "old 1")
 	old := s.id
 	Administer(t, n).Delete("anew")
 	s.expect("gap", "UNKNOWN_STREAM", `"stream":"anew"}`)
-	CreateOn(t, n, cluster.StreamSpec{Name: "anew"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "anew"})
 	u.publish("anew", "new 0")
 	s.values("new 0")
 
@@ -118,7 +118,7 @@ func httpClients(n *node.Node) int {
 }
 
 func testSlowReader(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "slow"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "slow"})
 	for range 3 {
 		u.do(200, "POST /v1/publish/slow", strings.Repeat("\x00", 900<<10)) // six times as long in JSON
 	}
@@ -145,7 +145,7 @@ func TestResumeAfterRestore(t *testing.T) {
 	n, ctx := StartNode(t, t.TempDir()), t.Context()
 	u := visit(t, n)
 	s := u.follow("orders") // it learns of the stream by a record
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	u.publish("orders", "0")
 	s.values("0")
 	early := s.id
@@ -163,12 +163,12 @@ func TestResumeAfterRestore(t *testing.T) {
 	s.values("1", "lost 2", "lost 3")
 	late, unread, then := s.id, u.follow("orders").id, time.Now().UnixMilli()
 
-	check(n.Catalog.PurgeStream(ctx, st.ID, cluster.WithForce()))
+	check(n.Catalog.PurgeStream(ctx, st.ID, catalog.WithForce()))
 	Eventually(t, "the id is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil && time.Now().UnixMilli() > then })
-	CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID})
+	CreateOn(t, n, catalog.StreamSpec{Name: "orders", Restoring: true, ID: st.ID})
 	u.open("orders", "Last-Event-ID", late).expect("failure", "is being restored")
 	check(Operator(n).Restore(ctx, api.Restore{Stream: st.ID, Runs: backup}))
-	check(Operator(n).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
+	check(Operator(n).UpdateStream(ctx, "orders", catalog.StreamUpdate{Restored: true}, false))
 	resume := func(id string) *source {
 		return u.open("orders", "Last-Event-ID", id).rewound(`"next_offset":2`)
 	}
@@ -184,7 +184,7 @@ func TestResumeAfterRestore(t *testing.T) {
 // An older node refuses an id with a time, so ids get one only when all nodes accept it.
 func TestEventIDFormatGate(t *testing.T) {
 	t.Parallel()
-	for format, colons := range map[int]int{cluster.FormatBackups - 1: 2, cluster.FormatBackups: 4} {
+	for format, colons := range map[int]int{catalog.FormatBackups - 1: 2, catalog.FormatBackups: 4} {
 		u := visit(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.MaxFormat = format }))
 		s := u.follow("orders")
 		u.publish("orders", "0")
@@ -216,7 +216,7 @@ func TestResumeInCopyOfDirectory(t *testing.T) {
 	t.Parallel()
 	dir, copied := t.TempDir(), t.TempDir()
 	n := StartNode(t, dir)
-	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	visit(t, n).publish("orders.eu", "0")
 	StopNode(t, n)
 	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
@@ -245,7 +245,7 @@ func TestResumeAtOtherCluster(t *testing.T) {
 		n := StartNode(t, t.TempDir())
 		u := visit(t, n)
 		for _, stream := range streams {
-			CreateOn(t, n, cluster.StreamSpec{Name: stream})
+			CreateOn(t, n, catalog.StreamSpec{Name: stream})
 			u.publish(stream, stream)
 		}
 		return u
@@ -259,7 +259,7 @@ func TestResumeAtOtherCluster(t *testing.T) {
 // The original of a stream and its copy both take records. The reader stays at the original, and moves only later.
 func TestResumeAtDivergedCopy(t *testing.T) {
 	t.Parallel()
-	for name, mirror := range map[string]*cluster.Mirror{"backup": nil, "mirror": {Source: "original"}} {
+	for name, mirror := range map[string]*catalog.Mirror{"backup": nil, "mirror": {Source: "original"}} {
 		t.Run(name, func(t *testing.T) {
 			check := func(_ any, err error) {
 				t.Helper()
@@ -274,12 +274,12 @@ func TestResumeAtDivergedCopy(t *testing.T) {
 			original, copied, ctx := StartNode(t, t.TempDir()), StartNode(t, t.TempDir()), t.Context()
 			there, here := visit(t, original), visit(t, copied)
 			s := there.follow("orders")
-			CreateOn(t, original, cluster.StreamSpec{Name: "orders"})
+			CreateOn(t, original, catalog.StreamSpec{Name: "orders"})
 			if mirror == nil {
 				there.publish("orders", "0")
 			}
 			tick()
-			st := CreateOn(t, copied, cluster.StreamSpec{Name: "orders", Restoring: true, Mirror: mirror})
+			st := CreateOn(t, copied, catalog.StreamSpec{Name: "orders", Restoring: true, Mirror: mirror})
 			if tick(); mirror != nil { // only a mirror has records that are newer than itself
 				there.publish("orders", "0")
 			}
@@ -290,7 +290,7 @@ func TestResumeAtDivergedCopy(t *testing.T) {
 			check(got, err)
 			check(Operator(copied).Restore(ctx, api.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)}))
 			tick()
-			check(Operator(copied).UpdateStream(ctx, "orders", cluster.StreamUpdate{Restored: true}, false))
+			check(Operator(copied).UpdateStream(ctx, "orders", catalog.StreamUpdate{Restored: true}, false))
 
 			here.publish("orders", "1", "2", "3")
 			here.follow("orders", "Last-Event-ID", there.follow("orders").id).values("1", "2", "3")
@@ -303,7 +303,7 @@ func TestResumeAtDivergedCopy(t *testing.T) {
 			}
 
 			standby := StartNode(t, t.TempDir()) // with the same records as the copy
-			CreateOn(t, standby, cluster.StreamSpec{Name: "orders"})
+			CreateOn(t, standby, catalog.StreamSpec{Name: "orders"})
 			visit(t, standby).publish("orders", "0", "1", "2")
 			here.follow("orders", "Last-Event-ID", visit(t, standby).follow("orders").id).values("3")
 		})
@@ -315,7 +315,7 @@ func TestResumeSkipsNothingWithClockSkew(t *testing.T) {
 	t.Parallel()
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 		n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(skew) } })
-		CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+		CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 		u := visit(t, n)
 		u.publish("orders", "old")
 		unread := u.follow("orders?from=next").id
@@ -335,7 +335,7 @@ func TestResumeSkipsNothingWithClockSkew(t *testing.T) {
 func TestResumeWhilePartitionIsDown(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Partitions: 3, Replicas: 1})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders", Partitions: 3, Replicas: 1})
 	down := slices.Index(nodes, LeaderOf(t, nodes, st))
 	other := nodes[(down+1)%3]
 	u := visit(t, other)

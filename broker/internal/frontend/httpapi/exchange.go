@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 // writePiece is how many bytes of an answer one write has, at most. The kernel buffers about as many.

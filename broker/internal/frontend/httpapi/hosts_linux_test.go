@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // from returns the user on another host.
@@ -24,7 +24,7 @@ func (u *user) from(host int) *user {
 func TestHostsShareAClient(t *testing.T) {
 	audit := filepath.Join(t.TempDir(), "audit")
 	n, u := visitSecure(t, func(c *env.Config) { c.AuditLog = audit })
-	shop := team(t, n, cluster.StreamSpec{Name: "shop"})
+	shop := team(t, n, catalog.StreamSpec{Name: "shop"})
 	for host := range 40 {
 		u.from(host).do(200, "POST /v1/publish/shop", "", shop...)
 	}

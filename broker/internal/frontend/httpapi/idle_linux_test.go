@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Each client has its own host and TLS connection, and the publishers leave theirs open.
@@ -16,7 +16,7 @@ func TestIdleClientsAreCheap(t *testing.T) {
 	// On a busy machine, a collection of that heap can delay a TLS handshake for seconds.
 	n, u := visitSecure(t, func(c *env.Config) { c.MemoryLimit, c.OwnsProcess, c.HandshakeTimeout = 768<<20, false, time.Minute })
 	u.ctx = t.Context()
-	web, pay := team(t, n, cluster.StreamSpec{Name: "web"}), team(t, n, cluster.StreamSpec{Name: "pay"})
+	web, pay := team(t, n, catalog.StreamSpec{Name: "web"}), team(t, n, catalog.StreamSpec{Name: "pay"})
 	readers := make([]*source, 5000)
 	for host := range readers {
 		readers[host] = u.from(host).follow("web", web...)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // answerCopies is how often the node holds the bytes of a record at once: as a record, and in JSON with base64.

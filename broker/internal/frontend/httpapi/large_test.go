@@ -13,17 +13,17 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestLargeRecordsInAllForms(t *testing.T) {
 	const limit = 5 << 19
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: limit})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", RecordLimit: limit})
 	u, large := visit(t, n), strings.Repeat("x", limit)
 	events := u.follow("a")
 	u.finish(200, u.send("POST /v1/publish/a", struct{ io.Reader }{strings.NewReader(large)})) // without Content-Length
@@ -39,7 +39,7 @@ func TestLargeRecordsInAllForms(t *testing.T) {
 
 func TestBodyAboveTheLimitIsRefusedBeforeItArrives(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: 2 << 20})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", RecordLimit: 2 << 20})
 	conn, err := net.Dial("tcp", n.Address)
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestBodyAboveTheLimitIsRefusedBeforeItArrives(t *testing.T) {
 
 func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
 	n, u := visitSecure(t, func(*env.Config) {})
-	shop, large := team(t, n, cluster.StreamSpec{Name: "shop", KeepLatest: 1, RecordLimit: 4 << 20}), strings.Repeat("x", 2<<20)
+	shop, large := team(t, n, catalog.StreamSpec{Name: "shop", KeepLatest: 1, RecordLimit: 4 << 20}), strings.Repeat("x", 2<<20)
 	u.do(200, "PUT /v1/kv/shop/large", large, shop...)
 	setQuota(t, n, "shop", auth.Amounts{auth.ReadBytes: 1000})
 	line := &n.Memory.LargeTransit
@@ -78,8 +78,8 @@ func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
 
 func TestDeniedBodyNeedsNoLargeMemory(t *testing.T) {
 	n, u := visitSecure(t, func(*env.Config) {})
-	team(t, n, cluster.StreamSpec{Name: "shop", RecordLimit: 4 << 20})
-	team(t, n, cluster.StreamSpec{Name: "other"})
+	team(t, n, catalog.StreamSpec{Name: "shop", RecordLimit: 4 << 20})
+	team(t, n, catalog.StreamSpec{Name: "other"})
 	defer n.Memory.LargeTransit.Hold(int(n.Memory.LargeTransit.Limit())).Release()
 	body, unsent := io.Pipe()
 	context.AfterFunc(Short(t), func() { unsent.Close() })

@@ -8,19 +8,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestWhatNeverFitsIsRefusedForGood(t *testing.T) {
 	const line = `{"value":"0123456789"}` + "\n"
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit = 256 << 20 })
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", Retention: wire.Retention{MaxAge: time.Hour}})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", Retention: wire.Retention{MaxAge: time.Hour}})
 	u := visit(t, n)
 	for _, got := range []answer{
 		u.do(400, "POST /v1/publish/a?delay=2h", "x").has("LIMIT"),
@@ -41,7 +41,7 @@ func TestWhatNeverFitsIsRefusedForGood(t *testing.T) {
 
 func TestClientPaysForWhatItGets(t *testing.T) {
 	n, u := visitSecure(t, func(*env.Config) {})
-	shop, large := team(t, n, cluster.StreamSpec{Name: "shop", KeepLatest: 1}), strings.Repeat("x", 500_000)
+	shop, large := team(t, n, catalog.StreamSpec{Name: "shop", KeepLatest: 1}), strings.Repeat("x", 500_000)
 	u.do(200, "PUT /v1/kv/shop/small", "1", shop...)
 	etag := u.do(200, "PUT /v1/kv/shop/large", large, shop...).header.Get("ETag")
 	setQuota(t, n, "shop", auth.Amounts{auth.ReadBytes: 1000})
@@ -69,7 +69,7 @@ func TestClientPaysForWhatItGets(t *testing.T) {
 
 func TestNewTokenIsNoNewConnection(t *testing.T) {
 	n, u := visitSecure(t, func(*env.Config) {})
-	shop := team(t, n, cluster.StreamSpec{Name: "shop"})
+	shop := team(t, n, catalog.StreamSpec{Name: "shop"})
 	setQuota(t, n, "shop", auth.Amounts{auth.Connections: 1})
 	u.transport.MaxConnsPerHost = 1
 	u.do(200, "POST /v1/publish/shop", "1", shop...)
@@ -78,7 +78,7 @@ func TestNewTokenIsNoNewConnection(t *testing.T) {
 
 func TestOneTeamLeavesConnections(t *testing.T) {
 	n, u := visitSecure(t, func(c *env.Config) { c.MaxConnections = 128 })
-	web, pay := team(t, n, cluster.StreamSpec{Name: "web"}), team(t, n, cluster.StreamSpec{Name: "pay"})
+	web, pay := team(t, n, catalog.StreamSpec{Name: "web"}), team(t, n, catalog.StreamSpec{Name: "pay"})
 	for range 120 {
 		u.follow("web", web...)
 	}
@@ -99,7 +99,7 @@ func TestProducersOfDeletedStreamsEnd(t *testing.T) {
 // With a key, a record needs the permission for the bucket.
 func TestManyDeniedSubjectsFailAlone(t *testing.T) {
 	n, u := visitSecure(t, func(*env.Config) {})
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", KeepLatest: 1})
 	AddRules(t, n, Allow("shop", auth.RightPublish, "a.>"))
 	lines := strings.Repeat(`{"subject":"a.allowed","value":""}`+"\n", 2)
 	for i := range 40 {
@@ -110,7 +110,7 @@ func TestManyDeniedSubjectsFailAlone(t *testing.T) {
 
 func TestPausedReaderCountsForItsQuota(t *testing.T) {
 	n, u := visitSecure(t, func(*env.Config) {})
-	shop, large, budget := team(t, n, cluster.StreamSpec{Name: "shop"}), strings.Repeat("x", 100_000), &n.Memory.Prefetch
+	shop, large, budget := team(t, n, catalog.StreamSpec{Name: "shop"}), strings.Repeat("x", 100_000), &n.Memory.Prefetch
 	setQuota(t, n, "shop", auth.Amounts{auth.Subscriptions: 1})
 	s := u.follow("shop", shop...)
 	budget.Add(budget.Limit())

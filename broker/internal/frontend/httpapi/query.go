@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/internal/units"
+	"github.com/tidewire/tidewire/internal/text/units"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 

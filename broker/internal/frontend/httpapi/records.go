@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/internal/record/recordjson"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 

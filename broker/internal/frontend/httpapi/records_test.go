@@ -11,10 +11,10 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestOneNode(t *testing.T) {
@@ -30,7 +30,7 @@ func TestOneNode(t *testing.T) {
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 func testPublish(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "pub"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "pub"})
 	u.do(200, "POST /v1/publish/pub.a", "one espresso").has(`"stream":"pub","partition":0,"offset":0`, `"quorum":1`)
 	const full = "POST /v1/publish/pub.a?key=%ff&id=7&ttl=1d&delay=10m&header=a=b=c&header=a="
 	u.do(200, full, "\xff\r\n", "traceparent", traceparent, "tracestate", "a=1", "tracestate", "b=2")
@@ -44,7 +44,7 @@ func testPublish(t *testing.T, n *node.Node, u *user) {
 	}
 
 	// What a read gives, a publish takes.
-	CreateOn(t, n, cluster.StreamSpec{Name: "copy"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "copy"})
 	u.do(200, "POST /v1/publish?subject=copy.a", all.body).has(`"records":3`)
 	if got := u.do(200, "GET /v1/records/copy/0", "").body; strings.ReplaceAll(got, `"copy`, `"pub`) != all.body {
 		t.Errorf("the copy is\n%s\nof\n%s", got, all.body)
@@ -52,7 +52,7 @@ func testPublish(t *testing.T, n *node.Node, u *user) {
 }
 
 func testRefusals(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "no"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "no"})
 	for _, x := range []struct {
 		status        int
 		request, says string
@@ -102,7 +102,7 @@ func inUTF16(text string) string {
 }
 
 func testLines(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "lines"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "lines"})
 	const text = `{"subject":"lines.a","value":"é"}` + "\r\n \r\n" + `{"subject":"lines.b","value":"2"}`
 	for i, body := range []string{text, "\ufeff" + text + "\n\n", inUTF16("\ufeff" + text)} {
 		u.do(200, "POST /v1/publish", body, "traceparent", traceparent).has(`{"records":2,"duplicates":0}`)
@@ -115,7 +115,7 @@ func testLines(t *testing.T, n *node.Node, u *user) {
 }
 
 func testPlainEvents(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "clicks"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "clicks"})
 	events := inUTF16("\ufeff{\"user\": 1.0}\r\n\r\n[2]\r\n")
 	u.do(400, "POST /v1/publish?subject=clicks", events).has("events=true")
 	u.do(400, "POST /v1/publish?events=true", events).has("give the parameter subject")
@@ -126,7 +126,7 @@ func testPlainEvents(t *testing.T, n *node.Node, u *user) {
 }
 
 func testBadLines(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "bad"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "bad"})
 	const good = `{"subject":"bad","value":"good"}` + "\n"
 	for body, says := range map[string]string{
 		good + `{"subject":"bad","value":"v","kye":"k"}`: `line 2 is not a record as ` + "`tidewire sub --json`" + ` prints it: unknown field \"kye\"`,
@@ -148,11 +148,11 @@ func testBadLines(t *testing.T, n *node.Node, u *user) {
 
 // The link of an answer without records names the stream too, and no offset of a later stream with that name passes for one of the first.
 func testRangeMadeAnew(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "twice"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "twice"})
 	u.publish("twice", "1", "2")
 	next := u.do(200, "GET /v1/records/twice/0?from=next", "").values().next()
 	Administer(t, n).Delete("twice")
-	CreateOn(t, n, cluster.StreamSpec{Name: "twice"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "twice"})
 	for range 4 {
 		u.do(404, next, "").has("another stream has its name")
 		u.publish("twice", "new")
@@ -167,13 +167,13 @@ func (u *user) publish(subject string, values ...string) {
 }
 
 // expire deletes the records below an offset, as retention does.
-func (u *user) expire(n *node.Node, st *cluster.Stream, offset uint64) {
+func (u *user) expire(n *node.Node, st *catalog.Stream, offset uint64) {
 	DeleteBelow(u.t, n, st.ID, offset)
 	Eventually(u.t, "the log has given up the records", func() bool { return uint64(ReplicaOn(u.t, n, st).Raft.Log().Bounds().Start) == offset })
 }
 
 func testRange(t *testing.T, n *node.Node, u *user) {
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "range"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "range"})
 	u.publish("range", "0", "1", "2", "3", "4")
 	page := u.do(200, "GET /v1/records/range/0?from=1&to=4&limit=2&linearizable", "").values("1", "2")
 	if h := page.header; h.Get("Tidewire-Next-Offset") != "3" || h.Get("Tidewire-High-Watermark") != "5" {
@@ -189,13 +189,13 @@ func testRange(t *testing.T, n *node.Node, u *user) {
 	u.expire(n, st, 4)
 	u.do(416, page.next(), "").has("OFFSET_RANGE", `"next_offset":4`)
 	Administer(t, n).Delete("range")
-	CreateOn(t, n, cluster.StreamSpec{Name: "range"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "range"})
 	u.publish("range", "a", "b", "c", "d")
 	u.do(404, page.next(), "").has("another stream has its name")
 }
 
 func testKeys(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "kv", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "kv", KeepLatest: 1})
 	keys := []string{"a", "a/b", "a//b/", "../a", "%ff%00%0a%3F%25", "a+b%20c"}
 	for _, key := range keys {
 		u.do(200, "PUT /v1/kv/kv/"+key, "<script>"+key, "If-None-Match", "*")
@@ -233,7 +233,7 @@ func testKeys(t *testing.T, n *node.Node, u *user) {
 	// The first key of a new store has the same revision again.
 	old = u.do(200, "GET /v1/kv/kv/a", "").header.Get("ETag")
 	Administer(t, n).Delete("kv")
-	CreateOn(t, n, cluster.StreamSpec{Name: "kv", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "kv", KeepLatest: 1})
 	u.do(404, "GET /v1/kv/kv/a", "")
 	u.do(200, "PUT /v1/kv/kv/a", "new").has(`"revision":0`)
 	u.do(412, "PUT /v1/kv/kv/a", "lost", "If-Match", old)
@@ -241,7 +241,7 @@ func testKeys(t *testing.T, n *node.Node, u *user) {
 
 // Of the clients that have read the same value, one changes or deletes it.
 func testRace(t *testing.T, n *node.Node, u *user) {
-	CreateOn(t, n, cluster.StreamSpec{Name: "once", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "once", KeepLatest: 1})
 	for range 10 {
 		etag := u.do(200, "PUT /v1/kv/once/k", "v").header.Get("ETag")
 		var all sync.WaitGroup

@@ -8,15 +8,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/port"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/port"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -48,7 +48,7 @@ func (lb *Loopback) DialAs(id auth.Identity, use Use) client.DialFunc {
 		if !lb.Clustered {
 			return nil, errors.New("this node is alone: it knows no node at " + address)
 		}
-		if err := lb.Catalog.State().Reads(address, cluster.FormatGateways); err != nil {
+		if err := lb.Catalog.State().Reads(address, catalog.FormatGateways); err != nil {
 			return nil, err
 		}
 		c := lb.peers.Claim(peer.ForClient)

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 )
 
 // alterConfigs replaces the settings of topics. Those that a request leaves out are reset, except for the policy.
@@ -69,7 +69,7 @@ func (f *finder) alter(kind kmsg.ConfigResourceType, topic string, a alteration)
 	ctx, cancel := f.changing()
 	defer cancel()
 	for ctx.Err() == nil {
-		if err := f.tryAlter(topic, a); !errors.Is(err, cluster.ErrChanged) {
+		if err := f.tryAlter(topic, a); !errors.Is(err, catalog.ErrChanged) {
 			return err
 		}
 	}
@@ -100,7 +100,7 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 	if err != nil {
 		return err
 	}
-	update := cluster.StreamUpdate{Retention: new(s.retention()), Notes: notes}
+	update := catalog.StreamUpdate{Retention: new(s.retention()), Notes: notes}
 	if limit != nil && *limit != st.RecordLimit {
 		update.RecordLimit = limit
 	}
@@ -108,8 +108,8 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 		update.KeepLatest = new(s.keepLatest())
 	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
-	err = f.update(st, update, a.check, cluster.WithETag(st.ETag()))
-	if err != nil && update.KeepLatest != nil && codes[f.door.CodeOf(err)] == kerr.PolicyViolation && !errors.Is(err, cluster.ErrChanged) {
+	err = f.update(st, update, a.check, catalog.WithETag(st.ETag()))
+	if err != nil && update.KeepLatest != nil && codes[f.door.CodeOf(err)] == kerr.PolicyViolation && !errors.Is(err, catalog.ErrChanged) {
 		return refused(kerr.InvalidConfig, "%s cannot be %s: %s", cleanupPolicy, s.policy(), f.door.WireError(err).Message)
 	}
 	return err

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -126,7 +126,7 @@ func (v *converter) release() {
 //
 // A batch becomes several if it has over 1 MiB unpacked, or a large record among others. Nulls take more room in a
 // native batch, so a full batch of deletions does too.
-func (v *converter) convert(p *produced, st *cluster.Stream, now int64, leftOver func(wire.Header) bool) (parts [][]byte, err error) {
+func (v *converter) convert(p *produced, st *catalog.Stream, now int64, leftOver func(wire.Header) bool) (parts [][]byte, err error) {
 	v.native = v.native[:0]
 	begin := func() {
 		v.builder.Reset(v.native, wire.MaxBatch)

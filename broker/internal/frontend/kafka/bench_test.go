@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 // BenchmarkFetch reads 1 MiB of records with 128 bytes each. The client decodes nothing.

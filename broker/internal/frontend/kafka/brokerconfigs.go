@@ -6,8 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 )
 
 // brokerConfigs describes the node with Kafka's names. Every client may see these values: applications read them to
@@ -29,7 +29,7 @@ func (c *conn) brokerConfigs(id string) (all []describedConfig) {
 		add("node.id", id, kmsg.ConfigTypeInt, static)
 		add("log.dirs", c.logDir(), kmsg.ConfigTypeString, static)
 	}
-	topic := kafkatopic.Topic{Replicas: min(max(len(d.Catalog.State().Nodes), 1), cluster.DefaultReplicas)}
+	topic := kafkatopic.Topic{Replicas: min(max(len(d.Catalog.State().Nodes), 1), catalog.DefaultReplicas)}
 	add("auto.create.topics.enable", d.createsOnDemand(), kmsg.ConfigTypeBoolean, static)
 	add("num.partitions", d.Config().KafkaPartitions, kmsg.ConfigTypeInt, static)
 	add("default.replication.factor", topic.Replicas, kmsg.ConfigTypeInt, builtIn)

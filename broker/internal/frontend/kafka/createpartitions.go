@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
@@ -15,10 +15,10 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.Cr
 		case err != nil:
 		case len(t.Assignment) > 0:
 			err = errAssignment
-		case int(t.Count) <= len(st.Partitions) || t.Count > cluster.MaxPartitions:
-			err = refused(kerr.InvalidPartitions, "Topic %s has %d partitions. Ask for more than that, and for at most %d.", st.Name, len(st.Partitions), cluster.MaxPartitions)
+		case int(t.Count) <= len(st.Partitions) || t.Count > catalog.MaxPartitions:
+			err = refused(kerr.InvalidPartitions, "Topic %s has %d partitions. Ask for more than that, and for at most %d.", st.Name, len(st.Partitions), catalog.MaxPartitions)
 		default:
-			err = c.update(st, cluster.StreamUpdate{Partitions: new(uint32(t.Count))}, req.ValidateOnly)
+			err = c.update(st, catalog.StreamUpdate{Partitions: new(uint32(t.Count))}, req.ValidateOnly)
 		}
 		told := kmsg.CreatePartitionsResponseTopic{Topic: t.Topic}
 		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, inTopic(t.Topic, err))
@@ -27,7 +27,7 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.Cr
 }
 
 // update changes a stream, and returns when all nodes know that.
-func (c *conn) update(st *cluster.Stream, update cluster.StreamUpdate, check bool, options ...cluster.Option) error {
+func (c *conn) update(st *catalog.Stream, update catalog.StreamUpdate, check bool, options ...catalog.Option) error {
 	ctx, cancel := c.changing()
 	defer cancel()
 	_, err := c.caller.UpdateStream(ctx, st.Name, update, check, options...)

@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -36,19 +36,19 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 	}
 }
 
-func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*cluster.Stream, error) {
+func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catalog.Stream, error) {
 	nodes := max(len(c.door.Catalog.State().Nodes), 1)
 	switch {
 	case wire.ValidStreamName(t.Topic) != nil:
 		return nil, errTopicName
 	case len(t.ReplicaAssignment) > 0:
 		return nil, errAssignment
-	case t.NumPartitions != byDefault && (t.NumPartitions < 1 || t.NumPartitions > cluster.MaxPartitions):
-		return nil, refused(kerr.InvalidPartitions, "A topic has 1 to %d partitions, not %d.", cluster.MaxPartitions, t.NumPartitions)
+	case t.NumPartitions != byDefault && (t.NumPartitions < 1 || t.NumPartitions > catalog.MaxPartitions):
+		return nil, refused(kerr.InvalidPartitions, "A topic has 1 to %d partitions, not %d.", catalog.MaxPartitions, t.NumPartitions)
 	case t.ReplicationFactor != byDefault && (t.ReplicationFactor < 1 || int(t.ReplicationFactor) > min(nodes, math.MaxUint8)):
 		return nil, refused(kerr.InvalidReplicationFactor, "The replication factor is %d. Use 1 to the number of nodes, which is %d, or -1 for the default.", t.ReplicationFactor, nodes)
 	}
-	s := settingsIn(new(cluster.Stream))
+	s := settingsIn(new(catalog.Stream))
 	for _, given := range t.Configs {
 		if err := s.set(given.Name, given.Value); err != nil {
 			return nil, err
@@ -75,16 +75,16 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*clust
 }
 
 // specOf returns the stream for a new topic. It captures only its name: with NAME.> too, the topics a and a.b would overlap.
-func (c *conn) specOf(topic string) cluster.StreamSpec {
-	return cluster.StreamSpec{Name: topic, Subjects: []string{topic}, Partitions: uint32(c.door.Config().KafkaPartitions)}
+func (c *conn) specOf(topic string) catalog.StreamSpec {
+	return catalog.StreamSpec{Name: topic, Subjects: []string{topic}, Partitions: uint32(c.door.Config().KafkaPartitions)}
 }
 
 // create creates a stream, and returns when all nodes know it: some clients fail if their next Metadata lacks it.
-func (c *conn) create(spec cluster.StreamSpec, check bool) (*cluster.Stream, error) {
+func (c *conn) create(spec catalog.StreamSpec, check bool) (*catalog.Stream, error) {
 	ctx, cancel := c.changing()
 	defer cancel()
 	st, err := c.caller.CreateStream(ctx, spec, check)
-	if err == nil && !check || errors.Is(err, cluster.ErrStreamExists) {
+	if err == nil && !check || errors.Is(err, catalog.ErrStreamExists) {
 		c.door.engine.Spread(ctx)
 	}
 	return st, err

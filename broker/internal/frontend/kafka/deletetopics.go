@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // deleteTopics deletes streams as `tidewire stream rm` does: an operator can undelete them for a while.
@@ -28,7 +28,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopi
 	c.door.engine.Spread(ctx)
 }
 
-func (f *finder) deleteTopic(ctx context.Context, t kmsg.DeleteTopicsRequestTopic) (*cluster.Stream, error) {
+func (f *finder) deleteTopic(ctx context.Context, t kmsg.DeleteTopicsRequestTopic) (*catalog.Stream, error) {
 	name := orEmpty(t.Topic)
 	if t.TopicID == [16]byte{} {
 		if _, err := f.stream(name); err != nil {
@@ -43,5 +43,5 @@ func (f *finder) deleteTopic(ctx context.Context, t kmsg.DeleteTopicsRequestTopi
 	if err != nil {
 		return nil, err
 	}
-	return f.caller.DeleteStream(ctx, st.Name, false, cluster.WithETag(st.ETag())) // not a newer stream with its name
+	return f.caller.DeleteStream(ctx, st.Name, false, catalog.WithETag(st.ETag())) // not a newer stream with its name
 }

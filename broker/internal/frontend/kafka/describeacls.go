@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -84,7 +84,7 @@ func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
 }
 
 // aclsOf yields the rules as ACLs of Kafka, some more than once. Kafka has no roles, so a member gets the ACLs of its roles.
-func aclsOf(state *cluster.State) iter.Seq[acl] {
+func aclsOf(state *catalog.State) iter.Seq[acl] {
 	rules := state.CurrentAccess().Rules
 	names, general := make(map[string]bool), make(map[uint64][]acl) // general: by the id of a rule, without a principal
 	for _, r := range rules {
@@ -107,7 +107,7 @@ func aclsOf(state *cluster.State) iter.Seq[acl] {
 	}
 }
 
-func aclsOfRule(state *cluster.State, r *auth.Rule) (all []acl) {
+func aclsOfRule(state *catalog.State, r *auth.Rule) (all []acl) {
 	permission := kmsg.ACLPermissionTypeAllow
 	if r.Effect == auth.Deny {
 		permission = kmsg.ACLPermissionTypeDeny
@@ -130,7 +130,7 @@ func aclsOfRule(state *cluster.State, r *auth.Rule) (all []acl) {
 }
 
 // topicsFor returns the topics whose names match a filter. If Kafka has no pattern for it, they are those that exist.
-func topicsFor(state *cluster.State, filter string) (all []resource) {
+func topicsFor(state *catalog.State, filter string) (all []resource) {
 	add := func(pattern kmsg.ACLResourcePatternType, name string) {
 		all = append(all, resource{kmsg.ACLResourceTypeTopic, pattern, creds.HideTokens(name)})
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 )
 
 type (
@@ -58,7 +58,7 @@ func (f *finder) configsOf(kind kmsg.ConfigResourceType, name string) ([]describ
 }
 
 // topicConfigs returns the values that hold for a stream.
-func topicConfigs(state *cluster.State, st *cluster.Stream) (all []describedConfig) {
+func topicConfigs(state *catalog.State, st *catalog.Stream) (all []describedConfig) {
 	add := func(c *kafkatopic.Config, value, byDefault string, isSet bool) {
 		config := describedConfig{Name: c.Name, Value: &value, ConfigType: kmsg.ConfigType(c.Type), IsDefault: !isSet,
 			Source: kmsg.ConfigSourceDefaultConfig}
@@ -75,7 +75,7 @@ func topicConfigs(state *cluster.State, st *cluster.Stream) (all []describedConf
 	add(&kafkatopic.Config{Name: cleanupPolicy, Type: int8(kmsg.ConfigTypeList), Broker: "log.cleanup.policy"},
 		s.policy(), "delete", s.compacts || !s.implied)
 	topic := kafkatopic.Topic{Settings: s.asked(), Replicas: int(st.Replicas), Compacted: s.compacts, Tiered: st.Tiering != nil,
-		RecordLimit: st.RecordLimit, OldFormat: state.AllRead(cluster.FormatKafka) != nil}
+		RecordLimit: st.RecordLimit, OldFormat: state.AllRead(catalog.FormatKafka) != nil}
 	if s.atOnce {
 		topic.Settings[kafkatopic.RetentionTime] = "0"
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 )
 
 // dead is the state of a group that does not exist. A client that may not know of a group gets it too.

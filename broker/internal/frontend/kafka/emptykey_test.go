@@ -8,11 +8,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/latest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -55,22 +55,22 @@ func TestEmptyKeyIsCompactedLikeAnyKey(t *testing.T) {
 
 func TestEmptyKeyWaitsForTheUpgrade(t *testing.T) {
 	nodes := nodetest.StartUpgradedCluster(t, 3, withDoor)
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "counts", KeepLatest: 1})
-	nodetest.Announce(t, nodes, cluster.FormatKafka-1)
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "counts", KeepLatest: 1})
+	nodetest.Announce(t, nodes, catalog.FormatKafka-1)
 	dialRaw(t, nodetest.LeaderOf(t, nodes, st)).refuses("counts", batchOf(keyed("", "1")), kerr.PolicyViolation, "")
 }
 
 // Backups and mirrors copy runs as readers get them.
 func TestEmptyKeyIsRestored(t *testing.T) {
 	from, to := loneNode(t), loneNode(t)
-	source := nodetest.CreateOn(t, from, cluster.StreamSpec{Name: "counts", KeepLatest: 1})
-	target := nodetest.CreateOn(t, to, cluster.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
+	source := nodetest.CreateOn(t, from, catalog.StreamSpec{Name: "counts", KeepLatest: 1})
+	target := nodetest.CreateOn(t, to, catalog.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
 	dialRaw(t, from).stores("counts", batchOf(keyed("", "1")), 0)
 	reader := nodetest.ReplicaOn(t, from, source).Reader(0)
 	defer reader.Close()
 	chunk, err := reader.Next(1, replica.ChunkBytes)
 	capped := loneNode(t, withOlderFormat)
-	refusing := nodetest.CreateOn(t, capped, cluster.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
+	refusing := nodetest.CreateOn(t, capped, catalog.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
 	for run := range chunk.Runs {
 		_, err = nodetest.Operator(capped).Restore(t.Context(), api.Restore{Stream: refusing.ID, Runs: run.AppendTo(nil)})
 		if err == nil || !strings.Contains(err.Error(), "empty key") {
@@ -85,7 +85,7 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	if err != nil || len(runs) != 1 || dialRaw(t, to).fetch("counts", 0)[0].Key == nil {
 		t.Fatalf("the copy lacks the empty key: %v, %v", runs, err)
 	}
-	nodetest.Eventually(t, "older nodes are kept out", func() bool { return to.Catalog.State().Uses(cluster.FormatKafka) })
+	nodetest.Eventually(t, "older nodes are kept out", func() bool { return to.Catalog.State().Uses(catalog.FormatKafka) })
 }
 
 func keyed(key, value string) kmsg.Record { return kmsg.Record{Key: []byte(key), Value: []byte(value)} }

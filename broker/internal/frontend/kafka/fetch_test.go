@@ -10,10 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestFetchLimits(t *testing.T) {
@@ -94,7 +94,7 @@ func TestGapsAndBounds(t *testing.T) {
 		c.Clock = func() time.Time { return start.Add(time.Duration(ahead.Load()) * time.Second) }
 	})
 	c := dialRaw(t, n)
-	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "a", Notes: cluster.Notes{"kafka.message.timestamp.type": "LogAppendTime"}})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "a", Notes: catalog.Notes{"kafka.message.timestamp.type": "LogAppendTime"}})
 	for i, key := range []string{"old", "gone", "gone", "kept", "gone", "gone"} {
 		ahead.Add(1)
 		c.stores("a", batchOf(kmsg.Record{Key: []byte(key), Value: fmt.Append(nil, i)}), int64(i))

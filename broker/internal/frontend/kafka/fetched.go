@@ -6,7 +6,7 @@ import (
 	"math"
 	"math/bits"
 
-	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 )
 
 // fetched is the batch that a partition gets in a response to Fetch; see batch.go. It is not compressed, because several clients lack zstd.

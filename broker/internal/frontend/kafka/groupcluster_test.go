@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func coordinatorOf(t *testing.T, nodes []*node.Node) *node.Node {
@@ -75,8 +75,8 @@ func (r *groupReaders) start() (stop func()) {
 func TestGroupsInCluster(t *testing.T) {
 	t.Parallel()
 	nodes := StartUpgradedCluster(t, 3, withDoor)
-	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "spread", Subjects: []string{"spread"}, Partitions: 3, Replicas: 3})
-	lone := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "lone", Subjects: []string{"lone"}, Partitions: 3, Replicas: 1})
+	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "spread", Subjects: []string{"spread"}, Partitions: 3, Replicas: 3})
+	lone := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "lone", Subjects: []string{"lone"}, Partitions: 3, Replicas: 1})
 	// retried asks the coordinator until no election is in the way.
 	retried := func(group string, ask func(*groupClient) int16) (code int16) {
 		t.Helper()
@@ -87,11 +87,11 @@ func TestGroupsInCluster(t *testing.T) {
 		return code
 	}
 
-	Announce(t, nodes, cluster.FormatCommits-1)
+	Announce(t, nodes, catalog.FormatCommits-1)
 	if code := retried("early", func(g *groupClient) int16 { return g.commit("spread", 0, 0, "") }); code != kerr.PolicyViolation.Code {
 		t.Fatalf("a commit beside an older node: %v", kerr.ErrorForCode(code))
 	}
-	Announce(t, nodes, cluster.FormatCommits)
+	Announce(t, nodes, catalog.FormatCommits)
 
 	readers := &groupReaders{t: t, read: make(map[string]int)}
 	for _, n := range nodes {
@@ -176,7 +176,7 @@ func TestGroupsInCluster(t *testing.T) {
 
 	// While a partition has no leader, the coordinator never says that it has no offset.
 	down := without(nodes, coordinatorOf(t, nodes))[0]
-	lost := slices.IndexFunc(lone.Partitions, func(p cluster.Partition) bool { return p.Nodes[0] == down.Identity.Node })
+	lost := slices.IndexFunc(lone.Partitions, func(p catalog.Partition) bool { return p.Nodes[0] == down.Identity.Node })
 	StopNode(t, down)
 	nodes = without(nodes, down)
 	g := dialGroup(t, coordinatorOf(t, nodes), "billing")

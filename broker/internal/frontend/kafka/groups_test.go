@@ -14,20 +14,20 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // groupTopic makes a stream with so many records in partition 0.
-func groupTopic(t *testing.T, n *node.Node, name string, records int) *cluster.Stream {
+func groupTopic(t *testing.T, n *node.Node, name string, records int) *catalog.Stream {
 	t.Helper()
-	st := CreateOn(t, n, cluster.StreamSpec{Name: name, Subjects: []string{name, name + ".>"}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: name, Subjects: []string{name, name + ".>"}})
 	Publish(t, n, st, Values(name, records, "%d")...)
 	return st
 }
@@ -199,7 +199,7 @@ func TestGroupsOnOneNode(t *testing.T) {
 		Grow(t, n, "grows", 2)
 		g.has("grows", 1, 0, "")
 		subjects := append(slices.Clone(st.Subjects), "more")
-		if _, err := Operator(n).UpdateStream(t.Context(), "grows", cluster.StreamUpdate{Subjects: subjects}, false); err != nil {
+		if _, err := Operator(n).UpdateStream(t.Context(), "grows", catalog.StreamUpdate{Subjects: subjects}, false); err != nil {
 			t.Fatal(err)
 		}
 		g.is(g.commit("grows", 0, 2, ""), nil)
@@ -292,8 +292,8 @@ func TestRightsToGroups(t *testing.T) {
 	t.Parallel()
 	ca, audit := NewCA(t), filepath.Join(t.TempDir(), "audit")
 	n := StartSecure(t, ca, withDoor, func(c *env.Config) { c.AuditLog = audit })
-	orders := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
-	CreateOn(t, n, cluster.StreamSpec{Name: "secret", Subjects: []string{"secret"}})
+	orders := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
+	CreateOn(t, n, catalog.StreamSpec{Name: "secret", Subjects: []string{"secret"}})
 	AddRules(t, n, Allow("shop", auth.RightRead, "orders"), Allow("shop", auth.RightPublish, "secret"), Allow("bank", auth.RightRead, "secret"))
 	bankReadsOrders := AddRules(t, n, Allow("bank", auth.RightRead, "orders"))
 	certs := map[string]string{"shop": ca.Client("shop"), "bank": ca.Client("bank")}

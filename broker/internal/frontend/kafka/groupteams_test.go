@@ -16,17 +16,17 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/importnames"
-	"github.com/tidewire/tidewire/internal/saved"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -35,7 +35,7 @@ func TestGroupsOfTeams(t *testing.T) {
 	ca, audit := NewCA(t), filepath.Join(t.TempDir(), "audit")
 	n := StartSecure(t, ca, withDoor, func(c *env.Config) { c.AuditLog = audit })
 	for _, name := range []string{"pay.in", "pay.out", "web.in", "shared"} {
-		CreateOn(t, n, cluster.StreamSpec{Name: name, Subjects: []string{name}})
+		CreateOn(t, n, catalog.StreamSpec{Name: name, Subjects: []string{name}})
 	}
 	certs := make(map[string]string)
 	for _, who := range []string{"pay", "pay2", "pay3", "web", "web2"} {
@@ -184,7 +184,7 @@ func TestGroupsOfTeams(t *testing.T) {
 	})
 
 	t.Run("pay.connect", func(t *testing.T) {
-		CreateOn(t, n, cluster.StreamSpec{Name: "pay.connect", Subjects: []string{"web.other"}})
+		CreateOn(t, n, catalog.StreamSpec{Name: "pay.connect", Subjects: []string{"web.other"}})
 		for who, want := range map[string]error{"pay": kerr.MemberIDRequired, "web": kerr.GroupAuthorizationFailed} {
 			g := as(t, who)
 			req := g.joinRequest()
@@ -216,7 +216,7 @@ func restoreConsumers(t *testing.T, source *node.Node, from string, target *node
 	t.Helper()
 	admin := auth.Identity{Name: "admin"}
 	page, err := source.Engine.As(admin).SavePartition(t.Context(), source.Catalog.State().Stream(from).ID, 0, "")
-	st := CreateOn(t, target, cluster.StreamSpec{Name: to, Subjects: []string{to}, Restoring: true})
+	st := CreateOn(t, target, catalog.StreamSpec{Name: to, Subjects: []string{to}, Restoring: true})
 	for i := 0; i < len(page.Consumers) && err == nil; i++ {
 		var one *saved.Consumer
 		if one, err = saved.Decode(page.Consumers[i]); err == nil && from != to {
@@ -227,7 +227,7 @@ func restoreConsumers(t *testing.T, source *node.Node, from string, target *node
 		}
 	}
 	if err == nil {
-		_, err = target.Engine.As(admin).UpdateStream(t.Context(), to, cluster.StreamUpdate{Restored: true}, false)
+		_, err = target.Engine.As(admin).UpdateStream(t.Context(), to, catalog.StreamUpdate{Restored: true}, false)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -243,10 +243,10 @@ func TestNewGroupBesideSilentStream(t *testing.T) {
 		nodes := StartSecureCluster(t, ca, 3, withDoor, format, func(c *env.Config) { c.KafkaGroupExpiry = 10 * time.Second }) // for frequent sweeps
 		n := coordinatorOf(t, nodes)
 		down := without(nodes, n)[0]
-		CreateOn(t, n, cluster.StreamSpec{Name: "pay", Subjects: []string{"pay"}, Replicas: 3})
-		var lone *cluster.Stream
+		CreateOn(t, n, catalog.StreamSpec{Name: "pay", Subjects: []string{"pay"}, Replicas: 3})
+		var lone *catalog.Stream
 		for i := 0; lone == nil || lone.Partitions[0].Nodes[0] != down.Identity.Node; i++ {
-			lone = CreateOn(t, n, cluster.StreamSpec{Name: fmt.Sprint("lone", i), Replicas: 1})
+			lone = CreateOn(t, n, catalog.StreamSpec{Name: fmt.Sprint("lone", i), Replicas: 1})
 		}
 		LeaderOf(t, nodes, lone)
 		PutConsumer(t, down, lone.ID, "audit", Positions(">"))

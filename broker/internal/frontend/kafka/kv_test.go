@@ -13,16 +13,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -30,7 +30,7 @@ import (
 type bucket struct {
 	t     *testing.T
 	n     *node.Node
-	st    *cluster.Stream
+	st    *catalog.Stream
 	ahead atomic.Int64 // of the node's clock
 }
 
@@ -39,7 +39,7 @@ func newBucket(t *testing.T, restoring bool) *bucket {
 	b.n = loneNode(t, func(c *env.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(b.ahead.Load())) }
 	})
-	b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 3, Restoring: restoring})
+	b.st = nodetest.CreateOn(t, b.n, catalog.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 3, Restoring: restoring})
 	return b
 }
 
@@ -160,7 +160,7 @@ func TestKeyOfBothProtocols(t *testing.T) {
 func TestKeyFromBeforeTheUpgrade(t *testing.T) {
 	b := newBucket(t, false)
 	b.produce(1, keyed("k", "old"))
-	_, err := b.n.Engine.Note(t.Context(), "users", cluster.Notes{"keys.scattered": ""})
+	_, err := b.n.Engine.Note(t.Context(), "users", catalog.Notes{"keys.scattered": ""})
 	b.must(err)
 	nodetest.StopNode(t, b.n)
 	b.n = nodetest.StartNode(t, b.n.Disk.Data.Dir, withDoor)
@@ -209,7 +209,7 @@ func TestMaxAgeUncoversNoOlderValue(t *testing.T) {
 	b.ahead.Add(int64(50 * time.Minute))
 	b.produce(5+beside("k", 0)-beside("z", 0), keyed("z", "keeps the segment of the old value"))
 	b.ahead.Add(int64(20 * time.Minute))
-	_, err := b.n.Catalog.UpdateStream(ctx, "users", cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
+	_, err := b.n.Catalog.UpdateStream(ctx, "users", catalog.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
 	b.must(err)
 	p, err := b.n.Replicas.Find(b.st.ID, beside("k", 2))
 	b.must(err)
@@ -250,7 +250,7 @@ func TestConsoleListsOnlyTheNewestRecord(t *testing.T) {
 
 func TestWatchReadsNoKeyUnlessScattered(t *testing.T) {
 	b := &bucket{t: t, n: loneNode(t)} // without KeepLatest, a key read fails
-	nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, Retention: wire.Retention{MaxAge: time.Hour}})
+	nodetest.CreateOn(t, b.n, catalog.StreamSpec{Name: "users", Partitions: 4, Retention: wire.Retention{MaxAge: time.Hour}})
 	b.produce(0, keyed("k", "v"))
 	for _, err := range b.connect().Watch(nodetest.Short(t)) {
 		b.must(err)
@@ -292,10 +292,10 @@ func TestDeleteOfAClientThatNeverReads(t *testing.T) {
 }
 
 func TestCopyKeepsTombstonesForValuesThatArriveLater(t *testing.T) {
-	for name, mirror := range map[string]*cluster.Mirror{"restore": nil, "mirror": {Source: "elsewhere"}} {
+	for name, mirror := range map[string]*catalog.Mirror{"restore": nil, "mirror": {Source: "elsewhere"}} {
 		t.Run(name, func(t *testing.T) {
 			b := &bucket{t: t, n: loneNode(t)}
-			b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 1, Restoring: true, Mirror: mirror})
+			b.st = nodetest.CreateOn(t, b.n, catalog.StreamSpec{Name: "users", Partitions: 4, KeepLatest: 1, Restoring: true, Mirror: mirror})
 			var end uint64
 			store := func(age time.Duration, key string, headers ...wire.Header) {
 				var batch wire.Builder

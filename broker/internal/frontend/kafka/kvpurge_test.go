@@ -8,12 +8,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -33,7 +33,7 @@ func TestPurgeUncoversNoOlderValue(t *testing.T) {
 	b, native := newBucket(t, false), beside("k", 0)
 	_, err := b.n.Engine.Note(t.Context(), "users", streamnotes.KafkaPolicy.Set(nil, "compact,delete"))
 	b.must(err)
-	_, err = nodetest.Operator(b.n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
+	_, err = nodetest.Operator(b.n).UpdateStream(t.Context(), "users", catalog.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
 	b.must(err)
 	b.produce(5+native-beside("z", 0), keyed("z", "last"))
 	_, err = b.connect().Put(t.Context(), "k", nil, client.TTL(time.Millisecond)) // a client has to repeat the first TTL
@@ -68,7 +68,7 @@ func TestPurgeUncoversNoOlderValue(t *testing.T) {
 
 func TestErasedSubjectUncoversNoHistory(t *testing.T) {
 	b := &bucket{t: t, n: loneNode(t)}
-	b.st = nodetest.CreateOn(t, b.n, cluster.StreamSpec{Name: "users", Subjects: []string{"users", "other"}, KeepLatest: 3})
+	b.st = nodetest.CreateOn(t, b.n, catalog.StreamSpec{Name: "users", Subjects: []string{"users", "other"}, KeepLatest: 3})
 	nodetest.Publish(t, b.n, b.st, nodetest.Message{Subject: "users", Key: "k", Value: "old"},
 		nodetest.Message{Subject: "other", Key: "k", Value: "new"}, nodetest.Message{Subject: "users", Key: "z", Value: "last"})
 	b.erase(api.Erase{Subject: "other"})
@@ -84,22 +84,22 @@ func agedBucket(t *testing.T) *bucket {
 		_, err := nodetest.Operator(b.n).Restore(t.Context(), api.Restore{Stream: b.st.ID, Partition: beside("k", shift), Runs: run.AppendTo(nil)})
 		b.must(err)
 	}
-	update := func(u cluster.StreamUpdate) {
+	update := func(u catalog.StreamUpdate) {
 		_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", u, false)
 		b.must(err)
 	}
 	restore(1, 0, 62*time.Minute, "k")
 	restore(0, 0, 61*time.Minute, "k")
 	restore(1, 1, 0, "z") // keeps the segment of the older value
-	update(cluster.StreamUpdate{Restored: true})
-	update(cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
+	update(catalog.StreamUpdate{Restored: true})
+	update(catalog.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
 	b.purge() // as retention does
 	nodetest.Eventually(t, "the clock is trusted", func() bool { return b.n.Disk.Trusted.Load() != nil })
 	return b
 }
 
 func (b *bucket) removeMaxAge() error {
-	_, err := nodetest.Operator(b.n).UpdateStream(b.t.Context(), "users", cluster.StreamUpdate{Retention: &wire.Retention{}}, false)
+	_, err := nodetest.Operator(b.n).UpdateStream(b.t.Context(), "users", catalog.StreamUpdate{Retention: &wire.Retention{}}, false)
 	return err
 }
 
@@ -120,7 +120,7 @@ func TestLongerMaxAgeWaitsForATrustedClock(t *testing.T) {
 
 func TestTombstoneWithAnotherSubjectHidesTheValue(t *testing.T) {
 	b := newBucket(t, false)
-	_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
+	_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", catalog.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
 	b.must(err)
 	b.produce(0, keyed("z", "last"))
 	for shift := range uint32(2) { // in the partition of the value, and in another one
@@ -132,7 +132,7 @@ func TestTombstoneWithAnotherSubjectHidesTheValue(t *testing.T) {
 
 func TestValueWithAnotherSubjectIsNoDeletion(t *testing.T) {
 	b := newBucket(t, false)
-	_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
+	_, err := nodetest.Operator(b.n).UpdateStream(t.Context(), "users", catalog.StreamUpdate{Subjects: []string{"users", "users.>", "other"}}, false)
 	b.must(err)
 	for shift := range uint32(2) { // in the partition of the value, and in another one
 		b.produce(0, keyed("k", "old"))
@@ -154,7 +154,7 @@ func TestRunningWatchSeesMaxAgeOfScatteredKeys(t *testing.T) {
 			break
 		}
 		b.ahead.Add(int64(2 * time.Hour))
-		_, err := b.n.Catalog.UpdateStream(ctx, "users", cluster.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
+		_, err := b.n.Catalog.UpdateStream(ctx, "users", catalog.StreamUpdate{Retention: &wire.Retention{MaxAge: time.Hour}})
 		b.must(err)
 	}
 }

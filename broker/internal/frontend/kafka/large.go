@@ -7,8 +7,8 @@ import (
 	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -31,7 +31,7 @@ var errNoRoom = errors.New("the batch needs more memory")
 var errUnpacked = refused(kerr.MessageTooLarge, "This batch has over 32 MiB of records after decompression. Send fewer at once.")
 
 // checkPacked refuses a batch by its size as it is sent, as Kafka does. A lower limit than the default applies to each record.
-func checkPacked(st *cluster.Stream, size int) error {
+func checkPacked(st *catalog.Stream, size int) error {
 	limit := st.RecordLimit.Bytes()
 	if size <= mostPacked || limit > wire.MaxBatch && size <= batchHeader+limit+recordFraming {
 		return nil
@@ -79,7 +79,7 @@ func (p *producing) widen(batch *produced) error {
 }
 
 // awaitLog waits for the turn of a batch that may have large records. The log keeps those until they are committed.
-func (p *producing) awaitLog(st *cluster.Stream, batch *produced) (*memory.Reservation, error) {
+func (p *producing) awaitLog(st *catalog.Stream, batch *produced) (*memory.Reservation, error) {
 	size := max(batch.room, len(batch.records))
 	if size <= wire.MaxBatch || st.RecordLimit <= wire.MaxBatch {
 		return nil, nil

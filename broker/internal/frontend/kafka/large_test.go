@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -93,7 +93,7 @@ func TestMaxMessageBytesSetsTheLimit(t *testing.T) {
 		c.describes(kmsg.ConfigResourceTypeTopic, "a", "max.message.bytes="+readsBack)
 	}
 	noted := streamnotes.KafkaChanges(kafkatopic.Settings{kafkatopic.MaxMessageBytes: "8000000"}, nil) // as version 0.2.0 stores it
-	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "a", Notes: noted})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "a", Notes: noted})
 	c.setConfig("a", "retention.ms", "1000000")
 	has(0, "1048576")
 	whyHas(t, n, "topic-config-unmet", "set it again")

@@ -8,11 +8,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/timeindex"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/timeindex"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -35,7 +35,7 @@ func fillTimeline(c *rawClient) (times timeline) {
 }
 
 // check compares seeks with a search of all timestamps, and limits how much each may read. The latest time comes first.
-func (times timeline) check(t *testing.T, n *node.Node, st *cluster.Stream) {
+func (times timeline) check(t *testing.T, n *node.Node, st *catalog.Stream) {
 	t.Helper()
 	c, scanned := dialRaw(t, n), &nodetest.ReplicaOn(t, n, st).Times.Scanned
 	for ms := slices.Max(times) + 193; ms > 0; ms -= 193 {
@@ -53,7 +53,7 @@ func (times timeline) check(t *testing.T, n *node.Node, st *cluster.Stream) {
 	}
 }
 
-func awaitIndex(t *testing.T, n *node.Node, st *cluster.Stream, records int) {
+func awaitIndex(t *testing.T, n *node.Node, st *catalog.Stream, records int) {
 	p := nodetest.ReplicaOn(t, n, st)
 	nodetest.Eventually(t, "the records are indexed", func() bool { return p.High() == uint64(records) && p.IndexTimestamps() == nil })
 }
@@ -61,7 +61,7 @@ func awaitIndex(t *testing.T, n *node.Node, st *cluster.Stream, records int) {
 func TestSeekByTimestamp(t *testing.T) {
 	dir := t.TempDir()
 	n := nodetest.StartNode(t, dir, withDoor)
-	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	times := fillTimeline(dialRaw(t, n))
 	awaitIndex(t, n, st, len(times))
 	times.check(t, n, st)
@@ -92,7 +92,7 @@ func TestSeekByTimestamp(t *testing.T) {
 
 func TestSeekByTimestampAfterCompaction(t *testing.T) {
 	n := loneNode(t)
-	st, c := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders", KeepLatest: 1}), dialRaw(t, n)
+	st, c := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders", KeepLatest: 1}), dialRaw(t, n)
 	times, p := fillTimeline(c), nodetest.ReplicaOn(t, n, st)
 	awaitIndex(t, n, st, len(times))
 	nodetest.Eventually(t, "the replaced records are removed", func() bool {
@@ -106,7 +106,7 @@ func TestSeekByTimestampAfterCompaction(t *testing.T) {
 
 func TestSeekByTimestampAtANewLeader(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 3, withDoor)
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Replicas: 3})
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders", Replicas: 3})
 	old := nodetest.LeaderOf(t, nodes, st)
 	times := fillTimeline(dialRaw(t, old))
 	for _, n := range nodes {
@@ -153,7 +153,7 @@ func stopsAtLoss(t *testing.T, n *node.Node) {
 func TestSeekStopsAtCorruptRecords(t *testing.T) {
 	dir := t.TempDir()
 	n := nodetest.StartNode(t, dir, withDoor)
-	st, c := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"}), dialRaw(t, n)
+	st, c := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders"}), dialRaw(t, n)
 	for i, value := range []string{"first", "corrupt", "last"} {
 		c.stores("orders", batchOf(kmsg.Record{TimestampDelta64: int64(i), Value: []byte(value)}), int64(i))
 	}
@@ -165,7 +165,7 @@ func TestSeekStopsAtCorruptRecords(t *testing.T) {
 
 func TestSeekStopsAtSkippedOffsets(t *testing.T) {
 	n := loneNode(t)
-	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true})
+	st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders", Restoring: true})
 	r := api.Restore{Stream: st.ID, LostStart: 1, LostEnd: 2}
 	for _, offset := range []uint64{0, 2} {
 		var b wire.Builder
@@ -185,13 +185,13 @@ func TestSeekStopsAtSkippedOffsets(t *testing.T) {
 func TestLogAppendTimeNeedsNoIndex(t *testing.T) {
 	const note = "kafka.message.timestamp.type"
 	n := loneNode(t)
-	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders", Notes: cluster.Notes{note: "LogAppendTime"}})
+	st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders", Notes: catalog.Notes{note: "LogAppendTime"}})
 	c, p := dialRaw(t, n), nodetest.ReplicaOn(t, n, st)
 	c.stores("orders", batchOf(keyed("k", "v")), 0)
 	if awaitIndex(t, n, st, 1); p.Times.Scanned.Load() > 0 {
 		t.Fatal("the node has indexed the topic")
 	}
-	if _, err := n.Engine.Note(t.Context(), "orders", cluster.Notes{note: "CreateTime"}); err != nil {
+	if _, err := n.Engine.Note(t.Context(), "orders", catalog.Notes{note: "CreateTime"}); err != nil {
 		t.Fatal(err)
 	}
 	nodetest.Eventually(t, "the setting holds", func() bool { return p.Stream().Notes[note] == "CreateTime" })

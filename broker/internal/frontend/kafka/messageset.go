@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

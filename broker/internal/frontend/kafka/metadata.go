@@ -11,10 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,7 +23,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 	streams := c.askedTopics(req, resp)
 	ctx, cancel := context.WithTimeout(c.ctx, peer.StatusTime)
 	defer cancel()
-	looked := d.replicas.LookAt(ctx, slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return st == nil }), false)
+	looked := d.replicas.LookAt(ctx, slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st == nil }), false)
 
 	resp.ClusterID, resp.ControllerID = &d.Identity.ClusterHex, int32(d.Identity.Node) // every node changes streams
 	if req.IncludeClusterAuthorizedOperations {
@@ -57,8 +57,8 @@ func (d *Door) reachable() map[uint64]bool {
 }
 
 // askedTopics adds the topics to a response, without their partitions. It returns the stream of each, or nil if the topic has an error.
-func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (streams []*cluster.Stream) {
-	add := func(name *string, st *cluster.Stream, err error) {
+func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (streams []*catalog.Stream) {
+	add := func(name *string, st *catalog.Stream, err error) {
 		t := kmsg.NewMetadataResponseTopic()
 		if t.Topic, t.ErrorCode = name, c.code(inTopic(orEmpty(name), err)); t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
 			t.ErrorCode = kerr.LeaderNotAvailable.Code
@@ -87,9 +87,9 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		}
 		seen[*name] = true
 		st, err := find.stream(*name)
-		if errors.Is(err, cluster.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
+		if errors.Is(err, catalog.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
 			st, err = find.createOnDemand(*name, err)
-		} else if errors.Is(err, cluster.ErrUnknownStream) {
+		} else if errors.Is(err, catalog.ErrUnknownStream) {
 			c.door.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error(), err))
 		}
 		add(name, st, err)
@@ -124,7 +124,7 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 }
 
 // describePartitions adds the leaders to up.
-func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
+func (c *conn) describePartitions(st *catalog.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
 	for i, info := range c.door.replicas.Describe(st, looked).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
 		hung := info.Leader == c.door.Identity.Node && c.door.Stalled.Load()
@@ -150,7 +150,7 @@ func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.
 const noEpoch = -1
 
 // operationsOn returns what the client may do with a stream that it sees, as bits.
-func (c *conn) operationsOn(st *cluster.Stream) int32 {
+func (c *conn) operationsOn(st *catalog.Stream) int32 {
 	bits := int32(1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs)
 	for action, operations := range map[auth.Action]int32{
 		auth.Publish:      1 << kmsg.ACLOperationWrite,

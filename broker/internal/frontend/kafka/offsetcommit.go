@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
-	"github.com/tidewire/tidewire/broker/internal/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 )
 
 // offsetCommit answers when the leaders have stored the offsets. A negative offset says that the client has none, and changes nothing.

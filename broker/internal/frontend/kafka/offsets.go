@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -31,7 +31,7 @@ func (n *namedOffsets) of(topic string, partition int32) (o *kafkaoffsets.Offset
 	}
 	o = &kafkaoffsets.Offset{Partition: uint32(partition)}
 	n.byName[key] = o
-	var st *cluster.Stream
+	var st *catalog.Stream
 	o.Err = n.find.surely(func() (err error) {
 		if st, err = n.find.stream(topic); err == nil && (partition < 0 || int(partition) >= len(st.Partitions)) {
 			err = &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("stream %q has %d partitions, none numbered %d", topic, len(st.Partitions), partition)}

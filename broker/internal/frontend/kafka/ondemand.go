@@ -6,22 +6,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func (d *Door) createsOnDemand() bool { return d.Config().Dev || d.Config().KafkaAutoCreate }
 
 // createOnDemand creates a topic that a client expects the broker to create. If that is off, it tells the operator and
 // returns missing, the caller's error for an unknown topic.
-func (f *finder) createOnDemand(topic string, missing error) (*cluster.Stream, error) {
+func (f *finder) createOnDemand(topic string, missing error) (*catalog.Stream, error) {
 	if !f.door.createsOnDemand() {
 		f.reportMissing(topic)
 		return nil, missing
 	}
 	st, err := f.create(f.specOf(topic), false)
 	switch {
-	case errors.Is(err, cluster.ErrStreamExists): // another client was faster
+	case errors.Is(err, catalog.ErrStreamExists): // another client was faster
 		return f.stream(topic)
 	case err != nil && codes[f.door.CodeOf(f.door.Undecided(st != nil, err))] == kerr.RequestTimedOut:
 		return nil, refused(kerr.LeaderNotAvailable, "Topic %s is not ready: %v", topic, err) // clients then ask again

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/failures"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -48,7 +48,7 @@ func TestOnDemandAndLogDirsObeyACLs(t *testing.T) {
 	t.Parallel()
 	ca := nodetest.NewCA(t)
 	n := nodetest.StartSecure(t, ca, withDoor, func(c *env.Config) { c.KafkaAutoCreate = true })
-	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "hidden"})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "hidden"})
 	nodetest.AddRules(t, n, nodetest.Allow("shop", auth.RightCreate, "own"), nodetest.Allow("shop", auth.RightPublish, "other"))
 	certs, err := creds.Open(ca.Client("shop"), creds.Client)
 	if err != nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkarecord"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -247,7 +247,7 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 }
 
 // publish hands those parts of a batch to the log that it has not taken yet.
-func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now int64) error {
+func (p *producing) publish(s *storing, st *catalog.Stream, batch *produced, now int64) error {
 	if err := p.meter.MayStore(); err != nil {
 		return err
 	}
@@ -264,7 +264,7 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	parts, err := v.convert(batch, st, now, p.leftOver(st))
 	newFormat := batch.emptyKey && st.KeepLatest > 0 // an older replica would compact it as a record without a key
 	if err == nil && newFormat {
-		err = p.door.Catalog.State().AllRead(cluster.FormatKafka)
+		err = p.door.Catalog.State().AllRead(catalog.FormatKafka)
 	}
 	if err != nil {
 		return err
@@ -273,7 +273,7 @@ func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced, now
 	parts = parts[len(s.parts):]
 	sent, err := s.producer.Publish(&v.workspace, parts)
 	if newFormat && len(sent) > 0 {
-		err = cmp.Or(err, p.door.UseFormat(cluster.FormatKafka))
+		err = cmp.Or(err, p.door.UseFormat(catalog.FormatKafka))
 	}
 	if err != nil && whole {
 		s.causes = p.recordErrors(err, batch.count)
@@ -290,8 +290,8 @@ const mostOrigins = 64
 
 // leftOver returns a function that reports whether a header names a subject of another stream that the client may read. Programs copy the
 // headers of a fetched record when they pass it on to another topic, and st can never capture that subject.
-func (c *conn) leftOver(st *cluster.Stream) func(wire.Header) bool {
-	var origins []*cluster.Stream
+func (c *conn) leftOver(st *catalog.Stream) func(wire.Header) bool {
+	var origins []*catalog.Stream
 	searches := 0
 	return func(h wire.Header) bool {
 		if string(h.Name) != kafkarecord.SubjectHeader {
@@ -301,7 +301,7 @@ func (c *conn) leftOver(st *cluster.Stream) func(wire.Header) bool {
 		if st.Captures(subject) {
 			return false
 		}
-		if slices.ContainsFunc(origins, func(o *cluster.Stream) bool { return o.Captures(subject) }) {
+		if slices.ContainsFunc(origins, func(o *catalog.Stream) bool { return o.Captures(subject) }) {
 			return true
 		}
 		if searches++; searches > mostOrigins {
@@ -317,7 +317,7 @@ func (c *conn) leftOver(st *cluster.Stream) func(wire.Header) bool {
 }
 
 // explain returns what a client learns if the engine has refused its batch.
-func (p *producing) explain(err error, producer *engine.Producer, st *cluster.Stream) error {
+func (p *producing) explain(err error, producer *engine.Producer, st *catalog.Stream) error {
 	if uncaptured, is := errors.AsType[*engine.SubjectError](err); is {
 		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, prose.QuoteArg(uncaptured.Subject))
 	}

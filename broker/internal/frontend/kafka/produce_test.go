@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // javaFraming stands for snappy as Java's library frames it.
@@ -67,7 +67,7 @@ func TestCompressions(t *testing.T) {
 func TestRecordsComeBackAsTheyWere(t *testing.T) {
 	t.Parallel()
 	n := loneNode(t)
-	st := nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	c := dialRaw(t, n)
 	sent := []kmsg.Record{
 		{Key: []byte("k"), Value: []byte("plain"), TimestampDelta64: 5},
@@ -178,8 +178,8 @@ func TestFullBatchOfDeletions(t *testing.T) {
 func TestPartitionOnNodeThatIsDown(t *testing.T) {
 	t.Parallel()
 	nodes := nodetest.StartCluster(t, 3, withDoor)
-	st := nodetest.CreateOn(t, nodes[0], cluster.StreamSpec{Name: "a", Partitions: 3, Replicas: 1})
-	lost := slices.IndexFunc(st.Partitions, func(p cluster.Partition) bool { return p.Nodes[0] == nodes[2].Identity.Node })
+	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Partitions: 3, Replicas: 1})
+	lost := slices.IndexFunc(st.Partitions, func(p catalog.Partition) bool { return p.Nodes[0] == nodes[2].Identity.Node })
 	nodes[2].Abort()
 	nodetest.Eventually(t, "the partition has no leader", func() bool {
 		told := dialRaw(t, nodes[0]).metadata("a")

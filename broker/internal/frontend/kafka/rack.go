@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 )
 
 // A client whose client.rack is the zone of a node reads from a replica there (KIP-392). The leader names that replica in
@@ -75,7 +75,7 @@ func (f *fetching) preferredFor(p *replica.Partition) uint64 {
 }
 
 // keepsUp reports whether a follower of a partition that this node leads can take a reader.
-func (d *Door) keepsUp(state *cluster.State, p *replica.Partition, at *cluster.Partition, node uint64) bool {
+func (d *Door) keepsUp(state *catalog.State, p *replica.Partition, at *catalog.Partition, node uint64) bool {
 	server := state.Nodes[node].Server()
 	stays := !slices.Contains(at.Joining, node) && (at.Target == nil || slices.Contains(at.Target, node))
 	return stays && d.peers.Monitor.Fitness(state, node) == health.Fit && slices.Contains(d.peers.WorkingServers(), server) && p.LagOf(server) <= mostLag
@@ -117,7 +117,7 @@ func (f *fetching) fallbackFor(s *source, code int16) uint64 {
 }
 
 // redirect returns node, or 0 if the connection was redirected from the partition within redirectPause.
-func (c *conn) redirect(at *cluster.Partition, node uint64) uint64 {
+func (c *conn) redirect(at *catalog.Partition, node uint64) uint64 {
 	if time.Since(c.redirected[at.Group]) < redirectPause {
 		return 0
 	}

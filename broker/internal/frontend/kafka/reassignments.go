@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // listReassignments names the partitions whose replicas move, or wait for their turn to reach the replication factor.
@@ -75,11 +75,11 @@ func (f *finder) reassign(t *kmsg.AlterPartitionAssignmentsRequestTopic) error {
 	if err != nil {
 		return err
 	}
-	return f.update(st, cluster.StreamUpdate{Replicas: &factor}, false)
+	return f.update(st, catalog.StreamUpdate{Replicas: &factor}, false)
 }
 
 // factorIn returns the replication factor that an assignment asks for, or an error if it asks for more than that.
-func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *cluster.Stream, exists func(broker int32) bool) (uint8, error) {
+func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *catalog.Stream, exists func(broker int32) bool) (uint8, error) {
 	invalid := func(format string, args ...any) (uint8, error) {
 		return 0, refused(kerr.InvalidReplicaAssignment, format+" A reassignment can only change the replication factor of a whole topic: "+
 			"Tidewire places replicas by itself. To move them, use tidewire cluster.", args...)
@@ -111,7 +111,7 @@ func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *cluster.Stream,
 }
 
 // completeReplicas returns the brokers that have all records of a partition. Metadata names these.
-func completeReplicas(at *cluster.Partition) []int32 {
+func completeReplicas(at *catalog.Partition) []int32 {
 	return lacking(brokerIDs(at.Joining), brokerIDs(at.Nodes))
 }
 

@@ -6,11 +6,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 )
 
 func TestRetentionOfZero(t *testing.T) {
@@ -43,7 +43,7 @@ func TestRetentionOfZero(t *testing.T) {
 
 	// Version 0.2.0 takes this from a restore, and sets no limit for it.
 	stored := streamnotes.KafkaChanges(kafkatopic.Settings{kafkatopic.RetentionTime: "0"}, nil)
-	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "old", KeepLatest: 1, Notes: stored})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "old", KeepLatest: 1, Notes: stored})
 	has("old", "-1", 0)
 	c.setConfig("old", "cleanup.policy", "compact,delete")
 	has("old", "-1", 0)

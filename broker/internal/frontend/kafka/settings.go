@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -34,7 +34,7 @@ type settings struct {
 }
 
 // settingsIn returns the settings that a stream has.
-func settingsIn(st *cluster.Stream) settings {
+func settingsIn(st *catalog.Stream) settings {
 	compacts, implied := st.KeepLatest > 0, streamnotes.KafkaPolicy.In(st.Notes) == ""
 	deletes := st.Retention != wire.Retention{} || !implied
 	s := settings{compacts: compacts, keeps: compacts && !deletes, implied: implied, others: streamnotes.Kafka(st.Notes)}
@@ -128,13 +128,13 @@ func parseLimit(name string, value *string, most int64) (uint64, error) {
 
 // recordLimit returns the new limit of a stream's records; nil if it stays. Call it before notes, which then keep
 // max.message.bytes only if the limit does not say it.
-func (s *settings) recordLimit(state *cluster.State) (*wire.RecordLimit, error) {
+func (s *settings) recordLimit(state *catalog.State) (*wire.RecordLimit, error) {
 	if !s.resized {
 		return nil, nil
 	}
 	asked := s.others[kafkatopic.MaxMessageBytes]
 	limit := kafkatopic.RecordLimit(asked)
-	if err := state.AllRead(cluster.FormatLarge); err != nil && limit != 0 && limit < kafkatopic.LeastNoted {
+	if err := state.AllRead(catalog.FormatLarge); err != nil && limit != 0 && limit < kafkatopic.LeastNoted {
 		return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", kafkatopic.MaxMessageBytes, err)
 	} else if err != nil {
 		return nil, nil
@@ -166,7 +166,7 @@ func (s *settings) asked() kafkatopic.Settings {
 }
 
 // notes returns the change to the notes that a stream has, or nil if they are right.
-func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes, error) {
+func (s *settings) notes(state *catalog.State, has catalog.Notes) (catalog.Notes, error) {
 	stored := s.others
 	if s.keeps { // as in Kafka, the limits apply once the policy has "delete"
 		stored = s.asked()
@@ -176,7 +176,7 @@ func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes
 		if name == kafkatopic.DeleteRetention || stored[name] == streamnotes.Kafka(has)[name] {
 			continue
 		}
-		if err := state.AllRead(cluster.FormatKafka); err != nil {
+		if err := state.AllRead(catalog.FormatKafka); err != nil {
 			return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", name, err)
 		}
 	}
@@ -199,4 +199,4 @@ func (s *settings) notes(state *cluster.State, has cluster.Notes) (cluster.Notes
 }
 
 // usesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a stream's records.
-func usesLogAppendTime(st *cluster.Stream) bool { return streamnotes.UsesLogAppendTime(st.Notes) }
+func usesLogAppendTime(st *catalog.Stream) bool { return streamnotes.UsesLogAppendTime(st.Notes) }

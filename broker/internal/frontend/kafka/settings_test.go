@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -115,7 +115,7 @@ func TestDescribedConfigsChangeNothing(t *testing.T) {
 	c := dialRaw(t, n)
 	c.create("plain", 1)
 	c.create("tuned", 1, "cleanup.policy=compact", "retention.ms=5", "max.message.bytes=8000000", "segment.ms=7")
-	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "native", KeepLatest: 3, Retention: wire.Retention{MaxAge: time.Hour + 1, MaxRecords: 9}})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "native", KeepLatest: 3, Retention: wire.Retention{MaxAge: time.Hour + 1, MaxRecords: 9}})
 	for _, before := range n.Catalog.State().Living() {
 		c.replaceConfigs(before.Name, c.configs(kmsg.ConfigResourceTypeTopic, before.Name)...)
 		if after := n.Catalog.State().Stream(before.Name); after.Retention != before.Retention || after.RecordLimit != before.RecordLimit || !maps.Equal(after.Notes, before.Notes) {

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // When a batch times out at a rate limit, those that are in flight after it time out too. They are not out of order.
@@ -20,7 +20,7 @@ func TestBatchesAfterTimeout(t *testing.T) {
 	c.create("a", 1)
 	limit := func(rate uint64) {
 		t.Helper()
-		if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "a", cluster.StreamUpdate{RateLimit: &rate}, false); err != nil {
+		if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "a", catalog.StreamUpdate{RateLimit: &rate}, false); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // topicID returns the id of a topic: 8 bytes from a hash of its name, and the id of its stream. So a re-created topic
@@ -15,8 +15,8 @@ import (
 //
 // The id is zero, which means none, while a node of the cluster may answer without ids: once franz-go has seen an id,
 // it ignores metadata that lacks it.
-func topicID(state *cluster.State, st *cluster.Stream) (id [16]byte) {
-	if state.AllRead(cluster.FormatKafka) != nil {
+func topicID(state *catalog.State, st *catalog.Stream) (id [16]byte) {
+	if state.AllRead(catalog.FormatKafka) != nil {
 		return id
 	}
 	hash := sha256.Sum256([]byte(st.Name))
@@ -27,7 +27,7 @@ func topicID(state *cluster.State, st *cluster.Stream) (id [16]byte) {
 }
 
 // streamWithID returns the stream of a topic id. A stream that the client may not see is unknown.
-func (f *finder) streamWithID(id [16]byte) (st *cluster.Stream, err error) {
+func (f *finder) streamWithID(id [16]byte) (st *catalog.Stream, err error) {
 	err = f.surely(func() error {
 		state := f.door.Catalog.State()
 		if known := state.Streams[binary.BigEndian.Uint64(id[8:])]; known != nil {
@@ -36,9 +36,9 @@ func (f *finder) streamWithID(id [16]byte) (st *cluster.Stream, err error) {
 				return nil
 			}
 		}
-		return cluster.ErrUnknownStream
+		return catalog.ErrUnknownStream
 	})
-	if errors.Is(err, cluster.ErrUnknownStream) {
+	if errors.Is(err, catalog.ErrUnknownStream) {
 		err = refused(kerr.UnknownTopicID, "No topic has the id %x. List the topics again.", id)
 	}
 	return st, err

@@ -5,9 +5,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func (c *rawClient) topicID(topic string) [16]byte {
@@ -17,7 +17,7 @@ func (c *rawClient) topicID(topic string) [16]byte {
 }
 
 // withOlderFormat keeps the cluster as it is while a node runs an older version.
-func withOlderFormat(c *env.Config) { c.MaxFormat = cluster.FormatKafka - 1 }
+func withOlderFormat(c *env.Config) { c.MaxFormat = catalog.FormatKafka - 1 }
 
 func TestTopicIDs(t *testing.T) {
 	t.Parallel()
@@ -40,7 +40,7 @@ func TestTopicIDs(t *testing.T) {
 	}
 
 	other := loneNode(t)
-	nodetest.CreateOn(t, other, cluster.StreamSpec{Name: "a", ID: stream, Restoring: true})
+	nodetest.CreateOn(t, other, catalog.StreamSpec{Name: "a", ID: stream, Restoring: true})
 	if got := dialRaw(t, other).topicID("a"); got != first {
 		t.Errorf("a restored topic has the id %x, want %x", got, first)
 	}

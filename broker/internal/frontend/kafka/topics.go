@@ -6,10 +6,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -43,7 +43,7 @@ func (f *finder) surely(find func() error) error {
 var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "this node reaches no leader, and may be stale: ask another node"}
 
 // stream returns the stream of a topic.
-func (f *finder) stream(topic string) (st *cluster.Stream, err error) {
+func (f *finder) stream(topic string) (st *catalog.Stream, err error) {
 	err = f.surely(func() error {
 		st, err = f.caller.Stream(f.door.Catalog.State(), topic)
 		return err

@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -139,7 +139,7 @@ func TestDeleteRecordsNeedsTheDeletePolicy(t *testing.T) {
 	c.create("both", 1, "cleanup.policy=compact,delete")
 	c.create("limited", 1, "cleanup.policy=compact,delete", "retention.bytes=5000000")
 	c.create("edited", 1, "cleanup.policy=compact,delete", "retention.bytes=5000000")
-	if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "edited", cluster.StreamUpdate{Retention: new(wire.Retention)}, false); err != nil {
+	if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "edited", catalog.StreamUpdate{Retention: new(wire.Retention)}, false); err != nil {
 		t.Fatal(err)
 	}
 	for topic, want := range map[string]*kerr.Error{"compacted": kerr.PolicyViolation, "both": nil, "limited": nil, "edited": nil} {
@@ -160,12 +160,12 @@ func TestImpliedPolicyIsNotStored(t *testing.T) {
 	t.Parallel()
 	n := loneNode(t)
 	c := dialRaw(t, n)
-	nodetest.CreateOn(t, n, cluster.StreamSpec{Name: "keys", KeepLatest: 1, Retention: wire.Retention{MaxBytes: 5_000_000}})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "keys", KeepLatest: 1, Retention: wire.Retention{MaxBytes: 5_000_000}})
 	altered := askRaw[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "keys",
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "segment.ms", Value: new("100000")}}}}}).Resources[0]
 	wantCode(t, altered.ErrorCode, altered.ErrorMessage, nil, "")
-	if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "keys", cluster.StreamUpdate{Retention: new(wire.Retention)}, false); err != nil {
+	if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "keys", catalog.StreamUpdate{Retention: new(wire.Retention)}, false); err != nil {
 		t.Fatal(err)
 	}
 	c.stores("keys", batchOf(kmsg.Record{Key: []byte("k"), Value: []byte("live")}), 0)
@@ -187,7 +187,7 @@ func TestRestoreKeepsTheCleanupPolicy(t *testing.T) {
 		}
 		saved.Stream.Name, saved.Stream.Subjects, saved.Stream.Restoring = "copy", nil, true
 		api.Create(saved.Stream)
-		if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "copy", cluster.StreamUpdate{Restored: true}, false); err != nil {
+		if _, err := nodetest.Operator(n).UpdateStream(t.Context(), "copy", catalog.StreamUpdate{Restored: true}, false); err != nil {
 			t.Fatal(err)
 		}
 		c.stores("copy", batchOf(kmsg.Record{Key: []byte("k"), Value: []byte("live")}), 0)

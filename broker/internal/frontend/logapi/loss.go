@@ -3,10 +3,10 @@ package logapi
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/impact"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

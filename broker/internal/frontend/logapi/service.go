@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -22,7 +22,7 @@ import (
 type Node interface {
 	calls.Sealed
 	Replicas() Replicas
-	Sees(id *auth.Identity) func(*cluster.Stream) bool
+	Sees(id *auth.Identity) func(*catalog.Stream) bool
 	// Outside reports whether a connection with this local address is that of an outside client.
 	Outside(local net.Addr) bool
 }

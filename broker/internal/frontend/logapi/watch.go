@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,7 +22,7 @@ type Replicas struct {
 	Draining   bool
 	Nodes      []wire.NodeInfo // ordered by id
 	External   []wire.NodeInfo // Nodes for outside clients
-	State      *cluster.State  // never changes; a changed catalog has another one
+	State      *catalog.State  // never changes; a changed catalog has another one
 	Partitions []Replica
 }
 
@@ -123,7 +123,7 @@ func (s *Service) nodesFor(ctx context.Context, r *Replicas) []wire.NodeInfo {
 }
 
 // responseOf leaves out the streams that the caller may not see.
-func responseOf(l *Replicas, nodes []wire.NodeInfo, sees func(*cluster.Stream) bool) *logv1.WatchNodeResponse {
+func responseOf(l *Replicas, nodes []wire.NodeInfo, sees func(*catalog.Stream) bool) *logv1.WatchNodeResponse {
 	out := &logv1.WatchNodeResponse{ClusterId: l.Cluster, Node: l.Node, Draining: l.Draining}
 	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, &logv1.Node{Id: n.ID, Address: n.Address})

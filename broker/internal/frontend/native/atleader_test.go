@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // A subscription with AtLeader reads each partition at its leader, also after a transfer and after the leader has stopped. It delivers each
@@ -25,7 +25,7 @@ func TestSubscribeAtLeader(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*Patience)
 			defer cancel()
 			nodes := StartCluster(t, 3)
-			st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Partitions: partitions})
+			st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "s", Partitions: partitions})
 			c, err := client.Connect(ctx, nodes[0].Addr().String())
 			if err != nil {
 				t.Fatal(err)

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -18,7 +18,7 @@ func TestClusterLagging(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
 	n := nodes[1]
-	a, b := CreateOn(t, n, cluster.StreamSpec{Name: "a"}), CreateOn(t, n, cluster.StreamSpec{Name: "b"})
+	a, b := CreateOn(t, n, catalog.StreamSpec{Name: "a"}), CreateOn(t, n, catalog.StreamSpec{Name: "b"})
 	ReplicaOn(t, n, a)
 	ReplicaOn(t, n, b)
 	next, first, zero := wire.Start{From: wire.FromNext}, wire.Start{From: wire.FromFirst}, wire.Start{From: wire.FromOffset}
@@ -73,7 +73,7 @@ func TestFetchOfDeletedIsAnswered(t *testing.T) {
 func TestClusterDescribesOneAtATime(t *testing.T) {
 	n := StartNode(t, t.TempDir(), InCluster(nil))
 	for i := range 3 {
-		spec := cluster.StreamSpec{Name: fmt.Sprint("s", i)}
+		spec := catalog.StreamSpec{Name: fmt.Sprint("s", i)}
 		for j := range 200 {
 			spec.Subjects = append(spec.Subjects, fmt.Sprintf("s%d.%d", i, j))
 		}

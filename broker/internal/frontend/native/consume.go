@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -39,7 +39,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if q.Stream == 0 && s.features&wire.FeatureRejoin != 0 {
 		return s.declareWaiting(corr, q)
 	}
-	if err := s.server.Catalog.State().AllRead(cluster.FormatConsumers); err != nil {
+	if err := s.server.Catalog.State().AllRead(catalog.FormatConsumers); err != nil {
 		return err
 	}
 	p, err := s.server.consumers.Consumable(q)
@@ -341,7 +341,7 @@ func (s *session) checkMembers(now time.Time) {
 		return
 	}
 	s.budgets.Sweep()
-	silent, catalog := now.Sub(s.heard), s.server.Catalog.State()
+	silent, catalogState := now.Sub(s.heard), s.server.Catalog.State()
 	for corr, conv := range s.conversations {
 		m, ok := conv.(*consumption)
 		switch {
@@ -350,8 +350,8 @@ func (s *session) checkMembers(now time.Time) {
 			s.finish(corr)
 			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
 				Message: fmt.Sprintf("nothing came for %s: send PING more often, or ask for a longer session", m.patience)})
-		case m.streams != catalog.MapVersion:
-			m.streams = catalog.MapVersion
+		case m.streams != catalogState.MapVersion:
+			m.streams = catalogState.MapVersion
 			m.member.Balance()
 			m.recheck() // a key-value store may capture the subject of its dead letters now
 		}

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -14,7 +14,7 @@ import (
 func TestConsumerMovesToGoodCopy(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	replicated := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	replicated := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 	leader := LeaderOf(t, nodes, replicated)
 	p := ConnectConsumer(t, leader)
 	corr := p.Consume(wire.StreamInfo{ID: replicated.ID}, 0, "billing", "a", Positions("orders"))

@@ -3,10 +3,10 @@ package native
 import (
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // loopListener passes the changes of partitions on to the event loops (replica.Listener).
@@ -27,7 +27,7 @@ func (e loopListener) Started(parts []*replica.Partition) {
 	e.server.eachLoop(func(l *Loop) { l.follow(parts) })
 }
 
-func (e loopListener) Narrow(parts []*replica.Partition, st *cluster.Stream) {
+func (e loopListener) Narrow(parts []*replica.Partition, st *catalog.Stream) {
 	e.server.EachLoopWait(func(l *Loop) { l.eachSession(func(s *session) { s.narrow(parts, st) }) })
 }
 
@@ -35,7 +35,7 @@ func (e loopListener) Updated(parts []*replica.Partition) {
 	e.server.EachLoopWait(func(l *Loop) { l.follow(parts) })
 }
 
-func (e loopListener) NotStarted(st *cluster.Stream) {
+func (e loopListener) NotStarted(st *catalog.Stream) {
 	e.server.eachSession(func(s *session) { s.endSubscriptionsTo(st) })
 }
 
@@ -53,7 +53,7 @@ func (e loopListener) Stopped(parts []*replica.Partition) {
 
 func (e loopListener) Stranded() { e.server.eachSession((*session).endWaits) }
 
-func (e loopListener) Changed(st *cluster.Stream) {
+func (e loopListener) Changed(st *catalog.Stream) {
 	if e.server.streamWatches.Load() > 0 {
 		e.server.eachSession(func(s *session) { s.announceStream(st) })
 	}
@@ -61,11 +61,11 @@ func (e loopListener) Changed(st *cluster.Stream) {
 
 // Grown tells the clients that publish to the stream. A client that misses this learns of the partitions when it opens a producer, because
 // OPEN refuses an older map.
-func (e loopListener) Grown(st *cluster.Stream, looked map[uint64]replica.State) {
+func (e loopListener) Grown(st *catalog.Stream, looked map[uint64]replica.State) {
 	var frames [env.Sides][newestTopology + 1][]byte // by side and version
 	for side := range env.Sides {
 		for version := range frames[side] {
-			frames[side][version] = e.server.topologyWith(side, uint8(version), 0, e.server.Catalog.State(), []*cluster.Stream{st}, looked).AppendFrames(nil, 0)
+			frames[side][version] = e.server.topologyWith(side, uint8(version), 0, e.server.Catalog.State(), []*catalog.Stream{st}, looked).AppendFrames(nil, 0)
 		}
 	}
 	e.server.eachSession(func(s *session) {
@@ -76,7 +76,7 @@ func (e loopListener) Grown(st *cluster.Stream, looked map[uint64]replica.State)
 	})
 }
 
-func (e loopListener) Incomplete(st *cluster.Stream) {
+func (e loopListener) Incomplete(st *catalog.Stream) {
 	e.server.eachSession(func(s *session) { s.announceIncomplete(st) })
 }
 
@@ -86,7 +86,7 @@ const recreateTime = 10 * time.Second
 
 // Deleted tells the clients that publish to the stream, so that they close their producers. The gateways learn of
 // each purge: they live long, and would remember each stream.
-func (e loopListener) Deleted(st *cluster.Stream, purged bool) {
+func (e loopListener) Deleted(st *catalog.Stream, purged bool) {
 	srv := e.server
 	if purged {
 		srv.eachSession(func(s *session) { s.purged(st.ID) })
@@ -98,7 +98,7 @@ func (e loopListener) Deleted(st *cluster.Stream, purged bool) {
 		}
 		srv.eachSession(func(s *session) {
 			if s.state == stateReady && s.knowsReplicas() && (purged && s.gateway || s.publishesTo(st.ID)) {
-				s.topology(0, state, []*cluster.Stream{st})
+				s.topology(0, state, []*catalog.Stream{st})
 			}
 		})
 	})

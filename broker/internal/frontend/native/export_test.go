@@ -7,10 +7,10 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -96,7 +96,7 @@ func (s *session) Finish(corr uint32)                                    { s.fin
 func (s *session) Goaway()                                               { s.goaway() }
 func (s *session) Loop() *Loop                                           { return s.loop }
 func (s *session) Metadata(corr uint32, m *wire.Metadata) error          { return s.metadata(corr, m) }
-func (s *session) Narrow(parts []*replica.Partition, st *cluster.Stream) { s.narrow(parts, st) }
+func (s *session) Narrow(parts []*replica.Partition, st *catalog.Stream) { s.narrow(parts, st) }
 func (s *session) Server() *Server                                       { return s.server }
 func (s *session) Output() []byte                                        { return s.output() }
 func (s *session) Progress() *progress                                   { return &s.progress }

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/frames"
-	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -89,7 +89,7 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 }
 
 // newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
-func (s *session) newReadCheck(allowed *cluster.Stream) *frames.Check {
+func (s *session) newReadCheck(allowed *catalog.Stream) *frames.Check {
 	if s.caller.ReadsAll() {
 		return nil
 	}

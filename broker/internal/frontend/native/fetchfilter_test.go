@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // A client that may read one subject of a stream can read the last records of it, the present ones, and those since a time, and never sees

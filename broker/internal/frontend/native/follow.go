@@ -1,9 +1,9 @@
 package native
 
 import (
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -13,7 +13,7 @@ const maxRemembered = 4096
 
 // announceIncomplete tells a client that subscribes to a stream that this node lacks partitions of it. If the client cannot read them from
 // other nodes, its subscription ends.
-func (s *session) announceIncomplete(st *cluster.Stream) {
+func (s *session) announceIncomplete(st *catalog.Stream) {
 	told := false
 	for sub := range s.subscriptions {
 		switch {
@@ -23,7 +23,7 @@ func (s *session) announceIncomplete(st *cluster.Stream) {
 			s.refuseRequest(sub.corr, errIncomplete(st))
 		case !told:
 			told = true
-			s.topology(0, s.server.Catalog.State(), []*cluster.Stream{st})
+			s.topology(0, s.server.Catalog.State(), []*catalog.Stream{st})
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (sub *subscription) forget(gone map[*replica.Partition]bool) {
 		sub.detach(key, c)
 		if !told[key.Stream] {
 			told[key.Stream] = true
-			sub.session.refuse(sub.corr, cluster.UnknownStream(c.part.Stream().Name, "was deleted; the subscription continues with the other streams that its filter matches"))
+			sub.session.refuse(sub.corr, catalog.UnknownStream(c.part.Stream().Name, "was deleted; the subscription continues with the other streams that its filter matches"))
 		}
 	}
 	sub.tidy()
@@ -159,7 +159,7 @@ func (s *session) forget(gone map[*replica.Partition]bool) {
 }
 
 // narrow gives a filter to cursors that have none, if the stream is about to capture subjects that their subscription does not match.
-func (s *session) narrow(parts []*replica.Partition, st *cluster.Stream) {
+func (s *session) narrow(parts []*replica.Partition, st *catalog.Stream) {
 	s.recheckFetches(parts, st)
 	for sub := range s.subscriptions {
 		if len(sub.cursors) == 0 || sub.bucket || env.Covers(st, sub.pattern) || !env.Overlaps(parts[0].Stream(), sub.pattern) {
@@ -210,7 +210,7 @@ func (s *session) sendOn(gone map[*replica.Partition]bool) {
 		state := s.server.Catalog.State()
 		if st := state.Streams[moved.Stream().ID]; st != nil && s.knowsReplicas() && !told[st.ID] {
 			told[st.ID] = true
-			s.topology(0, state, []*cluster.Stream{st})
+			s.topology(0, state, []*catalog.Stream{st})
 		}
 		s.finish(sub.corr)
 		s.refuseRequest(sub.corr, s.server.replicas.GoneError(moved))

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -69,7 +69,7 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 }
 
 // grown returns the only partition, its stream, and the stream as it would be with another subject.
-func grown(t *testing.T, n *node.Node) (key replica.Key, p *replica.Partition, st *cluster.Stream) {
+func grown(t *testing.T, n *node.Node) (key replica.Key, p *replica.Partition, st *catalog.Stream) {
 	t.Helper()
 	for key, p = range n.Replicas.Partitions.All() {
 		next := *p.Stream()

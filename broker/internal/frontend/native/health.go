@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidewire/tidewire/internal/health"
+	"github.com/tidewire/tidewire/internal/diagnose/health"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,7 +27,7 @@ func largeClient(t *testing.T, n *node.Node) *client.Client {
 // startLarge returns a node whose bucket a has a small record, a large one with the key k, and a small one.
 func startLarge(t *testing.T, size int) (*node.Node, *client.Client, wire.StreamInfo) {
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: largeLimit, KeepLatest: 2})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", RecordLimit: largeLimit, KeepLatest: 2})
 	c := largeClient(t, n)
 	for _, m := range []client.Message{{Key: []byte("before")}, {Key: []byte("k"), Value: make([]byte, size)}, {Key: []byte("after")}} {
 		m.Subject = "a"
@@ -142,7 +142,7 @@ func TestGoClientFollowsTheRecordLimit(t *testing.T) {
 	n, c, _ := startLarge(t, 1)
 	limit := func(bytes wire.RecordLimit) {
 		t.Helper()
-		if _, err := Operator(n).UpdateStream(t.Context(), "a", cluster.StreamUpdate{RecordLimit: &bytes}, false); err != nil {
+		if _, err := Operator(n).UpdateStream(t.Context(), "a", catalog.StreamUpdate{RecordLimit: &bytes}, false); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -11,10 +11,10 @@ import (
 	"github.com/panjf2000/gnet/v2"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/socketwait"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/telemetry"
 )
 
 // Loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the mailbox, which mu guards.

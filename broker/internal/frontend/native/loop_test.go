@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 // What is posted while the node ends, or after that, must not wake a loop: gnet would write to whatever file has the number of the loop's

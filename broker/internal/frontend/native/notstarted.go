@@ -4,21 +4,21 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // A replica that is not open can neither say where a subscription begins nor deliver records. So a new subscription
 // waits until it has started. If the start fails, the clients go to other nodes.
 
-func errNotStarted(st *cluster.Stream) error {
+func errNotStarted(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 		Message: fmt.Sprintf("this node could not start its replicas of stream %q: ask another node", st.Name)}
 }
 
 // notStarted returns the streams that a subscription meets and whose replicas here are not all open.
-func (srv *Server) notStarted(q *wire.Subscribe) (found []*cluster.Stream) {
+func (srv *Server) notStarted(q *wire.Subscribe) (found []*catalog.Stream) {
 	if len(q.Partitions) > 0 { // readable refuses those that are not open
 		return nil
 	}
@@ -31,7 +31,7 @@ func (srv *Server) notStarted(q *wire.Subscribe) (found []*cluster.Stream) {
 }
 
 // startStreams returns when each of the streams has started here, or is deleted.
-func (srv *Server) startStreams(ctx context.Context, streams []*cluster.Stream) error {
+func (srv *Server) startStreams(ctx context.Context, streams []*catalog.Stream) error {
 	for _, st := range streams {
 		_ = srv.replicas.StartStream(ctx, st) // StartMissing logs why it fails
 		if now := srv.Catalog.State().Streams[st.ID]; now != nil && now.Deleted == 0 && srv.replicas.Lacks(now) {
@@ -42,7 +42,7 @@ func (srv *Server) startStreams(ctx context.Context, streams []*cluster.Stream) 
 }
 
 // endSubscriptionsTo ends the subscriptions that count on this node for all its replicas of a stream.
-func (s *session) endSubscriptionsTo(st *cluster.Stream) {
+func (s *session) endSubscriptionsTo(st *catalog.Stream) {
 	for sub := range s.subscriptions {
 		if !sub.fixed && env.Overlaps(st, sub.pattern) {
 			s.finish(sub.corr)

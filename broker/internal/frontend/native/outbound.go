@@ -3,10 +3,10 @@ package native
 import (
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/trickle"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 // outbound is what a session knows of the bytes that go to its client.

@@ -3,7 +3,7 @@ package native
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/prefetch"
+	"github.com/tidewire/tidewire/broker/internal/consume/prefetch"
 )
 
 // reading is what a session knows of the cursors that read for its client.

@@ -3,10 +3,10 @@ package native_test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,7 +27,7 @@ func TestFetchAuthorizesRecords(t *testing.T) {
 		p.Recv(wire.OpWelcome)
 		return p
 	}
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "users", Subjects: []string{"users.>"}, KeepLatest: 1, Restoring: true})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "users", Subjects: []string{"users.>"}, KeepLatest: 1, Restoring: true})
 	runs := []wire.Run{ // as a replica has them whose node does not know the subject salaries yet
 		{Base: 0, Time: 1, Batches: Batch(t, 0, Message{Subject: "salaries", Key: "anna", Value: "1"})},
 		{Base: 1, Time: 2, Batches: Encode(t, 1, true, Message{Subject: "users.bob", Key: "bob", Value: "2"}, Message{Subject: "salaries", Key: "carl", Value: "3"})},

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -178,12 +178,12 @@ func (s *session) mayKnow(stream uint64) error { return s.caller.MayKnow(stream)
 
 // createStream serves STREAM_CREATE.
 func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
-	var st *cluster.Stream
+	var st *catalog.Stream
 	return s.later(corr, func(ctx context.Context) (err error) {
-		st, err = s.offLoop().CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects,
+		st, err = s.offLoop().CreateStream(ctx, catalog.StreamSpec{Name: c.Name, Subjects: c.Subjects,
 			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention, KeepLatest: c.KeepLatest}, false)
 		return s.server.Undecided(st != nil, err)
-	}, func() { s.topology(corr, s.server.Catalog.State(), []*cluster.Stream{st}) })
+	}, func() { s.topology(corr, s.server.Catalog.State(), []*catalog.Stream{st}) })
 }
 
 // offLoop returns a Caller for work that later runs.
@@ -192,7 +192,7 @@ func (s *session) offLoop() *engine.Caller { return s.server.engine.As(s.identit
 // deleteStream serves STREAM_DELETE.
 func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
 	return s.later(corr, func(ctx context.Context) (err error) {
-		var deleted *cluster.Stream
+		var deleted *catalog.Stream
 		if d.Purge {
 			deleted, err = s.offLoop().DeleteAndPurge(ctx, d.Name)
 		} else {

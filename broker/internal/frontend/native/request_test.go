@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -25,7 +25,7 @@ func TestChangeThatMayBeDoneIsNotRepeated(t *testing.T) {
 		{false, fmt.Errorf("catalog: create: %w", context.DeadlineExceeded), true},
 		{false, fmt.Errorf("catalog: create: %w", raft.ErrFailed), true},
 		{true, errors.New("open /var/lib/tidewire/partitions/7: no"), true},
-		{false, fmt.Errorf("a: %w", cluster.ErrStreamExists), false},
+		{false, fmt.Errorf("a: %w", catalog.ErrStreamExists), false},
 		{false, fmt.Errorf("a: %w", raft.ErrNotLeader), false},
 	} {
 		err := n.Undecided(x.partly, x.err)

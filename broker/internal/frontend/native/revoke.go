@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // checkAccess ends what the client may not do any more: its connection if its token is no longer valid, and otherwise the subscriptions and
@@ -85,7 +85,7 @@ func (s *session) recheck(corr uint32, subjects ...string) {
 }
 
 // recheckFetches ends fetches in partitions of a stream that is about to capture subjects that the client may not read.
-func (s *session) recheckFetches(parts []*replica.Partition, st *cluster.Stream) {
+func (s *session) recheckFetches(parts []*replica.Partition, st *catalog.Stream) {
 	if !s.server.guard.ByRules() {
 		return
 	}

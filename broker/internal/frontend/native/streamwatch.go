@@ -1,9 +1,9 @@
 package native
 
 import (
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -28,7 +28,7 @@ func (s *session) watchStreams(corr uint32, m *wire.Metadata) error {
 		return err
 	}
 	s.server.streamWatches.Add(1)
-	var found []*cluster.Stream
+	var found []*catalog.Stream
 	for _, st := range s.server.Catalog.State().Living() {
 		if env.Overlaps(st, m.Name) {
 			found = append(found, st)
@@ -42,7 +42,7 @@ func (s *session) watchStreams(corr uint32, m *wire.Metadata) error {
 func (w *streamWatch) end() { w.session.server.streamWatches.Add(-1) }
 
 // tell sends streams. Another goroutine describes them, as there may be thousands.
-func (w *streamWatch) tell(streams []*cluster.Stream) {
+func (w *streamWatch) tell(streams []*catalog.Stream) {
 	s := w.session
 	state := s.server.Catalog.State()
 	s.server.Requests.Go(func() {
@@ -57,10 +57,10 @@ func (w *streamWatch) tell(streams []*cluster.Stream) {
 }
 
 // announceStream tells the client, if it watches for such streams, that a stream has appeared or changed.
-func (s *session) announceStream(st *cluster.Stream) {
+func (s *session) announceStream(st *catalog.Stream) {
 	for _, conv := range s.conversations {
 		if w, ok := conv.(*streamWatch); ok && env.Overlaps(st, w.filter) {
-			w.tell([]*cluster.Stream{st})
+			w.tell([]*catalog.Stream{st})
 		}
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -161,7 +161,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		filter string
 	}
 	resume := make(map[replica.Key]place) // for the partitions that the filter meets
-	type state struct{ now, upcoming *cluster.Stream }
+	type state struct{ now, upcoming *catalog.Stream }
 	type match struct {
 		meets  bool
 		filter string
@@ -230,7 +230,7 @@ func (srv *Server) readable(q *wire.Subscribe) (map[replica.Key]*replica.Partiti
 }
 
 // incompleteStreams returns the streams that a subscription meets and of which this node lacks partitions.
-func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*cluster.Stream) {
+func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*catalog.Stream) {
 	if !srv.Clustered || len(q.Partitions) > 0 {
 		return nil
 	}
@@ -243,7 +243,7 @@ func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*cluster.Stream
 }
 
 // errIncomplete is the error for a client that can read only from this node, and would miss records of the stream.
-func errIncomplete(st *cluster.Stream) error {
+func errIncomplete(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeUnsupported, Stream: st.Name, Message: fmt.Sprintf(
 		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client", st.Name)}
 }
@@ -262,7 +262,7 @@ func (s *session) roomForCursors(filter string, more int) error {
 // filterFor returns the filter that a cursor needs in the partitions of a stream; "" if pattern matches all its records. upcoming is
 // what the stream is about to become, or nil. If a stream has several replicas, records with new subjects can arrive before this node
 // learns of the subjects from the catalog.
-func filterFor(pattern string, now, upcoming *cluster.Stream) string {
+func filterFor(pattern string, now, upcoming *catalog.Stream) string {
 	switch {
 	case pattern == ">":
 		return ""

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -33,13 +33,13 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		if err := s.authorize(auth.Read, "", m.Name); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, true, func(st *cluster.Stream) bool { return env.Overlaps(st, m.Name) })
+		return s.topologyOf(corr, state, true, func(st *catalog.Stream) bool { return env.Overlaps(st, m.Name) })
 	case wire.SelectStream:
 		st, err := s.caller.Stream(state, m.Name)
 		if err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, true, func(other *cluster.Stream) bool { return other == st })
+		return s.topologyOf(corr, state, true, func(other *catalog.Stream) bool { return other == st })
 	}
 	if err := wire.ValidSubject(m.Name); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 	}
 	st := state.StreamOf(m.Name)
 	if st != nil && srv.replicas.Serves(st) {
-		s.topology(corr, state, []*cluster.Stream{st})
+		s.topology(corr, state, []*catalog.Stream{st})
 		return nil
 	}
 	if st == nil && (!m.Create || !srv.Config().Dev) {
@@ -67,17 +67,17 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		if now := state.Streams[st.ID]; now != nil && now.Deleted == 0 { // clients date its replicas by the version of state
 			st = now
 		}
-		s.topology(corr, state, []*cluster.Stream{st})
+		s.topology(corr, state, []*catalog.Stream{st})
 	})
 }
 
 // topology answers with what the node knows of the streams, in as many frames as that takes.
-func (s *session) topology(corr uint32, state *cluster.State, streams []*cluster.Stream) {
+func (s *session) topology(corr uint32, state *catalog.State, streams []*catalog.Stream) {
 	s.out = s.topologyWith(state, streams, nil).AppendFrames(s.output(), corr)
 }
 
 // topologyWith describes streams for this client. looked is passed to describe. It may be called off the loop.
-func (s *session) topologyWith(state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) *wire.Topology {
+func (s *session) topologyWith(state *catalog.State, streams []*catalog.Stream, looked map[uint64]replica.State) *wire.Topology {
 	return s.server.topologyWith(s.side, s.topologyVersion(), s.features, state, streams, looked)
 }
 
@@ -101,7 +101,7 @@ func (s *session) topologyVersion() uint8 {
 }
 
 func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Features,
-	state *cluster.State, streams []*cluster.Stream, looked map[uint64]replica.State) *wire.Topology {
+	state *catalog.State, streams []*catalog.Stream, looked map[uint64]replica.State) *wire.Topology {
 	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
 		info := srv.replicas.Describe(st, looked)
@@ -131,7 +131,7 @@ const describedHere = 512
 // topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine does the work. With
 // confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end. And if no stream
 // matches, that was so when the request came, unless the answer is marked as out of date.
-func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, match func(*cluster.Stream) bool) error {
+func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, match func(*catalog.Stream) bool) error {
 	size := len(state.Living())
 	for i := 0; i < len(state.Living()) && size <= describedHere; i++ {
 		st := state.Living()[i]

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

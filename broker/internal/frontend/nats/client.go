@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 )
 
 // enroll puts a client on the roster of the node. Only the reading goroutine calls it, before the client has a subscription.

@@ -15,15 +15,15 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/testenv"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/testenv"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -85,7 +85,7 @@ func (n *fakeNode) Rights(auth.Identity) Rights {
 func (n *fakeNode) Valid(id *auth.Identity) (any, error) {
 	return n.rules.Load(), nil
 }
-func (n *fakeNode) Catalog() *cluster.State { return new(cluster.State) }
+func (n *fakeNode) Catalog() *catalog.State { return new(catalog.State) }
 
 // patience bounds every wait. A test that reaches it has failed.
 const patience = time.Minute

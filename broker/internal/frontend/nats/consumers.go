@@ -12,17 +12,17 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/scope"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -109,7 +109,7 @@ func (s *stream) consumer(name string) (*consumer, error) {
 }
 
 // resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
-func (s *Server) resume(st *cluster.Stream) {
+func (s *Server) resume(st *catalog.Stream) {
 	if _, here := s.node.Leader(st.ID); !here {
 		return
 	}
@@ -530,7 +530,7 @@ func (s *stream) names() []string {
 }
 
 // countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.
-func (s *Server) countConsumers(ctx context.Context, st *cluster.Stream) int {
+func (s *Server) countConsumers(ctx context.Context, st *catalog.Stream) int {
 	if n, err := s.node.CountConsumers(ctx, st); err == nil {
 		return n
 	}

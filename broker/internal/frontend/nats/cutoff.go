@@ -3,8 +3,8 @@ package nats
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -52,7 +52,7 @@ func (c *conn) needsStreams() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.subs {
-		if !protocol.Private(s.filter) && slices.ContainsFunc(streams, func(st *cluster.Stream) bool {
+		if !protocol.Private(s.filter) && slices.ContainsFunc(streams, func(st *catalog.Stream) bool {
 			return slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, s.filter) })
 		}) {
 			return true

@@ -3,17 +3,17 @@ package nats
 import (
 	"strings"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it
 // does not learn what exists there, and the subject of the message that is found.
-func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*messages.Message, error) {
+func (q *call) get(st *catalog.Stream, r *jsapi.GetRequest) (*messages.Message, error) {
 	if err := q.mayUse(auth.Read, "", st, r.Filter()); err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (q *call) getDirect() (any, error) {
 	return nil, nil
 }
 
-func (q *call) getSeveral(st *cluster.Stream, r *jsapi.DirectRequest) error {
+func (q *call) getSeveral(st *catalog.Stream, r *jsapi.DirectRequest) error {
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return err

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 var (
@@ -20,7 +20,7 @@ var (
 
 // maxPayload returns how many bytes a message of a client may have. A node of version 0.2.0 takes only the default.
 func (s *Server) maxPayload() int {
-	if most := s.node.MaxPayload(); most > protocol.MaxPayload && s.node.Catalog().AllRead(cluster.FormatLarge) == nil {
+	if most := s.node.MaxPayload(); most > protocol.MaxPayload && s.node.Catalog().AllRead(catalog.FormatLarge) == nil {
 		return most
 	}
 	return protocol.MaxPayload

@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
 // ErrStarting is the error of Node.Log if the partition is about to serve.

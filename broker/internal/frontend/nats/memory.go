@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 )
 
 // About how many bytes the server keeps for what clients ask of it. Package memory decides whether there is room.

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // mesh has one route to each other node. Every node tells all others what its clients subscribe to, and the others put these subscriptions into their

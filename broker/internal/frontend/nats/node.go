@@ -5,15 +5,15 @@ import (
 	"net"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -34,15 +34,15 @@ type Node interface {
 	Closed(Cause)
 
 	// Catalog returns the streams.
-	Catalog() *cluster.State
+	Catalog() *catalog.State
 	// As returns the node for one request of a client.
 	As(id auth.Identity) Caller
 	// Note changes the notes of a stream that have the settings of consumers.
-	Note(ctx context.Context, stream string, notes cluster.Notes) (*cluster.Stream, error)
+	Note(ctx context.Context, stream string, notes catalog.Notes) (*catalog.Stream, error)
 	// Replicas returns the nodes that have a stream. Only its leader knows their lag.
-	Replicas(st *cluster.Stream) []Replica
+	Replicas(st *catalog.Stream) []Replica
 	// CountConsumers asks the leader of a stream how many consumers NATS clients have stored there.
-	CountConsumers(ctx context.Context, st *cluster.Stream) (int, error)
+	CountConsumers(ctx context.Context, st *catalog.Stream) (int, error)
 	// StoreEvent stores a message of the node, once for each id. It returns false if no stream captures the subject.
 	StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) (stored bool, err error)
 	// Log returns this node's replica of a partition. Error: ErrStarting if it is about to serve.
@@ -84,8 +84,8 @@ type Node interface {
 // concurrent use.
 type Caller interface {
 	// CreateStream, UpdateStream and DeleteStream change a stream. They return when this node serves the change.
-	CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error)
-	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error)
+	CreateStream(ctx context.Context, spec catalog.StreamSpec) (*catalog.Stream, error)
+	UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate) (*catalog.Stream, error)
 	DeleteStream(ctx context.Context, name string) error
 	messages.Eraser
 	// Reserve finds room in the client's quotas; see engine.Caller.Reserve.
@@ -95,7 +95,7 @@ type Caller interface {
 	// ToStore returns the client's identity for a consumer that outlasts the connection.
 	ToStore() auth.Identity
 	// Sees returns a function that reports whether a list shows a stream to the client.
-	Sees() func(*cluster.Stream) bool
+	Sees() func(*catalog.Stream) bool
 }
 
 // Rights decides what a client may do. resource is the name of a stream, or empty.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // pause is how long a sender waits after a buffer of messages, if it is far ahead of a subscriber. So subscribers get through a burst, but one

@@ -6,10 +6,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
@@ -18,7 +18,7 @@ var ErrMoved = external.ErrMoved
 // keptIn returns the stored consumers of a stream.
 func (s *Server) keptIn(log Log) kept.Consumers {
 	cs := kept.Consumers{Log: log, Engine: log.ConsumerStore()}
-	cs.Change = func(notes cluster.Notes) error {
+	cs.Change = func(notes catalog.Notes) error {
 		ctx, cancel := s.bounded()
 		defer cancel()
 		_, err := s.node.Note(ctx, log.Stream().Name, notes)

@@ -11,19 +11,19 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/importnames"
-	shared "github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	shared "github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -48,7 +48,7 @@ const lastAnswers = 5 * time.Second
 
 // capturing remembers which streams store the subjects to which a client publishes.
 type capturing struct {
-	catalog *cluster.State
+	catalog *catalog.State
 	known   map[string]*target // nil: no stream stores the subject
 	bytes   int64              // of known
 	linked  map[uint64]bool    // by id: streams whose messages go over a link, as one of them had to
@@ -56,7 +56,7 @@ type capturing struct {
 
 // target is a stream to which a client publishes.
 type target struct {
-	stream  *cluster.Stream
+	stream  *catalog.Stream
 	config  *jsapi.StreamConfig
 	backlog *backlog
 	refuse  error  // why nobody can publish to it from here; nil: it is served
@@ -146,7 +146,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	}
 	var older error // a node does not know windows. As a leader, it has short ones only for its own clients
 	if p.ID != "" && t.config.Duplicates != jsapi.LongestWindow {
-		if older = c.capturing.catalog.AllRead(cluster.FormatIDWindow); t.config.Duplicates > jsapi.LongestWindow {
+		if older = c.capturing.catalog.AllRead(catalog.FormatIDWindow); t.config.Duplicates > jsapi.LongestWindow {
 			err = cmp.Or(err, older)
 		}
 	}

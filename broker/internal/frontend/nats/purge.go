@@ -1,9 +1,9 @@
 package nats
 
 import (
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -23,7 +23,7 @@ func (q *call) erasing(filter string) (*stream, error) {
 }
 
 // mayUse returns an error unless the client has a right for the subjects of a stream that match a filter; for all, if the filter is empty.
-func (q *call) mayUse(action auth.Action, resource string, st *cluster.Stream, filter string) error {
+func (q *call) mayUse(action auth.Action, resource string, st *catalog.Stream, filter string) error {
 	if filter == "" {
 		filter = ">"
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/filters"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // router knows the subscriptions of this node's clients, and those that other nodes have announced.

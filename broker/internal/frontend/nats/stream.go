@@ -7,14 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/natssize"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/natssize"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -55,12 +55,12 @@ func (s *stream) config() *jsapi.StreamConfig {
 }
 
 // named returns the stream that NATS clients know by a name, or nil. The catalog may have another name for it.
-func (s *Server) named(name string) *cluster.Stream { return jsapi.StreamNamed(s.node.Catalog(), name) }
+func (s *Server) named(name string) *catalog.Stream { return jsapi.StreamNamed(s.node.Catalog(), name) }
 
 // startTime is how long a request waits for a new stream.
 const startTime = 5 * time.Second
 
-func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
+func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	if err := jsapi.Served(st); err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 }
 
 // replicasOf returns the nodes of a stream.
-func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
+func (s *Server) replicasOf(st *catalog.Stream) *jsapi.Cluster {
 	c := &jsapi.Cluster{Name: s.self.Cluster}
 	for _, r := range s.node.Replicas(st) {
 		if r.Leads {

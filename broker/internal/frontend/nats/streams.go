@@ -6,15 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.StreamInfo, error) {
+func (s *Server) describe(st *catalog.Stream, r jsapi.InfoRequest) (*jsapi.StreamInfo, error) {
 	opened, err := s.openStream(st)
 	if err != nil {
 		return nil, err
@@ -38,16 +38,16 @@ func (q *call) createStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	catalog := q.server.node.Catalog()
-	st := catalog.Stream(name)
+	state := q.server.node.Catalog()
+	st := state.Stream(name)
 	made := false
 	if st == nil {
-		spec, err := c.Spec(catalog, q.server.maxPayload())
+		spec, err := c.Spec(state, q.server.maxPayload())
 		if err != nil {
 			return nil, err
 		}
 		st, err = q.acting().CreateStream(ctx, spec)
-		if errors.Is(err, cluster.ErrStreamExists) { // another client was faster
+		if errors.Is(err, catalog.ErrStreamExists) { // another client was faster
 			st = q.server.node.Catalog().Stream(name)
 		} else if err != nil {
 			return nil, err
@@ -127,7 +127,7 @@ func (q *call) deleteStream() (any, error) {
 }
 
 // known returns the stream that the request names, if the client may know of it.
-func (q *call) known() (*cluster.Stream, error) {
+func (q *call) known() (*catalog.Stream, error) {
 	st := q.server.named(q.args[0])
 	if st == nil {
 		return nil, jsapi.ErrNoStream
@@ -157,7 +157,7 @@ func (q *call) streamInfo() (any, error) {
 }
 
 // listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
-func (q *call) listed(subject string) (all []*cluster.Stream) {
+func (q *call) listed(subject string) (all []*catalog.Stream) {
 	sees := q.acting().Sees()
 	for _, st := range q.server.node.Catalog().Living() {
 		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
@@ -211,7 +211,7 @@ func (q *call) listStreams() (any, error) {
 const confirmTime = time.Second
 
 // overview describes a stream that another node may lead.
-func (q *call) overview(ctx context.Context, st *cluster.Stream) (*jsapi.StreamInfo, error) {
+func (q *call) overview(ctx context.Context, st *catalog.Stream) (*jsapi.StreamInfo, error) {
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return q.outline(st)
@@ -223,7 +223,7 @@ func (q *call) overview(ctx context.Context, st *cluster.Stream) (*jsapi.StreamI
 }
 
 // outline describes a stream of which this node has no replica, as far as any client can see.
-func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
+func (q *call) outline(st *catalog.Stream) (*jsapi.StreamInfo, error) {
 	c, err := q.publisher()
 	if err != nil {
 		return nil, err
@@ -243,6 +243,6 @@ func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
 }
 
 // infoOf describes a stream with a state. This node needs no replica of it.
-func (s *Server) infoOf(st *cluster.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
+func (s *Server) infoOf(st *catalog.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
 	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: messages.TimeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
 }

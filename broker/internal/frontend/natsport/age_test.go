@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 // A message with a time a year ahead neither ends the TTL of earlier ones, nor stops max_age and the TTL of later ones.

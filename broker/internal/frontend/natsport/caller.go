@@ -3,13 +3,13 @@ package natsport
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/engine"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,12 +27,12 @@ func (a natsNode) As(id auth.Identity) nats.Caller { return natsCaller{a.np.engi
 func (c natsCaller) ToStore() auth.Identity { return c.np.guard.AsCreator(c.id) }
 
 // CreateStream implements nats.Caller.
-func (a natsCaller) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
+func (a natsCaller) CreateStream(ctx context.Context, spec catalog.StreamSpec) (*catalog.Stream, error) {
 	return a.Caller.CreateStream(ctx, spec, false)
 }
 
 // UpdateStream implements nats.Caller.
-func (a natsCaller) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
+func (a natsCaller) UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate) (*catalog.Stream, error) {
 	return a.Caller.UpdateStream(ctx, name, update, false)
 }
 
@@ -43,7 +43,7 @@ func (a natsCaller) DeleteStream(ctx context.Context, name string) error {
 }
 
 // Sees returns a function that reports whether the client may know of a stream.
-func (a natsCaller) Sees() func(*cluster.Stream) bool { return a.np.guard.Sees(&a.id) }
+func (a natsCaller) Sees() func(*catalog.Stream) bool { return a.np.guard.Sees(&a.id) }
 
 // Erase implements nats.Caller.
 func (a natsCaller) Erase(stream uint64, filter string, below uint64) error {

@@ -4,19 +4,19 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
-	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Note implements nats.Node.
-func (a natsNode) Note(ctx context.Context, stream string, notes cluster.Notes) (*cluster.Stream, error) {
+func (a natsNode) Note(ctx context.Context, stream string, notes catalog.Notes) (*catalog.Stream, error) {
 	return a.np.engine.Note(ctx, stream, notes)
 }
 
@@ -24,7 +24,7 @@ func (a natsNode) Note(ctx context.Context, stream string, notes cluster.Notes) 
 func (l natsLog) ConsumerStore() external.ConsumerStore { return consume.Of(l.p) }
 
 // CountConsumers returns how many consumers NATS clients have stored in a stream.
-func (a natsNode) CountConsumers(ctx context.Context, st *cluster.Stream) (int, error) {
+func (a natsNode) CountConsumers(ctx context.Context, st *catalog.Stream) (int, error) {
 	if p, err := a.np.replicas.FindLed(st.ID, 0); err == nil { // account info asks for every stream, so this must be cheap
 		return len(consume.Of(p).Notes()), nil
 	}
@@ -60,7 +60,7 @@ func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, i
 
 // KeepConsumer implements nats.Log.
 func (l natsLog) KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error) {
-	if err := l.np.UseFormat(cluster.FormatConsumers); err != nil {
+	if err := l.np.UseFormat(catalog.FormatConsumers); err != nil {
 		return 0, err
 	}
 	if err := consume.Of(l.p).Command(func(c *consumers.Commands) { c.Configure(name, from, &config) }); err != nil {

@@ -9,19 +9,19 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/nodeswitch"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/nodeswitch"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // orders publishes five records, each in an entry of its own, and seals their segment.
-func orders(t *testing.T, nodes ...*node.Node) (*cluster.Stream, *node.Node) {
+func orders(t *testing.T, nodes ...*node.Node) (*catalog.Stream, *node.Node) {
 	t.Helper()
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders"})
 	leader := LeaderOf(t, nodes, st)
 	for i := range 5 {
 		Publish(t, leader, st, Message{Subject: fmt.Sprint("orders.", i), Value: fmt.Sprint("order ", i)})
@@ -148,7 +148,7 @@ func TestErasedRecordsAreHiddenAtOnce(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3, ServeNATS)
 	st, leader := orders(t, nodes...)
-	users := CreateOn(t, leader, cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	users := CreateOn(t, leader, catalog.StreamSpec{Name: "users", KeepLatest: 1})
 	down := slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader && n != LeaderOf(t, nodes, users) })
 	StopNode(t, nodes[down]) // it lacks the next records, so the leaders wait for it before they remove them
 	Publish(t, leader, st, Message{Subject: "orders.alice", Value: Secret}, Message{Subject: "orders.bob", Value: "stays"})

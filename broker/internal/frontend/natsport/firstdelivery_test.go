@@ -10,12 +10,12 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/objects/s3test"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/testing/s3test"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -147,7 +147,7 @@ func TestNATSServesWhileItReadsBacklog(t *testing.T) {
 				send(waiter, create+"c", fmt.Sprintf(config, "orders.new"))
 				<-asked
 			} else {
-				more := cluster.StreamUpdate{Subjects: []string{"orders", "orders.>", "more"}}
+				more := catalog.StreamUpdate{Subjects: []string{"orders", "orders.>", "more"}}
 				if _, err := Operator(n).UpdateStream(t.Context(), "orders", more, false); err != nil {
 					t.Fatal(err)
 				}
@@ -176,7 +176,7 @@ func TestNATSCountsCopiedGaps(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS)
 	h := holderAt(t, n)
 	for name, c := range map[string]struct{ step, end uint64 }{"between": {step: far}, "after": {1, far}, "none": {step: 1}} {
-		st := CreateOn(t, n, cluster.StreamSpec{Name: name, Restoring: true})
+		st := CreateOn(t, n, catalog.StreamSpec{Name: name, Restoring: true})
 		LeaderOf(t, []*node.Node{n}, st)
 		restore := api.Restore{Stream: st.ID, Start: 7, End: c.end}
 		for i := range uint64(count) {
@@ -186,8 +186,8 @@ func TestNATSCountsCopiedGaps(t *testing.T) {
 		if _, err := Operator(n).Restore(t.Context(), restore); err != nil {
 			t.Fatal(err)
 		}
-		unchanged := cluster.WithETag(st.ETag())
-		st, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Restored: true}, false, unchanged)
+		unchanged := catalog.WithETag(st.ETag())
+		st, err := Operator(n).UpdateStream(t.Context(), name, catalog.StreamUpdate{Restored: true}, false, unchanged)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,10 +3,10 @@ package natsport_test
 import (
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func readsDisk(c *env.Config) { c.HotMemory = 1 }
@@ -62,7 +62,7 @@ func (h holder) do(subject, body string) {
 	}
 }
 
-func (h holder) create(n *node.Node, settings string) *cluster.Stream {
+func (h holder) create(n *node.Node, settings string) *catalog.Stream {
 	h.t.Helper()
 	h.do("$JS.API.STREAM.CREATE.s", `{"name":"s","subjects":["s.>"],`+settings+`}`)
 	return n.Catalog.State().Stream("s")

@@ -9,16 +9,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // worker uses the consumers of the stream orders.
@@ -176,7 +176,7 @@ func TestNATSConsumerForOperator(t *testing.T) {
 func TestNATSConsumersWithOldNode(t *testing.T) {
 	t.Parallel()
 	nodes := StartUpgradedCluster(t, 3, ServeNATS)
-	Announce(t, nodes, cluster.FormatConsumerNotes-1)
+	Announce(t, nodes, catalog.FormatConsumerNotes-1)
 	st, leader := orders(t, nodes...)
 	w, part := workerAt(t, leader), consume.Of(ReplicaOn(t, leader, st))
 	noted := func() bool { return leader.Catalog.State().Stream("orders").Notes["nats.consumer.billing"] != "" }
@@ -308,7 +308,7 @@ func TestNATSPushHasMakersRights(t *testing.T) {
 
 	revoked, err := creds.Open(team, creds.Client)
 	if err == nil {
-		_, err = n.Catalog.Revoke(t.Context(), cluster.Revocation{Key: creds.KeyID(revoked.Leaf())}, "", false)
+		_, err = n.Catalog.Revoke(t.Context(), catalog.Revocation{Key: creds.KeyID(revoked.Leaf())}, "", false)
 	}
 	if err != nil {
 		t.Fatal(err)

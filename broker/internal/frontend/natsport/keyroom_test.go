@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 func TestNATSBucketStaysReadableWhenSubjectsFillTheMemory(t *testing.T) {

@@ -14,13 +14,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -166,12 +166,12 @@ func TestMaxMsgSizeSetsRecordLimit(t *testing.T) {
 	set("s", 64<<20, 16<<20, 16<<20)
 	set("s", -1, -1, 8<<20)
 
-	must(Operator(n).UpdateStream(ctx, "s", cluster.StreamUpdate{RecordLimit: new(wire.RecordLimit(2 << 20))}, false))
+	must(Operator(n).UpdateStream(ctx, "s", catalog.StreamUpdate{RecordLimit: new(wire.RecordLimit(2 << 20))}, false))
 	set("s", -1, 2<<20, 2<<20)
 	set("s", -1, 2<<20, 2<<20)
 
 	notes := must(jsapi.RestoredNotes(`{"name":"old","max_msg_size":4194304}`)) // as version 0.2.0 has stored it
-	CreateOn(t, n, cluster.StreamSpec{Name: "old", Subjects: []string{"old"}, Notes: notes})
+	CreateOn(t, n, catalog.StreamSpec{Name: "old", Subjects: []string{"old"}, Notes: notes})
 	set("old", 4<<20, 4<<20, 0)
 	if _, err := js.Publish(ctx, "old", noise(2<<20)); !strings.Contains(fmt.Sprint(err), "max_record_bytes") {
 		t.Errorf("a large message gets %v", err)
@@ -181,7 +181,7 @@ func TestMaxMsgSizeSetsRecordLimit(t *testing.T) {
 	// The backups and mirrors of version 0.2.0 copy the note, but not the limit.
 	set("low", 100, 100, 100)
 	notes = must(jsapi.RestoredNotes(jsapi.SavedSettings(n.Catalog.State().Stream("low"))))
-	CreateOn(t, n, cluster.StreamSpec{Name: "copy", Subjects: []string{"copy"}, Notes: notes})
+	CreateOn(t, n, catalog.StreamSpec{Name: "copy", Subjects: []string{"copy"}, Notes: notes})
 	if _, err := js.Publish(ctx, "copy", noise(101)); !strings.Contains(fmt.Sprint(err), "max_msg_size of the stream is 100") {
 		t.Errorf("a message above the limit of the copy gets %v", err)
 	}

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
-	"github.com/tidewire/tidewire/broker/internal/issuers"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/issuers"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -45,7 +45,7 @@ func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 		return nil, fmt.Errorf("node %d cannot be reached", node)
 	}
 	address := np.peers.AddressOfServer(m.Server())
-	if err := np.Catalog.State().Reads(address, cluster.FormatNATS); err != nil {
+	if err := np.Catalog.State().Reads(address, catalog.FormatNATS); err != nil {
 		return nil, err
 	}
 	c, theirs, err := np.peers.Reach(ctx, address, peer.ForNATSRoute)
@@ -76,7 +76,7 @@ func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (n
 	if !np.Clustered {
 		return nil, errors.New("this node is alone")
 	}
-	if err := np.Catalog.State().Reads(address, cluster.FormatNATS); err != nil {
+	if err := np.Catalog.State().Reads(address, catalog.FormatNATS); err != nil {
 		return nil, err
 	}
 	c := np.peers.Claim(peer.ForNATS)
@@ -96,7 +96,7 @@ func (np *Port) natsClient(c net.Conn, theirs *peer.Claim) {
 }
 
 // Replicas tells package nats which nodes have a stream. Only its leader knows how far the others are.
-func (a natsNode) Replicas(st *cluster.Stream) (all []nats.Replica) {
+func (a natsNode) Replicas(st *catalog.Stream) (all []nats.Replica) {
 	np := a.np
 	address, here := np.replicas.LeaderOf(st.ID)
 	if !np.Clustered {

@@ -13,19 +13,19 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/port"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/frontend/port"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -281,7 +281,7 @@ func (a natsNode) Rights(id auth.Identity) nats.Rights {
 }
 
 // Catalog implements nats.Node.
-func (a natsNode) Catalog() *cluster.State { return a.np.Catalog.State() }
+func (a natsNode) Catalog() *catalog.State { return a.np.Catalog.State() }
 
 // Publishers implements nats.Node.
 func (a natsNode) Publishers() *inside.Pool { return a.np.loopback.NewPool(native.NATSClientName) }

@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func perSubject(count int) string {
@@ -29,7 +29,7 @@ func (h holder) fill(subject string, from, to int) {
 }
 
 // allRead waits until native clients get "b" and the numbers of [from, to) from each node.
-func allRead(t *testing.T, nodes []*node.Node, st *cluster.Stream, from, to int) {
+func allRead(t *testing.T, nodes []*node.Node, st *catalog.Stream, from, to int) {
 	t.Helper()
 	want := []string{"b"}
 	for i := from; i < to; i++ {
@@ -73,7 +73,7 @@ func TestNATSLimitForEachSubjectRefusals(t *testing.T) {
 	h.create(n, `"max_msgs_per_subject":65,"discard":"new","discard_new_per_subject":true`)
 	h.fill("s.a", 0, 65)
 	h.has(h.try("s.a", ""), "maximum messages per subject exceeded")
-	err := n.Jobs.BeforeUpdate(t.Context(), n.Catalog.State().Stream("s"), &cluster.StreamUpdate{Tiering: &cluster.Tiering{After: time.Hour.Milliseconds()}}, true)
+	err := n.Jobs.BeforeUpdate(t.Context(), n.Catalog.State().Stream("s"), &catalog.StreamUpdate{Tiering: &catalog.Tiering{After: time.Hour.Milliseconds()}}, true)
 	h.has(fmt.Sprint(err), "cannot have tiered storage")
 
 	const sealed = `{"name":"s","subjects":["s.>"],"sealed":true,"max_msgs_per_subject":%d}`
@@ -92,7 +92,7 @@ func TestNATSLimitForEachSubjectWaitsForUpgrade(t *testing.T) {
 	h.do("$JS.API.STREAM.CREATE.k", `{"name":"k","max_msgs_per_subject":1}`)
 	h.has(h.try("$JS.API.STREAM.UPDATE.k", `{"name":"k"}`), "tidewire cluster upgrade")
 
-	mirror := cluster.StreamSpec{Name: "m", Mirror: &cluster.Mirror{Source: "nats://old", Origin: "o"}}
+	mirror := catalog.StreamSpec{Name: "m", Mirror: &catalog.Mirror{Source: "nats://old", Origin: "o"}}
 	if err := jsapi.Adopt(&mirror, `{"name":"m","max_msgs_per_subject":65}`); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestNATSCompactionEnds(t *testing.T) {
 	}
 }
 
-func compact(t *testing.T, n *node.Node, st *cluster.Stream) {
+func compact(t *testing.T, n *node.Node, st *catalog.Stream) {
 	t.Helper()
 	p := ReplicaOn(t, n, st)
 	if _, err := p.Raft.SettleBelow(p.Raft.HighWatermark(), true); err != nil {
@@ -159,7 +159,7 @@ func TestNATSCompactionEndsOnANodeThatWasDown(t *testing.T) {
 func TestNATSLeavesKeysCompacted(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS)
 	h := holderAt(t, n)
-	CreateOn(t, n, cluster.StreamSpec{Name: "s", Subjects: []string{"s.>"}, KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "s", Subjects: []string{"s.>"}, KeepLatest: 1})
 	h.has(h.try("$JS.API.STREAM.UPDATE.s", perSubject(-1)), "stays between 1 and 64")
 	h.do("$JS.API.STREAM.UPDATE.s", perSubject(2))
 	c, err := client.Connect(t.Context(), n.Addr().String())

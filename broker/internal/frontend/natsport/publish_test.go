@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // publishWithID publishes a message with an id, and describes the answer.
@@ -200,7 +200,7 @@ func TestNATSLongWindowWithOlderNode(t *testing.T) {
 	nodes := StartUpgradedCluster(t, 2, ServeNATS)
 	c := ConnectNATS(t, nodes[0], "", nil)
 	c.Expect("PONG")
-	Announce(t, nodes, cluster.FormatIDWindow-1)
+	Announce(t, nodes, catalog.FormatIDWindow-1)
 	var answer NatsError
 	if c.Ask("$JS.API.STREAM.CREATE.s", fmt.Sprintf(`{"name":"s","duplicate_window":%d}`, time.Hour), &answer); !strings.Contains(answer.Error.Description, "too old") {
 		t.Errorf("the answer is %+v", answer)

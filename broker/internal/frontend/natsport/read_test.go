@@ -7,14 +7,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,7 +22,7 @@ import (
 func TestNATSReadKeepsErasures(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]) // so that the erasure stays unfinished
 	p := leader.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
@@ -54,7 +54,7 @@ func TestNATSConsumerSkipsNoRecord(t *testing.T) {
 		t.Run(before, func(t *testing.T) {
 			t.Parallel()
 			n := StartNode(t, t.TempDir(), ServeNATS)
-			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+			st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 			c := ConnectNATS(t, n, "", nil)
 			c.Expect("PONG")
 			c.Ask(create, config("orders.new"), new(NatsInfo))
@@ -88,7 +88,7 @@ func TestNATSConsumerSkipsNoRecord(t *testing.T) {
 func TestNATSPurgesWhileNodeIsDown(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 3})
+	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs", Replicas: 3})
 	leader := LeaderOf(t, nodes, st)
 	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })])
 	Publish(t, leader, st, Values("jobs", 10, "%d")...)
@@ -123,7 +123,7 @@ func TestNATSConsumerGetsAllKeys(t *testing.T) {
 		t.Run(deliver, func(t *testing.T) {
 			t.Parallel()
 			n := StartNode(t, t.TempDir(), ServeNATS)
-			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", KeepLatest: 1})
+			st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", KeepLatest: 1})
 			for _, key := range []string{"one", "two", "three"} {
 				Publish(t, n, st, Message{Subject: "orders", Key: key, Value: key})
 			}

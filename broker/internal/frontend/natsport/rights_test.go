@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/proto/creds"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // heardSoFar returns the lines that the server sends before the answer to a PING.

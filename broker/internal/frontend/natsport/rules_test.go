@@ -14,12 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/erase"
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -102,32 +102,32 @@ func TestNATSLimitsCountHeldMessages(t *testing.T) {
 func TestNATSDroppedMessagesStayDropped(t *testing.T) {
 	for name, c := range map[string]struct {
 		settings string
-		change   func(*testing.T, *node.Node, holder, *cluster.Stream)
+		change   func(*testing.T, *node.Node, holder, *catalog.Stream)
 		want     []string
 	}{
-		"a higher limit": {`"max_msgs":2`, func(t *testing.T, n *node.Node, _ holder, _ *cluster.Stream) {
-			if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Retention: &wire.Retention{}}, false); err != nil {
+		"a higher limit": {`"max_msgs":2`, func(t *testing.T, n *node.Node, _ holder, _ *catalog.Stream) {
+			if _, err := Operator(n).UpdateStream(t.Context(), "s", catalog.StreamUpdate{Retention: &wire.Retention{}}, false); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"2", "3"}},
-		"more of each subject": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, _ holder, _ *cluster.Stream) {
-			if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{KeepLatest: new(uint32(9))}, false); err != nil {
+		"more of each subject": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, _ holder, _ *catalog.Stream) {
+			if _, err := Operator(n).UpdateStream(t.Context(), "s", catalog.StreamUpdate{KeepLatest: new(uint32(9))}, false); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"1", "2", "3"}},
-		"an erasure": {`"max_msgs":2`, func(t *testing.T, n *node.Node, h holder, st *cluster.Stream) {
+		"an erasure": {`"max_msgs":2`, func(t *testing.T, n *node.Node, h holder, st *catalog.Stream) {
 			h.holds(2)
 			if _, err := Operator(n).Erase(t.Context(), api.Erase{Stream: st.ID, Subject: "s.b"}); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"2"}},
-		"a delete of the newest": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, h holder, st *cluster.Stream) {
+		"a delete of the newest": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, h holder, st *catalog.Stream) {
 			h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":3,"no_erase":true}`)
 			h.do("s.a", "4") // the compaction must not take 1 for replaced
 			h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":4}`)
 			Erased(t, st.ID, n)
 		}, []string{"1", "4"}},
-		"fewer of each subject after a delete": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, h holder, st *cluster.Stream) {
+		"fewer of each subject after a delete": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, h holder, st *catalog.Stream) {
 			if err := ReplicaOn(t, n, st).Latest().Advance(); err != nil {
 				t.Fatal(err)
 			}
@@ -201,7 +201,7 @@ func TestNATSWorkQueueFreesDisk(t *testing.T) {
 	if _, text := next("idle"); text != "job" {
 		t.Errorf("the idle consumer gets %q", text)
 	}
-	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {
+	if _, err := Operator(n).UpdateStream(t.Context(), "s", catalog.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("a second partition: %v", err)
 	}
 }
@@ -245,7 +245,7 @@ func TestNATSTTLForAllReaders(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS, clock)
 	h := holderAt(t, n)
 	st := h.create(n, `"allow_msg_ttl":true`)
-	if err := n.Jobs.BeforeUpdate(t.Context(), st, &cluster.StreamUpdate{Tiering: &cluster.Tiering{Bytes: 1 << 30}}, true); n.CodeOf(err) != wire.CodeUnsupported {
+	if err := n.Jobs.BeforeUpdate(t.Context(), st, &catalog.StreamUpdate{Tiering: &catalog.Tiering{Bytes: 1 << 30}}, true); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("tiering: %v", err)
 	}
 	for _, ttl := range []string{"20s", "1h"} {
@@ -280,7 +280,7 @@ func TestNATSRollupForAllReaders(t *testing.T) {
 func TestNATSRemovalsWithOlderNode(t *testing.T) {
 	t.Parallel()
 	nodes := StartUpgradedCluster(t, 3, ServeNATS)
-	Announce(t, nodes, cluster.FormatRemovals-1)
+	Announce(t, nodes, catalog.FormatRemovals-1)
 	st := holderAt(t, nodes[0]).create(nodes[0], `"num_replicas":3`)
 	h := holderAt(t, LeaderOf(t, nodes, st))
 	h.do("s.a", "x")
@@ -292,7 +292,7 @@ func TestNATSRemovalsWithOlderNode(t *testing.T) {
 	}
 	h.do("$JS.API.STREAM.PURGE.s", `{"filter":"s.a"}`)
 	h.holds(0)
-	if nodes[0].Catalog.State().Uses(cluster.FormatRemovals) {
+	if nodes[0].Catalog.State().Uses(catalog.FormatRemovals) {
 		t.Error("the cluster uses the new format")
 	}
 }
@@ -301,15 +301,15 @@ func TestNATSRemovalsWithOlderNode(t *testing.T) {
 func TestSealedStreamKeepsRecords(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS)
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxAge: time.Hour}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "s", Retention: wire.Retention{MaxAge: time.Hour}})
 	Publish(t, n, st, Values("s", 3, "%d")...)
-	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Seal: true}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "s", catalog.StreamUpdate{Seal: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Operator(n).Erase(t.Context(), api.Erase{Stream: st.ID}); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("a purge: %v", err)
 	}
-	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {
+	if _, err := Operator(n).UpdateStream(t.Context(), "s", catalog.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("a second partition: %v", err)
 	}
 	n.Jobs.Retain(time.Now().Add(2*time.Hour), true)

@@ -7,18 +7,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // If the last message of a subject may be lost, the one before does not take its place.
 func TestNATSLastMessageMayBeLost(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS, readsDisk)
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 	Publish(t, n, st, Message{Subject: "orders.a", Value: "older"}, Message{Subject: "orders.a", Value: "newer"}, Message{Subject: "orders.b", Value: "later"})
 	p := ReplicaOn(t, n, st)
 	if err := p.Raft.Log().Roll(); err != nil {
@@ -62,7 +62,7 @@ func TestNATSConsumerDropsWhatItReadAhead(t *testing.T) {
 			n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) {
 				c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 			})
-			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", KeepLatest: test.keep})
+			st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", KeepLatest: test.keep})
 			writer, err := client.Connect(t.Context(), n.Addr().String())
 			if err != nil {
 				t.Fatal(err)

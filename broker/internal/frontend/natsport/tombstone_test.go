@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
 func TestNATSDeleteMarkerTakesOlderValuesAlong(t *testing.T) {

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -22,7 +22,7 @@ func TestErasureReachesOpenStreams(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			nodes := StartCluster(t, 3)
-			st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users"})
+			st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users"})
 			leader := LeaderOf(t, nodes, st)
 			for range batches {
 				Publish(t, leader, st, slices.Repeat([]Message{{Subject: "users.alice", Value: strings.Repeat("x", 1024)}}, batchKiB)...)

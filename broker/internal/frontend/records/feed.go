@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

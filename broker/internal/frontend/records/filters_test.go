@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 func TestMoreFilters(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	c := LogClient(t, n)
-	CreateOn(t, n, cluster.StreamSpec{Name: "x"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "x"})
 	for _, subject := range []string{"x.a", "x.b", "x.c", "x.a"} {
 		ProduceTo(t, c, subject, subject)
 	}

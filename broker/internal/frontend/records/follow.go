@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/network/link"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

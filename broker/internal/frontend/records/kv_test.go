@@ -10,15 +10,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 func TestLogServiceKV(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Dev = false })
-	for _, spec := range []cluster.StreamSpec{{Name: "users", KeepLatest: 3}, {Name: "orders"}} {
+	for _, spec := range []catalog.StreamSpec{{Name: "users", KeepLatest: 3}, {Name: "orders"}} {
 		if _, err := Operator(n).CreateStream(t.Context(), spec, false); err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +96,7 @@ func TestLogServiceKV(t *testing.T) {
 
 func TestDeleteValueAtRevision(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	CreateOn(t, n, catalog.StreamSpec{Name: "users", KeepLatest: 1})
 	c, ctx, key := LogClient(t, n), Short(t), []byte("4711")
 	put, err := c.PutValue(ctx, &logv1.PutValueRequest{Stream: "users", Key: key, Value: []byte("Ada")})
 	if err != nil {

@@ -15,18 +15,18 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 func TestLargeRecordsOverGRPC(t *testing.T) {
 	const limit = 5 << 19
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: limit})
-	CreateOn(t, n, cluster.StreamSpec{Name: "ordinary"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", RecordLimit: limit})
+	CreateOn(t, n, catalog.StreamSpec{Name: "ordinary"})
 	c, zeros, noise := LogClient(t, n), make([]byte, 2*limit), make([]byte, 2*limit)
 	rand.Read(noise)
 	var want []string
@@ -96,7 +96,7 @@ func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := NewMatrix(t)
 			n, put := m.Node, &logv1.PutValueRequest{Stream: bucket, Key: key, Value: make([]byte, size)}
-			CreateOn(t, n, cluster.StreamSpec{Name: bucket, Subjects: []string{bucket}, KeepLatest: 1, RecordLimit: 2 * size})
+			CreateOn(t, n, catalog.StreamSpec{Name: bucket, Subjects: []string{bucket}, KeepLatest: 1, RecordLimit: 2 * size})
 			if _, err := logv1.NewLogServiceClient(m.Grpc(Administrator)).PutValue(Short(t), put); err != nil {
 				t.Fatal(err)
 			}
@@ -125,7 +125,7 @@ func TestThrottledReaderKeepsNoLargeMemory(t *testing.T) {
 
 func TestCallerWithoutPermissionsGetsNoLargeMemory(t *testing.T) {
 	m := NewMatrix(t)
-	CreateOn(t, m.Node, cluster.StreamSpec{Name: "files", RecordLimit: 4 << 20})
+	CreateOn(t, m.Node, catalog.StreamSpec{Name: "files", RecordLimit: 4 << 20})
 	line := &m.Node.Memory.LargeTransit
 	defer line.Hold(int(line.Limit())).Release()
 	request := &logv1.ProduceRequest{Message: &logv1.Message{Subject: "files", Value: make([]byte, 3<<20)}}

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -16,7 +16,7 @@ import (
 func TestLargeRequestsFollowEachOther(t *testing.T) {
 	const size, count = 3 << 20, 12
 	n := StartNode(t, t.TempDir())
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", RecordLimit: size})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", RecordLimit: size})
 	s, err := LogClient(t, n).ProduceStream(Short(t))
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestLargeRequestsFollowEachOther(t *testing.T) {
 
 func TestHistoryAboveTheMemoryNamesAWayOut(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.MemoryLimit = 96 << 20 })
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", Subjects: []string{"a"}, KeepLatest: 8, RecordLimit: 4 << 20})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", Subjects: []string{"a"}, KeepLatest: 8, RecordLimit: 4 << 20})
 	c, key := LogClient(t, n), []byte("k")
 	for range 5 {
 		if _, err := c.PutValue(Short(t), &logv1.PutValueRequest{Stream: "a", Key: key, Value: make([]byte, 3<<20)}); err != nil {

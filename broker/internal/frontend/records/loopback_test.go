@@ -5,9 +5,9 @@ import (
 	"net"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // Another node's gateway can ask for a connection when the event loops have ended. It must learn so at once, or the node never stops.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -61,7 +61,7 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 
 // tellDeleted adds a problem to f for each stream in positions that was deleted while the client was away. It returns the positions without those of
 // streams that cannot be undeleted any more.
-func tellDeleted(state *cluster.State, positions []*logv1.Position, f *feed) (kept []*logv1.Position) {
+func tellDeleted(state *catalog.State, positions []*logv1.Position, f *feed) (kept []*logv1.Position) {
 	told := make(map[uint64]bool)
 	for _, p := range positions {
 		st := state.Streams[p.StreamId]

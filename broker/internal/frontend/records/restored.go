@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -23,7 +23,7 @@ func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed
 		created = st.Created
 	}
 	switch was := before.AsTime().UnixMilli(); {
-	case before == nil && state.AllRead(cluster.FormatBackups) != nil:
+	case before == nil && state.AllRead(catalog.FormatBackups) != nil:
 		return nil
 	case before == nil:
 		ms = max(ms, created, time.Now().UnixMilli())

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/api"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -23,7 +23,7 @@ func TestResumeAfterRestore(t *testing.T) {
 		}
 	}
 	n, ctx := StartNode(t, t.TempDir()), t.Context()
-	c, st := LogClient(t, n), CreateOn(t, n, cluster.StreamSpec{Name: "a"})
+	c, st := LogClient(t, n), CreateOn(t, n, catalog.StreamSpec{Name: "a"})
 	ProduceTo(t, c, "a", "0")
 	backup, err := connect(t, n).FetchRuns(ctx, "a", 0, 0)
 	check(backup, err)
@@ -36,13 +36,13 @@ func TestResumeAfterRestore(t *testing.T) {
 		at = r.Positions
 	}
 
-	check(n.Catalog.PurgeStream(ctx, st.ID, cluster.WithForce()))
+	check(n.Catalog.PurgeStream(ctx, st.ID, catalog.WithForce()))
 	Eventually(t, "the id is free", func() bool {
 		return n.Catalog.State().Purged[st.ID] == nil && time.Now().UnixMilli() > at[0].ValidTime.AsTime().UnixMilli()
 	})
-	CreateOn(t, n, cluster.StreamSpec{Name: "a", Restoring: true, ID: st.ID})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a", Restoring: true, ID: st.ID})
 	check(Operator(n).Restore(ctx, api.Restore{Stream: st.ID, Runs: backup.Runs[0].AppendTo(nil)}))
-	check(Operator(n).UpdateStream(ctx, "a", cluster.StreamUpdate{Restored: true}, false))
+	check(Operator(n).UpdateStream(ctx, "a", catalog.StreamUpdate{Restored: true}, false))
 	ProduceTo(t, c, "a", "1")
 	ProduceTo(t, c, "a", "2")
 
@@ -63,8 +63,8 @@ func TestResumeAfterRestore(t *testing.T) {
 // In a mirror's cluster, the id of the source can be that of a deleted or purged stream.
 func TestResumeWithIDOfDeletedStream(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	c, other := LogClient(t, n), CreateOn(t, n, cluster.StreamSpec{Name: "other"})
-	CreateOn(t, n, cluster.StreamSpec{Name: "a"})
+	c, other := LogClient(t, n), CreateOn(t, n, catalog.StreamSpec{Name: "other"})
+	CreateOn(t, n, catalog.StreamSpec{Name: "a"})
 	ProduceTo(t, c, "a", "0")
 	r := &logv1.ConsumeStreamRequest{Filter: "a", Start: &logv1.Start{From: &logv1.Start_Next{Next: true}},
 		Positions:         []*logv1.Position{{Stream: "a", StreamId: other.ID, ValidTime: timestamppb.Now()}},
@@ -75,7 +75,7 @@ func TestResumeWithIDOfDeletedStream(t *testing.T) {
 	if got, err := ConsumeStream(t, c, r).Recv(); err != nil || got.Problem != nil {
 		t.Errorf("the first response is %v, %v", got, err)
 	}
-	if _, err := n.Catalog.PurgeStream(t.Context(), other.ID, cluster.WithForce()); err != nil {
+	if _, err := n.Catalog.PurgeStream(t.Context(), other.ID, catalog.WithForce()); err != nil {
 		t.Fatal(err)
 	}
 	r.PositionsInterval = nil

@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -90,7 +90,7 @@ func (s *Service) resume(ctx context.Context, c *client.Client, filter string, s
 
 // withSuccessors adds offset 0 for each saved position whose stream is purged, if another stream has its name and no
 // position. That stream may be a mirror, so the start of the request must not skip its records.
-func withSuccessors(state *cluster.State, saved []*logv1.Position, positions []client.Position) []client.Position {
+func withSuccessors(state *catalog.State, saved []*logv1.Position, positions []client.Position) []client.Position {
 	has := make(map[uint64]bool)
 	for _, p := range positions {
 		has[p.StreamID] = true

@@ -12,19 +12,19 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/clienterror"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/clienterror"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Node is what the Service needs of its node. Its methods are safe for concurrent use.
 type Node interface {
-	State() *cluster.State
+	State() *catalog.State
 	// Confirm returns when State has all changes that were committed before the call.
 	Confirm(context.Context) error
 	// SlowConsumerTimeout is how long a reader may take nothing while it keeps others waiting.

@@ -15,14 +15,14 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/client/go/grpcbalance"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -164,7 +164,7 @@ func TestLogServiceConsumer(t *testing.T) {
 func TestLogServiceErrors(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Dev = false })
 	c := LogClient(t, n)
-	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
 	ProduceTo(t, c, "orders.new", "0")
@@ -238,7 +238,7 @@ func TestLogServiceAnyNode(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3)
-	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 1, Partitions: 3}, false); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders", Replicas: 1, Partitions: 3}, false); err != nil {
 		t.Fatal(err)
 	}
 	AddRules(t, nodes[0], Allow("shop", auth.RightPublish, "orders.>"), Allow("report", auth.RightRead, "orders.>"))
@@ -320,7 +320,7 @@ func TestLogServiceLosesRights(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
-	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
 	given := AddRules(t, n, Allow("report", auth.RightRead, "orders.>"))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/link"
+	"github.com/tidewire/tidewire/internal/network/link"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"time"
 	"weak"
 
-	"github.com/tidewire/tidewire/broker/internal/env"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,13 +24,13 @@ type streams struct {
 	feed   *feed
 
 	mu     sync.Mutex                  // guards the fields below
-	living map[uint64]*cluster.Stream  // at the last look
+	living map[uint64]*catalog.Stream  // at the last look
 	next   uint64                      // streams from this id on are newer than that look
-	looked weak.Pointer[cluster.State] // an idle reader must not keep an old catalog alive
+	looked weak.Pointer[catalog.State] // an idle reader must not keep an old catalog alive
 }
 
 func newStreams(node Node, filter string, f *feed) *streams {
-	s := &streams{node: node, filter: filter, feed: f, living: make(map[uint64]*cluster.Stream), next: math.MaxUint64}
+	s := &streams{node: node, filter: filter, feed: f, living: make(map[uint64]*catalog.Stream), next: math.MaxUint64}
 	s.look()
 	return s
 }
@@ -62,7 +62,7 @@ func (s *streams) look() {
 }
 
 // wasDeleted is also true if a restored stream has got the same id.
-func wasDeleted(now *cluster.State, before *cluster.Stream) bool {
+func wasDeleted(now *catalog.State, before *catalog.Stream) bool {
 	st := now.Streams[before.ID]
 	return st == nil || st.Deleted != 0 || st.Created != before.Created
 }
@@ -73,7 +73,7 @@ func (s *streams) told(err error) {
 	defer s.mu.Unlock()
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeUnknownStream {
 		now := s.node.State()
-		maps.DeleteFunc(s.living, func(_ uint64, st *cluster.Stream) bool { // a new stream may have the name by now
+		maps.DeleteFunc(s.living, func(_ uint64, st *catalog.Stream) bool { // a new stream may have the name by now
 			return wasDeleted(now, st) && st.Name == e.Stream
 		})
 	}

@@ -6,23 +6,23 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // catalogNode lets a test change the catalog at an exact moment.
 type catalogNode struct {
 	Node
-	state *cluster.State
+	state *catalog.State
 }
 
-func (n *catalogNode) State() *cluster.State            { return n.state }
+func (n *catalogNode) State() *catalog.State            { return n.state }
 func (*catalogNode) SlowConsumerTimeout() time.Duration { return time.Hour }
 
 // The stream is purged and restored after the pause and before the new SUBSCRIBE, so no node sends a notice.
 func TestDeletionAtTheEndOfAPause(t *testing.T) {
-	n := &catalogNode{state: &cluster.State{NextStream: 2, Streams: map[uint64]*cluster.Stream{1: {ID: 1, Name: "a", Subjects: []string{"a"}}}}}
+	n := &catalogNode{state: &catalog.State{NextStream: 2, Streams: map[uint64]*catalog.Stream{1: {ID: 1, Name: "a", Subjects: []string{"a"}}}}}
 	s := New(n, memory.New(64<<20), nil)
 	p := &prefetch{service: s, ctx: t.Context(), line: s.lines.count("", 1), frames: s.memory.Prefetch.Open()}
 	f := newFeed(0, p)
@@ -31,7 +31,7 @@ func TestDeletionAtTheEndOfAPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.streams.told(&client.Error{Code: wire.CodeUnknownStream, Stream: "a"}) // an earlier one
-	n.state = &cluster.State{NextStream: 2, Streams: map[uint64]*cluster.Stream{1: {ID: 1, Name: "a", Created: 1}}}
+	n.state = &catalog.State{NextStream: 2, Streams: map[uint64]*catalog.Stream{1: {ID: 1, Name: "a", Created: 1}}}
 	if err := p.Take(1); err != nil || len(f.out) != 1 || f.out[0].Problem.Reason != "UNKNOWN_STREAM" {
 		t.Errorf("got %v, %v; want a notice of the deletion", f.out, err)
 	}

@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 const certLong = `Certificates prove who nodes and clients are, and encrypt their connections. A cluster has one

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // groupFlag is --group. Only a JWT tells the groups of its user, so the cluster cannot look them up.

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 const loginLong = `Sign in at the OIDC issuer that the cluster trusts, such as the login of your company. The

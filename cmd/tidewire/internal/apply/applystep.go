@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

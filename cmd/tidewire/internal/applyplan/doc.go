@@ -25,7 +25,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/auth"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

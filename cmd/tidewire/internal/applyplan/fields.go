@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/config"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/internal/definitions"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

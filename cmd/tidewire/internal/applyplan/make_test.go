@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/auth"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -3,7 +3,7 @@ package applyplan
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // refuseWider refuses the file if a stored rule, which the file lacks, would cancel the narrowing of one of its rules.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // sample is as File.Text writes it.

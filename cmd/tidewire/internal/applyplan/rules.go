@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // rules returns the steps for rules.

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

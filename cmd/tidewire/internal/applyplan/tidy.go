@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/tidewire/tidewire/internal/yamlfile"
+	"github.com/tidewire/tidewire/internal/text/yamlfile"
 )
 
 // tidy rewrites what people type and YAML refuses or misreads: tabs, and a value that is > or begins with *. Each line keeps its number.

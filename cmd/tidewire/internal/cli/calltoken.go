@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/internal/bearer"
-	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/auth/bearer"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 )
 
 // sendToken is the interceptor that adds the current token to each call of the admin API.

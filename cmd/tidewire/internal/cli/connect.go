@@ -22,13 +22,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tidewire/tidewire/bench"
-	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/errortext"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/text/errortext"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -604,7 +604,7 @@ func (cn *Connection) readZone() (string, error) {
 	} else if e, _ := cn.entry(); zone == "" && e != nil && e.Server == cn.Address() { // Check reports a bad context
 		return e.Zone, nil
 	}
-	if err := cluster.ValidZone(zone); err != nil {
+	if err := catalog.ValidZone(zone); err != nil {
 		return "", &problem.Error{ID: explain.Usage, What: origin + " is wrong", Err: err, Code: problem.ExitUsage}
 	}
 	return zone, nil

@@ -20,12 +20,12 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/tidewire/tidewire/broker/config"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/plaintext"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/spelling"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/plaintext"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/spelling"
 )
 
 // ContextEntry gives a name to the addresses of one or several nodes of a cluster.
@@ -146,7 +146,7 @@ func (e *ContextEntry) Check() error {
 	if !contextName.MatchString(e.Name) {
 		return fmt.Errorf("%q is not a valid context name: use 1 to 64 of A-Z a-z 0-9 _ . -, and do not begin with a dot or dash", e.Name)
 	}
-	if err := errors.Join(checkServers(e.Server), cluster.ValidZone(e.Zone)); err != nil {
+	if err := errors.Join(checkServers(e.Server), catalog.ValidZone(e.Zone)); err != nil {
 		return fmt.Errorf("context %s: %w", e.Name, err)
 	}
 	for _, path := range []string{e.Certs, e.TokenFile, e.CA} {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // TestExposedSecrets: a command warns of secrets that every user can read.

@@ -12,10 +12,10 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/errorinfo"
-	"github.com/tidewire/tidewire/internal/errortext"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
+	"github.com/tidewire/tidewire/internal/text/errortext"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -69,7 +69,7 @@ type ProblemJSON struct {
 	errorinfo.Fields
 }
 
-// toProblemJSON returns p as text. If p has no advice of its own, it takes it from internal/explain.
+// toProblemJSON returns p as text. If p has no advice of its own, it takes it from internal/text/explain.
 func toProblemJSON(p *problem.Error) ProblemJSON {
 	id := p.ID
 	if narrower, ok := causeID(p.Err); ok {

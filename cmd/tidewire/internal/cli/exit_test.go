@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -43,8 +43,8 @@ func TestNodeCode(t *testing.T) {
 		"a state of another version":        {&raft.VersionError{}, explain.DataDirVersion, problem.ExitDataDir},
 		"votes of another version":          {&raft.StableError{Cause: &raft.VersionError{}}, explain.DataDirVersion, problem.ExitDataDir},
 		"a segment of another version":      {&storage.VersionError{}, explain.DataDirVersion, problem.ExitDataDir},
-		"a catalog that does not decode":    {cluster.ErrCatalog, explain.CatalogUnreadable, problem.ExitDataDir},
-		"a catalog of another version":      {fmt.Errorf("%w: %w", cluster.ErrCatalog, storage.ErrVersion), explain.DataDirVersion, problem.ExitDataDir},
+		"a catalog that does not decode":    {catalog.ErrCatalog, explain.CatalogUnreadable, problem.ExitDataDir},
+		"a catalog of another version":      {fmt.Errorf("%w: %w", catalog.ErrCatalog, storage.ErrVersion), explain.DataDirVersion, problem.ExitDataDir},
 		"what nobody has thought of so far": {errors.New("moon"), explain.NodeFailed, problem.ExitError},
 	} {
 		if id, code := broker.ErrorID(x.err), NodeExitCode(x.err); id != x.id || code != x.code {

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/errorinfo"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tidewire/tidewire/broker/config"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/config"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Age is a flag's duration that also knows days and weeks: 36h, 7d, 2w.

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
 
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Issuer is an OIDC issuer at which people sign in, as GET /sign-in of a node describes it.

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/oauth2"
 
-	"github.com/tidewire/tidewire/internal/issuertest"
+	"github.com/tidewire/tidewire/internal/testing/issuertest"
 )
 
 func TestIsProtected(t *testing.T) {

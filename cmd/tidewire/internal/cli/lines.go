@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // LineReader cuts its input into lines. Lines longer than limit are an error: memory stays bounded

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // Login is the file in which `tidewire login` keeps the tokens for one context and its addresses, or for addresses

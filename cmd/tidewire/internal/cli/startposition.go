@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/config"
 )
 
 // Place is where to begin to read.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // SafeOutput is the writer through which commands print. It escapes control characters, except newline and tab, so that no text of a

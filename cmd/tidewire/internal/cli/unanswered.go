@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/internal/bearer"
-	"github.com/tidewire/tidewire/internal/errorinfo"
+	"github.com/tidewire/tidewire/internal/auth/bearer"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

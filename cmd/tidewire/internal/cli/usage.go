@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/spelling"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
+	"github.com/tidewire/tidewire/internal/text/spelling"
 )
 
 // Subcommands runs a command that only has subcommands: it prints the help, or the error for an unknown subcommand.

@@ -13,9 +13,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/internal/testenv"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/testing/testenv"
 )
 
 func WriteFile(t *testing.T, path, text string) {

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -118,7 +118,7 @@ func setAutopilot(ctx context.Context, cn *cli.Connection, r *adminv1.SetAutopil
 	err = cn.AdminCall(ctx, explain.NodeRequest, "the mode of the autopilot was not set", func(ctx context.Context, conn *grpc.ClientConn) error {
 		pilot := adminv1.NewAutopilotServiceClient(conn)
 		if r.Throttle != nil { // an older node would ignore it, and set the mode
-			trial, err := pilot.SetAutopilot(ctx, &adminv1.SetAutopilotRequest{Mode: string(cluster.ModeAdvise), ValidateOnly: true})
+			trial, err := pilot.SetAutopilot(ctx, &adminv1.SetAutopilotRequest{Mode: string(catalog.ModeAdvise), ValidateOnly: true})
 			if err != nil {
 				return err
 			} else if trial.Throttle == nil {
@@ -187,7 +187,7 @@ func showAutopilot(a *cli.App, j *autopilotJSON, wide bool, now time.Time) {
 	for i := range j.Steps {
 		showStep(a, j.Steps[i].Status+":", "", &j.Steps[i])
 	}
-	if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" && s.Kind == string(cluster.KindFlood) }) {
+	if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" && s.Kind == string(catalog.KindFlood) }) {
 		fmt.Fprintln(a.Out, "\n`tidewire autopilot on --throttle` lets it act")
 	} else if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" }) {
 		fmt.Fprintln(a.Out, "\n`tidewire autopilot on` lets it act")
@@ -214,7 +214,7 @@ func showStep(a *cli.App, label, when string, s *stepJSON) {
 
 // way says which node loses the replica, and which one gets it.
 func (m *stepMoveJSON) way(kind string) string {
-	if kind == string(cluster.KindGiveUp) {
+	if kind == string(catalog.KindGiveUp) {
 		return "stays on nodes " + cli.NodeList(m.After)
 	}
 	only := func(nodes, others []uint64) string {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -38,7 +38,7 @@ func toDataFormatJSON(c *adminv1.Cluster) *dataFormatJSON {
 
 // ownBuild returns what a node of 0.2.0 leaves out during an upgrade: the others can return to its own build.
 func ownBuild(c *adminv1.Cluster) []*adminv1.EarlierBuild {
-	own := &adminv1.EarlierBuild{Name: "0.2.0", Format: cluster.FormatUpgrade - 1}
+	own := &adminv1.EarlierBuild{Name: "0.2.0", Format: catalog.FormatUpgrade - 1}
 	upgrading := slices.ContainsFunc(c.Nodes, func(n *adminv1.Member) bool { return n.NewestFormat > own.Format })
 	listed := slices.ContainsFunc(c.DataFormat.RollbackTo, func(b *adminv1.EarlierBuild) bool { return b.Format == own.Format })
 	if !upgrading || listed || c.DataFormat.Used > own.Format {
@@ -74,10 +74,10 @@ func describeVersions(c *clusterJSON) string {
 		return text
 	}
 	text += fmt.Sprintf("data format: %d in use, up to %d allowed\n", f.Used, f.Allowed)
-	if f.Used < cluster.FormatUpgrade {
+	if f.Used < catalog.FormatUpgrade {
 		text += "rollback: " + f.rollback() + "\n"
 	}
-	if newest >= cluster.FormatUpgrade && newest > f.Used {
+	if newest >= catalog.FormatUpgrade && newest > f.Used {
 		text += fmt.Sprintf("upgrade: `tidewire cluster upgrade` begins data format %d, and ends the rollback\n", newest)
 	}
 	return text
@@ -85,7 +85,7 @@ func describeVersions(c *clusterJSON) string {
 
 // version names a build for people. The builds of 0.1.0 differ in their formats, and Build has their commits.
 func (r rollbackJSON) version() string {
-	if r.Format <= cluster.FormatCommits {
+	if r.Format <= catalog.FormatCommits {
 		r.Build = "0.1.0"
 	}
 	return fmt.Sprintf("%s (format %d)", r.Build, r.Format)
@@ -98,7 +98,7 @@ func (f *dataFormatJSON) rollback() string {
 		switch {
 		case to.Kept:
 			kept = append(kept, to.version())
-		case to.Format+1 >= cluster.FormatUpgrade: // only the command ends it
+		case to.Format+1 >= catalog.FormatUpgrade: // only the command ends it
 			ways = append(ways, to.version())
 		default:
 			open = append(open, to.version())

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/text/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

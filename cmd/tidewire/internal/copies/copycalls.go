@@ -17,9 +17,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/errorinfo"
-	"github.com/tidewire/tidewire/internal/link"
-	"github.com/tidewire/tidewire/internal/localname"
+	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/network/localname"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"

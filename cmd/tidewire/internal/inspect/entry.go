@@ -3,7 +3,7 @@ package inspect
 import (
 	"fmt"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -12,14 +12,14 @@ import (
 // IsCatalog reports whether l is the catalog's log, whose entries are commands, not records.
 func IsCatalog(l *storage.Log) bool {
 	_, partition := l.Identity()
-	return partition == cluster.CatalogGroup
+	return partition == catalog.CatalogGroup
 }
 
 // EntryKind names an entry by Raft's type of it.
-func EntryKind(e *storage.Entry, catalog bool) string {
+func EntryKind(e *storage.Entry, ofCatalog bool) string {
 	switch e.Type {
 	case 0:
-		if e.Records > 0 && !catalog {
+		if e.Records > 0 && !ofCatalog {
 			return "records"
 		}
 		return "command"

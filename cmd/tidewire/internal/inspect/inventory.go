@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -69,12 +69,12 @@ func (s *Logs) takeInventory() {
 		return
 	}
 	defer log.Close()
-	state, err := cluster.ReadCatalog(log)
+	state, err := catalog.ReadCatalog(log)
 	if err != nil {
 		inv.catalogErr = err
 		return
 	}
-	own := func(st *cluster.Stream, fate string) {
+	own := func(st *catalog.Stream, fate string) {
 		for i, p := range st.Partitions {
 			dir := "partitions/" + strconv.FormatUint(p.Group, 10)
 			inv.owners[dir] = Owner{st.Name, uint32(i), fate}
@@ -136,7 +136,7 @@ func (s *Logs) lacking(dir string) error {
 	if inv == nil {
 		return ErrEmpty
 	}
-	group := uint64(cluster.CatalogGroup)
+	group := uint64(catalog.CatalogGroup)
 	if dir != "catalog" {
 		if o := s.Owner(dir); o == nil || o.fate != "" {
 			return ErrEmpty

@@ -10,7 +10,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
 // A value is an object, a list, a shortList, a text, a json.Number, a bool or nil. Unlike a map, an object keeps its order.

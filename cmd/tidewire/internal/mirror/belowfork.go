@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/natssize"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/interop/natssize"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

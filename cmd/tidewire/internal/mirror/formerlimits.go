@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/text/units"
 	"github.com/tidewire/tidewire/internal/timeline"
-	"github.com/tidewire/tidewire/internal/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
 // Consumers returns the groups that have committed an offset in the topic. Kafka may list only those that the user may describe.

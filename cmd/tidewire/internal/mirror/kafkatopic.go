@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/internal/kafkatopic"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/internal/errorinfo"
-	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/importnames"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/tidewire/tidewire/internal/bearer"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/auth/bearer"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/tidewire/tidewire/internal/inflight"
-	"github.com/tidewire/tidewire/internal/link"
-	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/backup/inflight"
+	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/recordjson"
-	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/record/recordjson"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 
-	"github.com/tidewire/tidewire/internal/natssize"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/interop/natssize"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

@@ -6,9 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/tidewire/tidewire/internal/natssize"
-	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/interop/natssize"
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/link"
-	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
+	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

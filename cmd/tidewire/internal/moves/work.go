@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/internal/impact"
+	"github.com/tidewire/tidewire/internal/catalog/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

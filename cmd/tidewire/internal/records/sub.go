@@ -17,10 +17,10 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/recordjson"
+	"github.com/tidewire/tidewire/internal/record/recordjson"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )

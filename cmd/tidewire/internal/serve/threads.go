@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/tidewire/tidewire/internal/cgroup"
+	"github.com/tidewire/tidewire/internal/config/cgroup"
 )
 
 var cores = runtime.GOMAXPROCS(0) // those that the cgroup allows at the start

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/cgroup"
+	"github.com/tidewire/tidewire/internal/config/cgroup"
 )
 
 func TestThreadsFollowTheCPULimit(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/importnames"
-	"github.com/tidewire/tidewire/internal/kafkatopic"
-	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 

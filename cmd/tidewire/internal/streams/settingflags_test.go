@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/streamsettings"
+	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
 )
 
 func TestLimitAge(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
-	"github.com/tidewire/tidewire/internal/impact"
+	"github.com/tidewire/tidewire/internal/catalog/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )

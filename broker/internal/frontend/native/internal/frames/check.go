@@ -1,10 +1,10 @@
 package frames
 
 import (
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
-	"github.com/tidewire/tidewire/broker/internal/env"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -15,7 +15,7 @@ import (
 type Check struct {
 	Guard   *access.Guard
 	Who     auth.Identity
-	Allowed *cluster.Stream // the client may read its subjects
+	Allowed *catalog.Stream // the client may read its subjects
 }
 
 // Batches returns an error if the client may not read a record of the batches. It opens only those with several subjects.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/port"
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/broker/internal/port"
 )
 
 // Conn is a connection with TLS on an event loop. It takes the place of gnet's connection in a session: Peek, Discard and Write are about

@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 )
 
 // pieceBytes is how much one write takes.

@@ -14,10 +14,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/proto/wire"
 )

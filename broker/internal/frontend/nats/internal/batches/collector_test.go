@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	client "github.com/tidewire/tidewire/client/go"
 )
 

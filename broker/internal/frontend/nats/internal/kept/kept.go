@@ -12,19 +12,19 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/streamnotes"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/importnames"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Log is the part of nats.Log that stores consumers. KeepConsumer and Finish write the form that all versions read.
 type Log interface {
-	Stream() *cluster.Stream
+	Stream() *catalog.Stream
 	ConsumerStore() external.ConsumerStore
 	// KeepConsumer has the cluster remember a consumer that begins at an offset. If there is one with this name, only its settings change.
 	KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error)
@@ -38,7 +38,7 @@ type Log interface {
 type Consumers struct {
 	Log    Log
 	Engine external.ConsumerStore
-	Change func(cluster.Notes) error // changes notes of the stream
+	Change func(catalog.Notes) error // changes notes of the stream
 }
 
 // Name returns the name of a consumer in the partition.

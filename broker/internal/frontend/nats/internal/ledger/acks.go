@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 )
 
 // Acknowledge notes that a client has finished with a record; if the consumer says so, with all before it. If the record was pending, it returns

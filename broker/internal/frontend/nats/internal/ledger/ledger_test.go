@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
-	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
 // world is a stream with one consumer, and the state of their partition.

@@ -3,8 +3,8 @@ package ledger
 import (
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // Pace slows a consumer down to its rate limit, or to the pace at which its records were stored.

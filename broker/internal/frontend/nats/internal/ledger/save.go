@@ -4,10 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/external"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/consumers"
 )
 
 // Update is what the cluster does not know yet.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
 // Stream is a stream as NATS clients see it. Its methods are safe for concurrent use, and may read the disk.

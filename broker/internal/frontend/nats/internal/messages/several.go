@@ -8,10 +8,10 @@ import (
 	"strconv"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/broker/internal/subjectindex"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 )
 
 // The limits of a direct get of several messages. They are those of nats-server.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // Box has what waits for a client. Any goroutine may add to it; one writes.

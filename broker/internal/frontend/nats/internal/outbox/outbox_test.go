@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/memory"
 )
 
 // While the node holds bytes back for a quota, the client is not stuck, and no sender pauses for it.

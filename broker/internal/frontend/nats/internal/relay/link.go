@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
-	"github.com/tidewire/tidewire/broker/internal/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // Link is safe for concurrent use. S is a subscription of the client.

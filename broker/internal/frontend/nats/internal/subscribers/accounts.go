@@ -1,6 +1,6 @@
 package subscribers
 
-import "github.com/tidewire/tidewire/broker/internal/memory"
+import "github.com/tidewire/tidewire/broker/internal/base/memory"
 
 // Accounts has the memory of the subscriptions on one route, by the name of their client.
 type Accounts map[string]*memory.Account

@@ -7,7 +7,7 @@ package subscribers
 import (
 	"encoding/json"
 
-	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/auth"
 )
 
 const (

@@ -14,10 +14,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/memory"
-	"github.com/tidewire/tidewire/broker/internal/streamrules"
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -30,7 +30,7 @@ type Log interface {
 
 // Server is what the tails need of the NATS server.
 type Server struct {
-	Catalog func() *cluster.State
+	Catalog func() *catalog.State
 	Log     func(stream uint64, partition uint32) (Log, error)
 	Pass    func(*Tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
 	Pause   time.Duration                                              // after a read in which Pass was far ahead of a subscriber

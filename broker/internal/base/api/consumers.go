@@ -1,0 +1,181 @@
+package api
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ConsumerChange moves, pauses or removes a consumer, or rejects one of its records.
+type ConsumerChange struct {
+	Name       string
+	ID         uint64 `json:",omitempty"` // of a consumer in the catalog, unless the change IsLocal; then Streams may be nil for all
+	Remove     bool
+	Reject     *Reject `json:",omitempty"`
+	PauseUntil *int64  `json:",omitempty"` // Unix ms; 0 resumes the consumer
+	Start      wire.Start
+	Check      bool     // change nothing
+	Except     []string `json:",omitempty"` // a seek does not count the records that match these filters
+	Streams    []uint64 // only in these streams
+	Partition  *uint32  // only in this partition of the streams; nil: in all
+	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
+	// by now. Older nodes send none.
+	Authorized []scope.Consumer `json:",omitempty"`
+}
+
+// IsLocal reports whether the change concerns only the progress in one partition.
+func (c *ConsumerChange) IsLocal() bool { return c.Partition != nil || c.Start.From == wire.FromOffset }
+
+// DeletedOf returns the deleted streams that a consumer would read again, unless a new stream has taken their name.
+func DeletedOf(state *catalog.State, c *definitions.Consumer) (streams []*catalog.Stream) {
+	for _, st := range state.Streams {
+		if st.Deleted != 0 && state.Stream(st.Name) == nil && c.Reads(st.ForConsumers()) {
+			streams = append(streams, st)
+		}
+	}
+	return streams
+}
+
+// SilentPartition is a partition without a leader that answers.
+type SilentPartition struct {
+	Stream    *catalog.Stream
+	Partition uint32
+}
+
+// ConsumerState is what the leader of a partition says about one consumer. Its JSON leaves out zeros, because decoding
+// is most of the cost of a list.
+type ConsumerState struct {
+	Name              string
+	Config            wire.ConsumerConfig
+	Stream            *catalog.Stream `json:",omitzero"`
+	Partition         uint32          `json:",omitzero"`
+	Members           []string        `json:",omitzero"`
+	Owner             string          `json:",omitzero"`  // with positions
+	Stalled           time.Duration   `json:",omitzero"`  // the owner has had records for so long and finished none of them; 0: it makes progress; or MembersPaused
+	Floor             uint64          `json:",omitzero"`  // all records below it are finished
+	Above             uint64          `json:",omitzero"`  // finished records above Floor
+	InFlight, Waiting uint64          `json:",omitzero"`  // records of a queue
+	Start, High       uint64          `json:",omitzero"`  // of the partition
+	Left              uint64          `json:",omitzero"`  // unfinished records that match the filters
+	AtMost            bool            `json:",omitzero"`  // Left is an upper limit
+	MadeFor           []uint64        `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
+	Counted           bool            `json:",omitzero"`  // false if an older node has sent this; then Left is not known
+	Bytes             uint64          `json:",omitzero"`  // about how many are unfinished
+	Oldest            int64           `json:",omitzero"`  // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
+	Speed             float64         `json:",omitzero"`  // records a second that it finishes, with those that its filters leave out
+	Idle              time.Duration   `json:",omitzero"`  // it has had unfinished records for so long and finished none
+	To                uint64          `json:",omitzero"`  // after a move: the new position
+	Moved             *Moved          `json:",omitempty"` // after a move; nil if an older node has sent this
+	Rejected          *Rejected       `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
+	Lost              uint64          `json:",omitzero"`  // unfinished records that retention has deleted
+	Full              bool            `json:",omitzero"`  // a queue takes no later records until some are finished
+
+	// The fields below are those of adminv1.ConsumerPartition. Older nodes do not send them.
+	OldestRecord *UnfinishedRecord `json:",omitempty"`
+	PositionIdle time.Duration     `json:",omitempty"`
+	Crowding     float64           `json:",omitempty"`
+	SinceLost    *time.Duration    `json:",omitempty"`
+	LostAtLeast  uint64            `json:",omitempty"`
+	Rejoining    bool              `json:",omitempty"`
+	PausedUntil  int64             `json:",omitempty"` // Unix ms
+	Halted       string            `json:",omitempty"`
+	Delayed      uint64            `json:",omitempty"`
+	NextDue      int64             `json:",omitempty"` // Unix ms
+	OldestDelay  int64             `json:",omitempty"` // ms
+	LongestDelay int64             `json:",omitempty"` // ms
+
+	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
+
+	Readers bool `json:"-"` // some Members are in a Kafka group; without Members, see Unwatched
+}
+
+// MembersPaused is ConsumerState.Stalled if the owner of the partition has paused it, or all workers of a queue have.
+// Older nodes take it for 0.
+const MembersPaused time.Duration = -1
+
+// Scope returns what the consumer reads and writes.
+func (c *ConsumerState) Scope() scope.Consumer {
+	return scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
+}
+
+// UnfinishedRecord is adminv1.UnfinishedRecord.
+type UnfinishedRecord struct {
+	Offset    uint64
+	Subject   string
+	Key       []byte
+	Failures  uint32
+	LastError string
+	Rejected  bool
+}
+
+// Moved counts the records that a move repeats and skips.
+type Moved struct {
+	Repeated, Skipped uint64
+	AtMost            bool // the numbers are upper limits
+	Excepted          bool `json:",omitempty"` // the node has followed ConsumerChange.Except
+}
+
+// Unfinished returns the number of records that the consumer has left, with those that its filters leave out.
+func (c *ConsumerState) Unfinished() uint64 {
+	first := max(c.Floor, c.Start)
+	if first >= c.High {
+		return 0
+	}
+	return c.High - first - min(c.Above, c.High-first)
+}
+
+// Redrive says which dead letters of a queue are published again.
+type Redrive struct {
+	Consumer   string
+	Filters    []string // of the queue. A letter with another subject is not one of its letters
+	DeadLetter string   // the subject of the letters
+	Reason     string   // only those whose reason contains this
+	Subject    string   // only those whose subject matched this filter; empty: all
+	Count      int      // at most
+	Check      bool     // publish none
+}
+
+// RedriveSuffix follows the name of a queue in the name of the queue that remembers which of its dead letters were published again.
+const RedriveSuffix = ".redrive"
+
+// Redriven is the result of a Redrive.
+type Redriven struct {
+	Published int
+	Letters   []DeadLetters // with Redrive.Check
+}
+
+// DeadLetters are the dead letters with the same reason and subject.
+type DeadLetters struct {
+	Reason, Subject string
+	Count           uint64
+}
+
+// Add adds letters to those with the same reason and subject.
+func (r *Redriven) Add(more DeadLetters) {
+	for i := range r.Letters {
+		if l := &r.Letters[i]; l.Reason == more.Reason && l.Subject == more.Subject {
+			l.Count += more.Count
+			return
+		}
+	}
+	r.Letters = append(r.Letters, more)
+}
+
+// Reject names the record of a queue that becomes a dead letter.
+type Reject struct {
+	Offset uint64
+	Reason string
+}
+
+// Rejected describes that record.
+type Rejected struct {
+	Subject    string
+	Deliveries uint32 // that have failed
+}
+
+// Unwatched reports whether a state in a list of all consumers is one of so many idle Kafka groups that its node does not
+// watch it. Only such a state has Readers and no Members.
+func (c *ConsumerState) Unwatched() bool { return c.Readers && len(c.Members) == 0 }

@@ -1,0 +1,235 @@
+package env
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/text/errortext"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+var ErrDraining = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
+	Message: "the node is stopping: connect to another node, or again later"}
+
+// WireError turns an error into the one that the client gets. No other function gives errors their codes.
+func (env *Env) WireError(err error) *wire.Error {
+	if we, as := err.(*wire.Error); as { // the quick way, as floods of requests come here
+		return we
+	}
+	if we := ToWire(err); we != nil {
+		if sys.OutOfFiles(err) {
+			env.Log.Error("out of file descriptors: raise the process's limit of open files", zap.Error(err))
+		}
+		if full, is := errors.AsType[*memory.FullError](err); is {
+			env.CountExhausted(full)
+		}
+		if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != env.Self {
+			we.Leader = env.AddressOf(elsewhere.Leader)
+			if we.Leader != "" {
+				we.RetryAfter = 0 // the client can go there at once
+			}
+		}
+		return we
+	}
+	env.Log.Error("internal error answered to a client", zap.Error(err)) // the log has all of it; the client learns no more
+	return &wire.Error{Code: wire.CodeInternal, Message: "the node failed; its log says more"}
+}
+
+// CountExhausted counts a refusal for lack of memory. A client that only waits for room has not failed.
+func (env *Env) CountExhausted(full *memory.FullError) {
+	env.Failures.Add(diagnose.Failure{Kind: diagnose.Exhausted, Reason: full.Budget, Words: full.Purpose})
+}
+
+// CodeOf is the code of an error, for metrics.
+func (env *Env) CodeOf(err error) wire.Code {
+	if we := ToWire(err); we != nil {
+		return we.Code
+	}
+	return wire.CodeInternal
+}
+
+// ToWire does the work of WireError for errors that clients may see. For others it returns nil.
+func ToWire(err error) *wire.Error {
+	var (
+		we         *wire.Error
+		tooLarge   *wire.TooLargeError
+		overloaded *raft.OverloadedError
+		full       *memory.FullError
+		sequence   *raft.SequenceError
+		undecided  *raft.UndecidedError
+		offset     *raft.OffsetError
+		key        *raft.KeyError
+		duplicate  *raft.DuplicateError
+		stream     *catalog.StreamError
+	)
+	make := func(code wire.Code, retriable bool) *wire.Error {
+		e := &wire.Error{Code: code, Message: err.Error(), About: AboutOf(err)}
+		if retriable {
+			e.Bits = wire.ErrorRetriable
+		}
+		return e
+	}
+	switch {
+	case errors.As(err, &we):
+		if about := we.Or(AboutOf(err)); about != we.About {
+			we = new(*we) // others may share it
+			we.About = about
+		}
+		return we
+	case errors.As(err, &full):
+		e := make(wire.CodeOverloaded, true)
+		e.Value, e.RetryAfter = uint64(full.Limit), time.Second
+		return e
+	case errors.As(err, &tooLarge):
+		e := make(wire.CodeTooLarge, false)
+		e.Value = tooLarge.Limit
+		return e
+	case errors.Is(err, wire.ErrUnsupported):
+		return make(wire.CodeUnsupported, false)
+	case errors.Is(err, wire.ErrMalformed):
+		return make(wire.CodeMalformed, false)
+	case errors.Is(err, wire.ErrChecksum):
+		return make(wire.CodeBadChecksum, false)
+	case errors.Is(err, wire.ErrName):
+		return make(wire.CodeBadName, false)
+	case errors.Is(err, auth.ErrDenied):
+		return make(wire.CodeDenied, false)
+
+	case errors.As(err, &overloaded):
+		e := make(wire.CodeOverloaded, true)
+		e.RetryAfter = max(overloaded.RetryAfter, time.Millisecond)
+		return e
+	case errors.As(err, &sequence):
+		e := make(wire.CodeBadSequence, false)
+		if errors.Is(err, raft.ErrSequenceGap) {
+			e = make(wire.CodeSequenceGap, true)
+		}
+		e.Value = sequence.Expected
+		return e
+	case errors.As(err, &undecided):
+		e := make(wire.CodeUndecided, true)
+		e.RetryAfter = undecided.RetryAfter
+		return e
+	case errors.As(err, &offset):
+		return &wire.Error{Code: wire.CodeWrongOffset, Value: uint64(offset.Next),
+			Message: fmt.Sprintf("the next offset of the partition is %d, not %d", offset.Next, offset.Expected)}
+	case errors.As(err, &key):
+		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: errortext.Unprefixed(key, "raft")}
+	case errors.As(err, &duplicate):
+		return make(wire.CodeDuplicate, false) // the client gets DUPLICATES instead
+	case errors.Is(err, raft.ErrRepeatedID):
+		return make(wire.CodeBadBatch, false)
+	case errors.Is(err, raft.ErrProducerFenced):
+		return make(wire.CodeProducerFenced, false)
+	case errors.Is(err, raft.ErrProducerExpired):
+		return make(wire.CodeProducerExpired, false)
+	case errors.Is(err, raft.ErrTooLarge):
+		return make(wire.CodeTooLarge, false)
+	case errors.Is(err, context.Canceled): // only the end of the node cancels what a client waits for
+		return ErrDraining
+	case errors.Is(err, context.DeadlineExceeded):
+		e := make(wire.CodeOverloaded, true)
+		e.RetryAfter = time.Second
+		return e
+	case errors.Is(err, raft.ErrUnknownOutcome):
+		return make(wire.CodeUnknownOutcome, true)
+	case errors.Is(err, raft.ErrNotLeader):
+		e := make(wire.CodeNotLeader, true)
+		e.RetryAfter = 50 * time.Millisecond
+		return e
+	case errors.Is(err, raft.ErrClosed), errors.Is(err, raft.ErrFailed):
+		return make(wire.CodeShutdown, true)
+
+	case sys.OutOfFiles(err):
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(sys.OpenFileLimit()),
+			Detail: wire.DetailOutOfFiles, Message: "this node is out of file descriptors: raise its limit of open files"}
+
+	case errors.Is(err, catalog.ErrUnknownNode):
+		return make(wire.CodeDenied, true) // the node may have joined a moment ago
+	case errors.Is(err, catalog.ErrNodeReplaced):
+		e := make(wire.CodeDenied, false)
+		e.Value = DeniedReplaced
+		return e
+	case errors.Is(err, catalog.ErrNodeRemoved):
+		e := make(wire.CodeDenied, false)
+		e.Value = DeniedRemoved
+		return e
+	case errors.Is(err, catalog.ErrOldCopy):
+		e := make(wire.CodeDenied, false)
+		e.Value = DeniedOldCopy
+		return e
+	case errors.Is(err, catalog.ErrAddressTaken):
+		return make(wire.CodeDenied, false)
+
+	case errors.Is(err, catalog.ErrUnknownStream):
+		return make(wire.CodeUnknownStream, false)
+	case errors.Is(err, catalog.ErrStreamExists):
+		return make(wire.CodeStreamExists, false)
+	case errors.Is(err, catalog.ErrOverlap):
+		return make(wire.CodeSubjectOverlap, false)
+	case errors.Is(err, catalog.ErrUnsupported):
+		return make(wire.CodeUnsupported, false)
+	case errors.Is(err, catalog.ErrLimit):
+		e := make(wire.CodeLimit, false)
+		if errors.As(err, &stream) {
+			e.Value = stream.Limit
+		}
+		return e
+	}
+	return nil
+}
+
+func BadBatch(err error) error {
+	return &wire.Error{Code: wire.CodeBadBatch, Message: err.Error() + ": encode the batch again"}
+}
+
+// Undecided returns the error of a request that changes something. If the change may have been made, or partly says that a part of it was,
+// the client is told so, and not to repeat the request: that would find the client's own stream in the way, or delete another stream of
+// that name.
+func (env *Env) Undecided(partly bool, err error) error {
+	mayBeDone := partly
+	for _, open := range []error{context.Canceled, context.DeadlineExceeded, raft.ErrUnknownOutcome, raft.ErrFailed, raft.ErrClosed} {
+		mayBeDone = mayBeDone || errors.Is(err, open)
+	}
+	if err == nil || !mayBeDone {
+		return err
+	}
+	return &wire.Error{Code: wire.CodeUnknownOutcome, About: AboutOf(err),
+		Message: "the change may have been made, or a part of it: look before you repeat it: " + env.WireError(err).Message}
+}
+
+// The Value of a DENIED says why a node refuses another one.
+const (
+	DeniedReplaced = 1 // another node has taken its place
+	DeniedRemoved  = 2 // it has left the cluster
+	DeniedRevoked  = 3 // its certificate is revoked
+	DeniedOldCopy  = 4 // its data directory is an old copy
+)
+
+// CatalogMayLag reports whether an error may only mean that this node does not know yet what another one has changed a moment ago: it may have
+// made the stream or given it more partitions, or given out the producer's id.
+func CatalogMayLag(code wire.Code) bool {
+	switch code {
+	case wire.CodeUnknownStream, wire.CodeUnknownPart, wire.CodeStaleMap, wire.CodeNoDeadLetters, wire.CodeProducerExpired:
+		return true
+	}
+	return false
+}
+
+// Retriable returns the error of a check that the node cannot make at present. For any other error, it returns nil.
+func Retriable(err error) *wire.Error {
+	if we, is := errors.AsType[*wire.Error](err); is && we.Retriable() {
+		return we
+	}
+	return nil
+}

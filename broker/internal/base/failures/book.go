@@ -1,0 +1,231 @@
+// Package failures counts what fails in a node, for all protocols. The metric tidewire_failures_total and the findings
+// of package diagnose both come from these counts. Only those of Book.Save outlive the process.
+package failures
+
+import (
+	"cmp"
+	"container/list"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	steps = int64(diagnose.FailureWindow / diagnose.FailureStep)
+	// givenUpLife is how long a node remembers dropped and dead-lettered records, and failed nodes.
+	givenUpLife = 24 * time.Hour
+
+	mostCauses = 256 // of each kind; a further one replaces the one that has not occurred for longest
+	mostOfUser = 32  // refusals with a client's name; a user's further ones are counted without it
+	mostApart  = 16  // refusals that are kept apart by their subjects; see keyLocked
+	mostText   = 512 // bytes
+	logPause   = time.Minute
+)
+
+// Book has the failures of one node. The zero value is ready. Its methods are safe for concurrent use, and do not block.
+type Book struct {
+	// StreamOf returns the name of the stream that captures a subject or has done so, or "". It takes no lock.
+	StreamOf func(subject string) string
+
+	mu      sync.Mutex // its holder takes no other lock
+	entries map[diagnose.Cause]*entry
+	kinds   map[string]*list.List // of *entry, the most recent first
+	ofUser  map[share]int         // refusals
+	totals
+}
+
+// share is the refusals of a user that are kept apart by the names in their About, or the others.
+type share struct {
+	user  string
+	named bool
+}
+
+func shareOf(c *diagnose.Cause) share {
+	return share{c.User, c.About != wire.About{Detail: c.About.Detail}}
+}
+
+type entry struct {
+	diagnose.Failure                // without Counts and Ago
+	key              diagnose.Cause // its About lacks what may differ between the occurrences
+	place            *list.Element
+	counts           [steps]uint64 // a ring, which ends at the step of last
+	last, logged     time.Time
+}
+
+// stepOf numbers the steps by the wall clock, so that those of all nodes begin together. It is never below steps.
+func stepOf(t time.Time) int64 { return max(t.UnixNano(), 0)/int64(diagnose.FailureStep) + steps }
+
+// Add counts a failure, or f.Total of them. It copies the texts. It returns true once a minute for each cause, for a
+// caller that wants to log it.
+func (b *Book) Add(f diagnose.Failure) (log bool) {
+	if f.Kind == diagnose.Refused && !isCounted(&f.Cause) {
+		return false
+	}
+	count := max(f.Total, 1)
+	f.Client, f.Topic, f.Words = cut(f.Client, 2*mostText), cut(f.Topic, 2*mostText), cut(f.Words, 2*mostText)
+	f.About = withNames(f.About, func(name string) string { return cut(name, mostText) })
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	e := b.entryLocked(f.Cause, now)
+	if b.count(&f.Cause, count, now); e == nil {
+		return false
+	}
+	for step := max(stepOf(e.last), stepOf(now)-steps) + 1; step <= stepOf(now); step++ {
+		e.counts[step%steps] = 0
+	}
+	e.counts[stepOf(now)%steps] += count
+	e.Total, e.Host, e.Session, e.last = e.Total+count, f.Host, f.Session, now
+	e.Stored = earliest(e.Stored, f.Stored)
+	if f.Words != "" && f.Words != e.Words {
+		e.Words, e.Filters, e.Member = strings.Clone(f.Words), f.Filters, strings.Clone(cut(f.Member, 2*mostText))
+	}
+	if f.Words != "" {
+		e.About.Detail = f.About.Detail
+	}
+	if log = now.Sub(e.logged) >= logPause; log {
+		e.logged = now
+	}
+	return log
+}
+
+// keyLocked returns the part of a cause by which the book keeps it apart. With more refusals of a user, that is first only
+// the stream instead of the subject, and then no name.
+func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
+	if c.Kind != diagnose.Refused {
+		c.About = wire.About{}
+		return c
+	}
+	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{c.User, true}] < most }
+	if c.About.Partition, c.About.HasPartition = 0, false; fits(mostApart) {
+		return c
+	}
+	c.SomeSubjects = c.About.Subject != ""
+	if c.About.Stream == "" && c.SomeSubjects && b.StreamOf != nil {
+		c.About.Stream = b.StreamOf(c.About.Subject)
+	}
+	if c.About.Subject = ""; !fits(mostOfUser) {
+		c.About, c.SomeSubjects = wire.About{Detail: c.About.Detail}, false
+	}
+	return c
+}
+
+// entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
+func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
+	if b.entries == nil {
+		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[share]int)
+	}
+	c = b.keyLocked(c)
+	e := b.entries[c]
+	if e == nil && c.Kind == diagnose.Refused && b.ofUser[shareOf(&c)] >= mostOfUser {
+		c.Client, c.Topic = "", ""
+		e = b.entries[c]
+	}
+	if b.kinds[c.Kind] == nil {
+		b.kinds[c.Kind] = list.New()
+	}
+	order := b.kinds[c.Kind]
+	if e != nil {
+		order.MoveToFront(e.place)
+		return e
+	}
+	e = &entry{last: now}
+	if order.Len() == mostCauses {
+		oldest := order.Back().Value.(*entry)
+		if c.Kind != diagnose.Refused && now.Sub(oldest.last) < time.Minute { // many failing queues would displace each other
+			return nil
+		}
+		e.logged = oldest.logged // so ever new causes cannot fill the log
+		b.removeLocked(oldest)
+	}
+	c.Client, c.Topic, c.About = strings.Clone(c.Client), strings.Clone(c.Topic), withNames(c.About, strings.Clone)
+	e.Cause, e.key, e.place, b.entries[c] = c, c, order.PushFront(e), e
+	if c.Kind == diagnose.Refused {
+		b.ofUser[shareOf(&c)]++
+	}
+	return e
+}
+
+func (b *Book) removeLocked(e *entry) {
+	delete(b.entries, e.key)
+	b.kinds[e.Kind].Remove(e.place)
+	if e.Kind == diagnose.Refused {
+		of := shareOf(&e.key)
+		if b.ofUser[of]--; b.ofUser[of] == 0 {
+			delete(b.ofUser, of)
+		}
+	}
+}
+
+// Forget drops the failures that somebody has dealt with, so that their findings end. The metrics keep them.
+func (b *Book) Forget(match func(*diagnose.Cause) bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, e := range b.entries {
+		if match(&e.Cause) {
+			b.removeLocked(e)
+		}
+	}
+}
+
+// Unquote drops the errors of workers that may quote records of a stream.
+func (b *Book) Unquote(stream uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, e := range b.entries {
+		if e.Stream == stream && e.Filters != nil {
+			e.Words = ""
+		}
+	}
+}
+
+// Recent returns the failures that findings are made of, the newest first. It forgets the older ones.
+func (b *Book) Recent() []diagnose.Failure {
+	all := b.copies()
+	for i := range all {
+		f := &all[i]
+		f.Client, f.Topic, f.Words = Shown(f.Client), Shown(f.Topic), Shown(f.Words)
+		f.Member, f.About = Shown(f.Member), withNames(f.About, Shown)
+	}
+	slices.SortFunc(all, func(a, b diagnose.Failure) int { return cmp.Compare(a.Ago, b.Ago) })
+	return all
+}
+
+func (b *Book) copies() (all []diagnose.Failure) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	for _, e := range b.entries {
+		f := e.Failure
+		f.Ago = now.Sub(e.last)
+		for age := steps - 1; age >= max(stepOf(now)-stepOf(e.last), 0); age-- {
+			if count := e.counts[(stepOf(now)-age)%steps]; count > 0 {
+				if f.Counts == nil {
+					f.Counts = make([]uint64, age+1)
+				}
+				f.Counts[age] = count
+			}
+		}
+		if f.Counts != nil || (f.Kind == diagnose.Dropped || f.Kind == diagnose.DeadLettered || f.Kind == diagnose.PeerFailed) && f.Ago < givenUpLife {
+			all = append(all, f)
+		} else {
+			b.removeLocked(e)
+		}
+	}
+	return all
+}
+
+func withNames(a wire.About, change func(string) string) wire.About {
+	a.Stream, a.Subject, a.Consumer = change(a.Stream), change(a.Subject), change(a.Consumer)
+	return a
+}
+
+func cut(text string, most int) string { return text[:min(len(text), most)] }
+
+// Shown returns the start of a client's text as UTF-8, without tokens. Add keeps more, so a token at the end is complete.
+func Shown(text string) string { return strings.ToValidUTF8(cut(creds.HideTokens(text), mostText), "") }

@@ -1,0 +1,66 @@
+package quota
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/auth"
+)
+
+// Report is what the clients of one quota use at one node.
+type Report struct {
+	Used    auth.Amounts `json:"used"`              // rates, connections and subscriptions
+	Hungry  []auth.Limit `json:"hungry,omitempty"`  // the rates of which the clients want more
+	Reached []auth.Limit `json:"reached,omitempty"` // the limits that have slowed down or refused a client within reachedFor
+	Recent  []auth.Limit `json:"-"`                 // those of them within recentFor
+	Hits    auth.Amounts `json:"-"`                 // how often, since the node knows the quota
+	Stored  uint64       `json:"-"`                 // bytes in the cluster
+}
+
+const reachedFor, recentFor = time.Minute, 10 * time.Second
+
+// Report returns what the clients of a quota use at this node.
+func (b *Book) Report(t *Tab, now time.Time) (r Report) {
+	b.mu.Lock()
+	for _, l := range []auth.Limit{auth.Connections, auth.Subscriptions} {
+		r.Used[l] = b.openLocked(t, l)
+	}
+	b.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.Hits, r.Stored = t.hits, t.stored
+	for i, most := range t.Terms().Limits {
+		l := auth.Limit(i)
+		if most > 0 && now.Sub(t.hitAt[l]) < reachedFor {
+			if r.Reached = append(r.Reached, l); now.Sub(t.hitAt[l]) < recentFor {
+				r.Recent = append(r.Recent, l)
+			}
+		}
+		if l < rates {
+			if r.Used[l] = uint64(t.buckets[l].recent + 0.5); most > 0 && t.buckets[l].hungry {
+				r.Hungry = append(r.Hungry, l)
+			}
+		}
+	}
+	return r
+}
+
+// Share sets this node's shares, from the reports of the other nodes and the bytes that the quota's streams have.
+func (t *Tab) Share(others []Report, stored uint64, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	limits, nodes := &t.Terms().Limits, float64(len(others)+1)
+	for l := range rates {
+		rate, wants := float64(limits[l]), make([]float64, len(others))
+		for i := range others {
+			if wants[i] = float64(others[i].Used[l]); slices.Contains(others[i].Hungry, l) {
+				wants[i] = rate
+			}
+		}
+		t.buckets[l].divide(rate, wants, now)
+	}
+	// The nodes take only half of what is left, because stored lacks the records that are on their way to the logs.
+	most := limits[auth.StoredBytes]
+	t.stored, t.room = stored, float64(most-min(stored, most))/nodes/2
+	t.granted = t.room
+}

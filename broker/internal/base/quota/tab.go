@@ -1,0 +1,173 @@
+package quota
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Tab is the account of one quota at one node. Its methods are safe for concurrent use.
+type Tab struct {
+	Who string
+	// Turn holds an item while a client of the quota makes a stream or a consumer through this node. Making has its name.
+	Turn   chan struct{}
+	Making atomic.Pointer[Making]
+
+	terms atomic.Pointer[Terms]
+	kept  atomic.Int64 // see Meter.Keep
+
+	mu      sync.Mutex // guards the fields below
+	buckets [rates]bucket
+	stored  uint64  // bytes in the cluster at the last settlement
+	room    float64 // bytes that this node may store until the next one
+	granted float64 // room at the start of the period
+	hits    auth.Amounts
+	hitAt   [len(auth.Amounts{})]time.Time
+}
+
+// Terms are the limits of a quota, and the names of the clients that it holds for. They never change.
+type Terms struct {
+	Limits  auth.Amounts
+	Holders []string
+	// Principals are the holders, also with the groups that they have shown. Their permissions say what the quota counts.
+	Principals []string
+}
+
+// Making is a stream or a consumer that is being made.
+type Making struct {
+	Limit auth.Limit `json:"limit"`
+	Name  string     `json:"name"`
+}
+
+// rates is how many of the limits are rates. They come first.
+const rates = auth.ReadRecords + 1
+
+// Terms returns the present terms.
+func (t *Tab) Terms() *Terms { return t.terms.Load() }
+
+// set changes the terms. Until the next settlement, the node has an equal share of a new rate, and stores nothing under a new limit.
+func (t *Tab) set(terms *Terms, nodes int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	limits, before := terms.Limits, auth.Amounts{}
+	if old := t.terms.Swap(terms); old != nil {
+		before = old.Limits
+	}
+	for l := range limits {
+		if limits[l] > before[l] {
+			t.hitAt[l] = time.Time{} // no client has reached the new limit
+		}
+	}
+	for l := range rates {
+		if limits[l] != before[l] {
+			t.buckets[l] = newBucket(float64(limits[l])/float64(max(nodes, 1)), time.Now())
+		}
+	}
+	if limits[auth.StoredBytes] != before[auth.StoredBytes] {
+		t.room, t.granted = 0, 0
+	}
+}
+
+func (t *Tab) delay(f Flow, now time.Time) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.delayLocked(f, true, true, now)
+}
+
+// delayLocked looks at the limits for records, at those for bytes, or at both.
+func (t *Tab) delayLocked(f Flow, records, bytes bool, now time.Time) (delay time.Duration) {
+	limits := &t.Terms().Limits
+	await := func(l auth.Limit) {
+		if limits[l] == 0 {
+			return
+		}
+		if d := t.buckets[l].delay(now); d > 0 {
+			t.hitLocked(l, now)
+			delay = max(delay, d)
+		}
+	}
+	ofBytes, ofRecords := f.limits()
+	if records {
+		await(ofRecords)
+	}
+	if !bytes {
+		return delay
+	}
+	await(ofBytes)
+	if f == Store && t.room <= 0 && t.stored < limits[auth.StoredBytes] { // the next settlement tells whether there is room
+		return longestDelay
+	}
+	return delay
+}
+
+// take charges the amounts, unless it returns a delay.
+func (t *Tab) take(f Flow, records, bytes float64, now time.Time) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delay := t.delayLocked(f, records > 0, bytes > 0, now)
+	if delay == 0 {
+		t.chargeLocked(f, records, bytes, now)
+	}
+	return delay
+}
+
+func (t *Tab) charge(f Flow, records, bytes float64, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.chargeLocked(f, records, bytes, now)
+}
+
+func (t *Tab) chargeLocked(f Flow, records, bytes float64, now time.Time) {
+	ofBytes, ofRecords := f.limits()
+	t.buckets[ofBytes].take(bytes, now)
+	t.buckets[ofRecords].take(records, now)
+	if f == Store {
+		t.room = min(t.room-bytes, t.granted) // a refund may be for an earlier period
+	}
+}
+
+func (t *Tab) mayStore() error {
+	most := t.Terms().Limits[auth.StoredBytes]
+	if most == 0 {
+		return nil
+	}
+	t.mu.Lock()
+	stored := t.stored
+	t.mu.Unlock()
+	if stored < most {
+		return nil
+	}
+	return t.Refuse(auth.StoredBytes, stored)
+}
+
+func (t *Tab) hitLocked(l auth.Limit, now time.Time) {
+	t.hits[l]++
+	t.hitAt[l] = now
+}
+
+// refusals says for each count what is counted, and what the client can do.
+var refusals = map[auth.Limit][2]string{
+	auth.Connections:   {"connections to this node", "close some"},
+	auth.Subscriptions: {"subscriptions at this node", "end some"},
+	auth.Streams:       {"streams", "delete one"},
+	auth.Consumers:     {"consumers", "remove one"},
+	auth.StoredBytes:   {"bytes in its streams", "shorten their retention, purge deleted streams"},
+}
+
+// Refuse returns the error for a client that asks for more than a limit allows, and counts that.
+func (t *Tab) Refuse(l auth.Limit, has uint64) error {
+	t.mu.Lock()
+	t.hitLocked(l, time.Now())
+	t.mu.Unlock()
+	most, words := t.Terms().Limits[l], refusals[l]
+	err := &wire.Error{Code: wire.CodeLimit, Value: most, Message: fmt.Sprintf(
+		"%s has %d %s, and its quota %s is %d: %s, or let an administrator raise it with `tidewire quota set`", t.Who, has, words[0], l, most, words[1])}
+	if l == auth.Connections { // clients retry without end, which would hide the other limits from the application
+		err.Bits, err.RetryAfter = wire.ErrorRetriable, time.Second
+	}
+	return err
+}

@@ -1,0 +1,82 @@
+package roster
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// Name returns the name that the client gives itself; "" for a nil client.
+func (c *Client) Name() string {
+	if c == nil {
+		return ""
+	}
+	return c.name
+}
+
+// Identities yields the identity of each connected client.
+func (r *Roster) Identities(yield func(*auth.Identity) bool) {
+	for _, c := range r.all() {
+		if !yield(&c.identity) {
+			return
+		}
+	}
+}
+
+// Hosts returns the hosts of the connected clients, up to a limit.
+func (r *Roster) Hosts(most int) []netip.Addr {
+	hosts := make(map[netip.Addr]bool)
+	for id := range r.Identities {
+		if hosts[id.Remote.Addr()] = true; len(hosts) == most {
+			break
+		}
+	}
+	return slices.Collect(maps.Keys(hosts))
+}
+
+// sender names the application of a client. It leaves out a number at the end of a name, which libraries add for each instance.
+func (c *Client) sender() diagnose.Sender {
+	return diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.door,
+		Name: strings.TrimRight(c.name, "0123456789")}
+}
+
+// Busiest returns the client that causes most of the traffic, if there is one.
+func (r *Roster) Busiest(now time.Time) diagnose.BusyClient {
+	rates, total := make(map[diagnose.Sender]diagnose.BusyClient), 0.0
+	for _, c := range r.all() {
+		if info := c.describe(0, now, false); info.Published.ByteRate+info.Read.ByteRate > 0 {
+			from := c.sender()
+			rates[from] = diagnose.BusyClient{Sender: from, Publishes: rates[from].Publishes + info.Published.ByteRate,
+				Reads: rates[from].Reads + info.Read.ByteRate}
+			total += info.Published.ByteRate + info.Read.ByteRate
+		}
+	}
+	for _, one := range rates {
+		if one.Publishes+one.Reads > 0.6*total { // a publisher and its reader have half each
+			return one
+		}
+	}
+	return diagnose.BusyClient{}
+}
+
+// MostConnected returns the client with most connections, and how many.
+func (r *Roster) MostConnected() (holder diagnose.Sender, most int) {
+	counts := make(map[diagnose.Sender]int)
+	for _, c := range r.all() {
+		from := c.sender()
+		if counts[from]++; counts[from] > most {
+			holder, most = from, counts[from]
+		}
+	}
+	return holder, most
+}
+
+// shortened returns a copy of the first bytes of a client's text, as UTF-8.
+func shortened(text string, most int) string {
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), most)], ""))
+}

@@ -1,0 +1,72 @@
+// Package external is what package consume and a door that delivers records by itself say to each other about a consumer. It has only types,
+// names and the encoding of Mark.
+package external
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ConsumerStore stores the consumers of a door in one partition. consume.Partition implements it, and describes the methods.
+type ConsumerStore interface {
+	Claim(name string) (release func())
+	Kept(name string) (k Kept, ok bool)
+	Notes() map[string]string
+	TakesNotes() error
+	Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error)
+	Store(name string, id uint64, p *Progress) error
+	StoreLoss(name string, id uint64, lost consumers.Range, count, told uint64) error
+	Restart(name string, id, offset uint64) (uint64, error)
+	Watch(name string, use *atomic.Pointer[Use]) (stop func())
+}
+
+// Stored is what the log of a partition says about a consumer.
+type Stored struct {
+	ID       uint64
+	From, To uint64          // all records below From are finished, and none from To on
+	Open     []uint64        // the unfinished ones in between
+	Untold   consumers.Range // records that retention has deleted, and of which no program knows
+}
+
+// Kept is Stored, with what the door has stored beside it.
+type Kept struct {
+	Stored
+	Left       []consumers.Range // Open, with the offsets that a recovery has skipped
+	Kind       wire.ConsumerKind
+	Scope      *scope.Consumer // nil if the log does not tell
+	Note, Mark string
+	Failures   []consumers.Failure // a door also stores one, without a Reason, for a record that a client holds
+}
+
+// Progress is what a consumer of a door has done since the door last stored it.
+type Progress struct {
+	Done     []consumers.Range
+	Failures []consumers.Failure
+	Mark     string
+	Lost     subjectindex.Loss // records that retention has deleted; Done has them too
+	Told     uint64            // a program knows of the lost records below this offset; 0: nothing new
+}
+
+// Use is what a door says about a consumer that it runs.
+type Use struct {
+	Used      time.Time         // when a client was last there
+	Failure   consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
+	Held, Due int               // unacked records with clients, and those that wait for a redelivery
+	Halted    string            // why it may deliver nothing; empty: it may
+}
+
+// ErrMoved means that somebody has moved or removed a consumer of a door.
+var ErrMoved = errors.New("nats: the consumer was moved")
+
+// CannotPause returns the error for an attempt to pause a Kafka group.
+func CannotPause(group string) error {
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("%q is a Kafka group, and the node cannot pause it, "+
+		"because Kafka fetches name no group: pause or stop its clients", group)}
+}

@@ -1,0 +1,237 @@
+package coordinator
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/internal/auth"
+)
+
+// JoinRequest is a client that joins a group, or a member that joins again.
+type JoinRequest struct {
+	Group    string
+	Member   string // empty: the client has no id yet
+	Instance string // of a static member; otherwise empty
+	NeedsID  bool   // a client without an id understands kerr.MemberIDRequired
+
+	Owner          auth.Identity // the member counts toward its memory and quotas
+	ClientID, Host string
+
+	Session   time.Duration // for how long the member may be silent
+	Rebalance time.Duration // how long it may take to join again; not positive: Session
+
+	ProtocolType string
+	Protocols    []Protocol        // the one that it prefers comes first
+	Topics       []string          // to which it subscribes in any protocol, sorted
+	Streams      map[string]uint64 // the ids of the topics that exist; the coordinator only keeps them
+}
+
+// Protocol is a way to assign partitions, with what the leader needs to know of a member for it.
+type Protocol struct {
+	Name     string
+	Metadata []byte
+}
+
+// Joined answers a JoinRequest. With kerr.MemberIDRequired, it has only Member.
+type Joined struct {
+	Member, Leader         string
+	Generation             int32
+	ProtocolType, Protocol string
+	Members                []Member // only for the leader
+}
+
+// offer returns the protocol with this name, or nil.
+func (r *JoinRequest) offer(name string) *Protocol {
+	if i := slices.IndexFunc(r.Protocols, func(p Protocol) bool { return p.Name == name }); i >= 0 {
+		return &r.Protocols[i]
+	}
+	return nil
+}
+
+// Join answers when the member is in a generation.
+func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, error)) {
+	g := c.open(r.Group)
+	defer c.advance(now, g)
+	c.moveInvitation(g, r.Member)
+	if r.Rebalance <= 0 {
+		r.Rebalance = r.Session
+	}
+	m, err := g.admit(&r)
+	if err != nil {
+		answer(Joined{}, err)
+		return
+	}
+	id := r.Member
+	if id == "" {
+		id = idPrefix(&r) + "-" + c.unique()
+	}
+	if r.Member == "" && r.Instance == "" && r.NeedsID {
+		i := invitation{until: now.Add(r.Session)}
+		if err := i.charge.set(&c.memory, r.Owner.Name, memberBytes); err != nil {
+			answer(Joined{}, err)
+			return
+		}
+		g.invited[id] = i
+		answer(Joined{Member: id}, kerr.MemberIDRequired)
+		return
+	}
+	if m == nil {
+		m = new(member)
+	}
+	if err := c.account(m, &r, false); err != nil {
+		g.dropInvited(id) // or the next generation would wait for it
+		answer(Joined{}, err)
+		return
+	}
+	if m.id != "" && m.id != id {
+		c.Replaced(nameOf(g.key), &m.request)
+	}
+	g.join(now, m, id, r, answer)
+}
+
+// mostPrefix is how many bytes of a client's own name the id of its member has.
+const mostPrefix = 128
+
+// idPrefix returns the start of a member's id. Operators see it, so it has only printable ASCII.
+func idPrefix(r *JoinRequest) string {
+	name := cmp.Or(r.Instance, r.ClientID, "member")
+	return strings.Map(func(c rune) rune {
+		if c <= ' ' || c > '~' {
+			return '_'
+		}
+		return c
+	}, name[:min(len(name), mostPrefix)])
+}
+
+// admit checks a request. It returns the member that the client is or replaces, or nil if the client is new.
+func (g *group) admit(r *JoinRequest) (m *member, err error) {
+	_, invited := g.invited[r.Member]
+	switch {
+	case r.Session < MinSession || r.Session > MaxSession:
+		return nil, kerr.InvalidSessionTimeout
+	case r.Member == "":
+		if m = g.static[r.Instance]; m == nil && len(g.members)+len(g.invited) >= MaxMembers {
+			return nil, kerr.GroupMaxSizeReached
+		}
+	case !invited || r.Instance != "":
+		if m, err = g.find(r.Member, r.Instance); err != nil {
+			return nil, err
+		}
+		r.Instance = m.request.Instance
+	}
+	if r.ProtocolType == "" || len(r.Protocols) > MaxProtocols || len(g.members) > 0 && r.ProtocolType != g.protocolType ||
+		!slices.ContainsFunc(r.Protocols, func(p Protocol) bool { return g.allOffer(p.Name, m) }) {
+		return nil, kerr.InconsistentGroupProtocol
+	}
+	return m, nil
+}
+
+// allOffer reports whether all members but one know a protocol.
+func (g *group) allOffer(protocol string, but *member) bool {
+	return !slices.ContainsFunc(g.members, func(m *member) bool { return m != but && m.request.offer(protocol) == nil })
+}
+
+// join takes an admitted request. m has no id if it is new, and another one if a static member has restarted.
+func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer func(Joined, error)) {
+	before, formerID := m.request, m.id
+	switch formerID {
+	case "":
+		if g.state == Empty || now.Before(g.gather) {
+			g.gather = now.Add(gatherTime)
+		}
+		g.dropInvited(id)
+		g.members, g.protocolType = append(g.members, m), r.ProtocolType
+	case id: // the client has given up an earlier call
+		m.interrupt(kerr.RebalanceInProgress)
+	default:
+		m.interrupt(kerr.FencedInstanceID)
+		delete(g.byID, formerID)
+		g.fence = ""
+	}
+	m.id, m.request, g.byID[id] = id, r, m
+	m.hear(now)
+	if r.Instance != "" {
+		g.static[r.Instance] = m
+		g.changed = g.changed || id != formerID // a coordinator that restores an earlier id would fence the member
+	}
+	g.subscribe(r.Topics, 1)
+	g.subscribe(before.Topics, -1)
+
+	same := slices.EqualFunc(before.Protocols, r.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
+	switch {
+	case formerID == id && same && (g.state == CompletingRebalance || g.state == Stable && m != g.leader): // it has missed its answer
+		answer(g.joined(m), nil)
+	case formerID != id && formerID != "" && g.state == Stable && slices.Equal(before.Topics, r.Topics) && g.vote() == g.protocol:
+		// A static member gets its assignment again. It must not take itself for the leader, because nobody would get the assignments that it computes.
+		j := g.joined(m)
+		if j.Members = nil; m == g.leader {
+			j.Leader = formerID
+		}
+		answer(j, nil)
+	default:
+		m.joining = answer
+		g.rebalance(now)
+	}
+}
+
+// completeJoin begins the next generation, if all members have joined or the deadline has passed.
+func (g *group) completeJoin(now time.Time) {
+	if g.state != PreparingRebalance {
+		return
+	}
+	late := !now.Before(g.deadline)
+	if !late && (len(g.invited) > 0 || now.Before(g.gather)) ||
+		slices.ContainsFunc(g.members, func(m *member) bool { return m.joining == nil && (!late || m.request.Instance == "") }) { // expire removes it
+		return
+	}
+	first := slices.IndexFunc(g.members, func(m *member) bool { return m.joining != nil })
+	if first < 0 { // only static members are left, and none is there to lead
+		return
+	}
+	if g.leader == nil || g.leader.joining == nil {
+		g.leader = g.members[first]
+	}
+	g.generation, g.fence = g.generation+1, ""
+	g.state, g.protocol, g.gather = CompletingRebalance, g.vote(), time.Time{}
+	g.setDeadline(now)
+	for _, m := range g.members {
+		if m.synced, m.generation = false, 0; m.joining != nil {
+			m.joining(g.joined(m), nil)
+			m.joining, m.heard = nil, now
+		}
+	}
+}
+
+// vote returns the protocol that most members prefer among those that all know. The oldest member breaks a tie.
+func (g *group) vote() (best string) {
+	votes := make(map[string]int)
+	for _, p := range g.members[0].request.Protocols {
+		if g.allOffer(p.Name, nil) {
+			votes[p.Name] = 1
+		}
+	}
+	for _, m := range g.members {
+		offers := m.request.Protocols
+		votes[offers[slices.IndexFunc(offers, func(p Protocol) bool { return votes[p.Name] > 0 })].Name]++ // admit keeps one that all know
+	}
+	most := 0
+	for _, p := range g.members[0].request.Protocols {
+		if votes[p.Name] > most {
+			best, most = p.Name, votes[p.Name]
+		}
+	}
+	return best
+}
+
+func (g *group) joined(m *member) Joined {
+	j := Joined{Member: m.id, Leader: g.leader.id, Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol}
+	if m == g.leader {
+		j.Members = g.describeMembers()
+	}
+	return j
+}

@@ -1,0 +1,369 @@
+package jsapi
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ConsumerConfig has the settings of a consumer that mean something here.
+type ConsumerConfig struct {
+	Durable       string            `json:"durable_name,omitempty"`
+	Name          string            `json:"name,omitempty"`
+	Description   string            `json:"description,omitempty"`
+	Deliver       string            `json:"deliver_policy"`
+	StartSeq      uint64            `json:"opt_start_seq,omitempty"`
+	StartTime     *time.Time        `json:"opt_start_time,omitempty"`
+	Ack           string            `json:"ack_policy"`
+	AckWait       time.Duration     `json:"ack_wait,omitempty"`
+	MaxDeliver    int               `json:"max_deliver,omitempty"`
+	Backoff       []time.Duration   `json:"backoff,omitempty"`
+	Filter        string            `json:"filter_subject,omitempty"`
+	Filters       []string          `json:"filter_subjects,omitempty"`
+	Replay        string            `json:"replay_policy"`
+	MaxWaiting    int               `json:"max_waiting,omitempty"`
+	MaxAckPending int               `json:"max_ack_pending,omitempty"`
+	FlowControl   bool              `json:"flow_control,omitempty"`
+	HeadersOnly   bool              `json:"headers_only,omitempty"`
+	MaxBatch      int               `json:"max_batch,omitempty"`
+	MaxExpires    time.Duration     `json:"max_expires,omitempty"`
+	MaxBytes      int               `json:"max_bytes,omitempty"`
+	DeliverTo     string            `json:"deliver_subject,omitempty"`
+	DeliverGroup  string            `json:"deliver_group,omitempty"`
+	Heartbeat     time.Duration     `json:"idle_heartbeat,omitempty"`
+	Inactive      time.Duration     `json:"inactive_threshold,omitempty"`
+	Replicas      int               `json:"num_replicas"`
+	Memory        bool              `json:"mem_storage,omitempty"`
+	Metadata      map[string]string `json:"metadata,omitempty"`
+	PauseUntil    *time.Time        `json:"pause_until,omitempty"`
+	Rate          uint64            `json:"rate_limit_bps,omitempty"`
+	Sample        string            `json:"sample_freq,omitempty"`
+}
+
+// consumersLack says why a setting of consumers is refused.
+var consumersLack = map[string]string{
+	"priority_groups":  "Tidewire has no priority groups: make a consumer for each group",
+	"priority_policy":  "Tidewire has no priority groups: leave out priority_policy",
+	"priority_timeout": "Tidewire has no priority groups: leave out priority_timeout",
+	"direct":           "Tidewire does not know the setting direct of consumers: leave it out",
+}
+
+const (
+	defaultAckWait       = 30 * time.Second
+	defaultMaxAckPending = 1000
+	defaultMaxWaiting    = 512
+	defaultInactive      = 5 * time.Second
+	shortestHeartbeat    = 100 * time.Millisecond
+	longestName          = 255
+	longestDeliverTo     = 1024
+	longestDescription   = 4 << 10
+	mostConsumerMetadata = 128 << 10
+)
+
+// consumerFields are the names of all fields in JSON.
+var consumerFields = func() map[string]bool {
+	now := time.Now()
+	return fieldsOf(ConsumerConfig{Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now, AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1},
+		Filter: "a", Filters: []string{"a"}, MaxWaiting: 1, MaxAckPending: 1, FlowControl: true, HeadersOnly: true, MaxBatch: 1, MaxExpires: 1, MaxBytes: 1,
+		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, PauseUntil: &now, Rate: 1, Sample: "1", Metadata: map[string]string{"a": "a"}})
+}()
+
+// decodeConsumerConfig reads what a client asks for.
+func decodeConsumerConfig(data json.RawMessage) (*ConsumerConfig, error) {
+	var given map[string]json.RawMessage
+	if err := json.Unmarshal(data, &given); err != nil {
+		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	for _, field := range slices.Sorted(maps.Keys(given)) {
+		why, lacks := consumersLack[field]
+		switch {
+		case consumerFields[field]:
+		case unset(given[field]) || field == "priority_policy" && string(given[field]) == `"none"`:
+			delete(given, field)
+		case lacks:
+			return nil, Refuse(400, 10012, "%s", why)
+		default:
+			return nil, Refuse(400, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
+		}
+	}
+	c := new(ConsumerConfig)
+	clean, err := json.Marshal(given)
+	if err == nil {
+		err = json.Unmarshal(clean, c)
+	}
+	if err != nil {
+		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	return c.PausedUntil(c.Pause(time.Time{}).Until), nil
+}
+
+// fits returns an error if the stream cannot have the consumer.
+func (c *ConsumerConfig) fits(stream *StreamConfig) error {
+	switch limits := stream.Limits; {
+	case c.Replicas > stream.Replicas:
+		return Refuse(400, 10126, "consumer config replica count exceeds parent stream")
+	case c.Replicas != 0 && c.Replicas != stream.Replicas && stream.Retention != "limits":
+		return Refuse(400, 10134, "consumer config replicas must match interest retention stream's replicas")
+	case c.DeliverTo == "" && c.Ack == "none" && stream.Retention == "workqueue":
+		return Refuse(400, 10084, "consumer in pull mode requires explicit ack policy on workqueue stream")
+	case limits.MaxAckPending > 0 && c.MaxAckPending > limits.MaxAckPending:
+		return Refuse(400, 10121, "consumer max ack pending exceeds system limit of %d", limits.MaxAckPending)
+	case limits.Inactive > 0 && c.Inactive > limits.Inactive:
+		return Refuse(400, 10153, "consumer inactive threshold exceeds system limit of %v", limits.Inactive)
+	}
+	return nil
+}
+
+// FitsWorkQueue returns an error if a work queue with these other consumers cannot have this one.
+func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) error {
+	switch {
+	case isNew && c.Ack != "explicit":
+		return Refuse(400, 10098, "workqueue stream requires explicit ack")
+	case isNew && c.Deliver != "all":
+		return Refuse(400, 10101, "consumer must be deliver all on workqueue stream")
+	case len(others) > 0 && len(c.AllFilters()) == 0:
+		return Refuse(400, 10099, "multiple non-filtered consumers not allowed on workqueue stream")
+	}
+	for _, other := range others {
+		for _, f := range c.AllFilters() {
+			if len(other.AllFilters()) == 0 || slices.ContainsFunc(other.AllFilters(), func(o string) bool { return wire.Overlap(f, o) }) {
+				return Refuse(400, 10100, "filtered consumer not unique on workqueue stream")
+			}
+		}
+	}
+	return nil
+}
+
+// complete fills in defaults. As with nats-server, a number below its range stands for the default. With pedantic, it returns an error instead of
+// changing what the client has set, or of applying the stream's limits.
+func (c *ConsumerConfig) complete(limits ConsumerLimits, pedantic bool) error {
+	given := *c
+	c.MaxDeliver, c.MaxAckPending = max(c.MaxDeliver, -1), cmp.Or(max(c.MaxAckPending, -1), limits.MaxAckPending)
+	c.MaxWaiting, c.MaxBatch, c.MaxExpires, c.MaxBytes = max(c.MaxWaiting, 0), max(c.MaxBatch, 0), max(c.MaxExpires, 0), max(c.MaxBytes, 0)
+	c.Heartbeat, c.Inactive = max(c.Heartbeat, 0), cmp.Or(max(c.Inactive, 0), limits.Inactive)
+	if len(c.Backoff) > 0 {
+		c.AckWait = c.Backoff[0]
+	}
+	if pedantic && !SameJSON(&given, c) {
+		return Refuse(400, 10157, "pedantic mode: a number is below its range, ack_wait is not the first backoff, or a limit of the stream is not set")
+	}
+	c.Deliver, c.Ack, c.Replay, c.MaxDeliver = cmp.Or(c.Deliver, "all"), cmp.Or(c.Ack, "none"), cmp.Or(c.Replay, "instant"), cmp.Or(c.MaxDeliver, -1)
+	if c.Ack != "none" {
+		c.AckWait, c.MaxAckPending = cmp.Or(c.AckWait, defaultAckWait), cmp.Or(c.MaxAckPending, defaultMaxAckPending)
+	}
+	if c.DeliverTo == "" {
+		c.MaxWaiting = cmp.Or(c.MaxWaiting, defaultMaxWaiting)
+	}
+	if c.Durable == "" {
+		c.Inactive = cmp.Or(c.Inactive, defaultInactive)
+	}
+	return nil
+}
+
+// check refuses settings that contradict each other, and values that Tidewire does not have.
+func (c *ConsumerConfig) check() error {
+	for _, s := range []struct {
+		value string
+		known []string
+	}{
+		{c.Deliver, []string{"all", "last", "new", "by_start_sequence", "by_start_time", "last_per_subject"}},
+		{c.Ack, []string{"none", "all", "explicit"}},
+		{c.Replay, []string{"instant", "original"}},
+	} {
+		if !slices.Contains(s.known, s.value) {
+			return Refuse(400, 10012, "Tidewire does not know %q", s.value)
+		}
+	}
+	metadata := 0
+	for key, value := range c.Metadata {
+		metadata += len(key) + len(value)
+	}
+	if strings.ContainsAny(c.Name, ".*> \t\r\n") {
+		return Refuse(400, 10103, "durable name can not contain '.', '*', '>'")
+	}
+	if strings.ContainsAny(c.Name, `/\`) {
+		return Refuse(400, 10127, "Consumer name can not contain path separators")
+	}
+	switch {
+	case c.Filter != "" && len(c.Filters) > 0:
+		return Refuse(400, 10136, "consumer cannot have both FilterSubject and FilterSubjects specified")
+	case c.Deliver == "by_start_sequence" && c.StartSeq == 0:
+		return Refuse(400, 10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
+	case c.Deliver == "by_start_time" && c.StartTime == nil:
+		return Refuse(400, 10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
+	case c.Deliver == "last_per_subject" && len(c.AllFilters()) == 0:
+		return Refuse(400, 10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
+	case c.Deliver != "by_start_sequence" && c.StartSeq > 0, c.Deliver != "by_start_time" && c.StartTime != nil:
+		return Refuse(400, 10094, "consumer delivery policy is deliver %s, but another start is set", c.Deliver)
+	case c.DeliverTo != "" && c.Ack == "none" && c.MaxAckPending > 0:
+		return Refuse(400, 10082, "consumer requires ack policy for max ack pending")
+	case c.MaxDeliver > 0 && len(c.Backoff) > c.MaxDeliver:
+		return Refuse(400, 10116, "max deliver is required to be > length of backoff values")
+	case len(c.Name) > longestName:
+		return Refuse(400, 10102, "consumer name is too long, maximum allowed is %d", longestName)
+	case len(c.Description) > longestDescription:
+		return Refuse(400, 10107, "consumer description is too long, maximum allowed is %d", longestDescription)
+	case metadata > mostConsumerMetadata:
+		return Refuse(400, 10135, "consumer metadata exceeds maximum size of %dKB", mostConsumerMetadata>>10)
+	case c.Replicas < 0:
+		return Refuse(400, 10133, "replicas count cannot be negative")
+	case c.percent() < 0:
+		return Refuse(400, 10095, "failed to parse consumer sampling configuration: %q is no percentage", c.Sample)
+	case c.DeliverTo == "" && c.Rate > 0:
+		return Refuse(400, 10086, "consumer in pull mode can not have rate limit set")
+	case c.DeliverTo == "" && c.MaxExpires > 0 && c.MaxExpires < time.Millisecond:
+		return Refuse(400, 10115, "consumer max request expires needs to be >= 1ms")
+	case slices.ContainsFunc(c.Backoff, func(d time.Duration) bool { return d < 0 }):
+		return Refuse(400, 10184, "consumer backoff needs to be positive")
+	case c.AckWait < 0:
+		return Refuse(400, 10183, "consumer ack wait needs to be positive")
+	case c.Heartbeat > 0 && c.Heartbeat < shortestHeartbeat:
+		return Refuse(400, 10083, "consumer idle heartbeat needs to be >= 100ms")
+	case c.DeliverTo == "" && c.Heartbeat > 0:
+		return Refuse(400, 10088, "consumer idle heartbeat requires a push based consumer")
+	case c.DeliverTo == "" && c.FlowControl:
+		return Refuse(400, 10089, "consumer flow control requires a push based consumer")
+	case c.FlowControl && c.Heartbeat == 0:
+		return Refuse(400, 10108, "consumer with flow control also needs heartbeats")
+	case c.DeliverTo != "" && !protocol.Literal(c.DeliverTo):
+		return Refuse(400, 10079, "consumer deliver subject has wildcards")
+	case len(c.DeliverTo) > longestDeliverTo || strings.ContainsAny(c.DeliverTo, " \t\r\n"):
+		return Refuse(400, 10112, "invalid push consumer deliver subject")
+	case c.DeliverTo != "" && c.MaxWaiting > 0:
+		return Refuse(400, 10080, "consumer in push mode can not set max waiting")
+	}
+	for i, f := range c.AllFilters() {
+		if f == "" {
+			return Refuse(400, 10139, "consumer filter in FilterSubjects cannot be empty")
+		}
+		if err := wire.ValidFilter(f); err != nil {
+			return err
+		}
+		for _, other := range c.Filters[:min(i, len(c.Filters))] {
+			if wire.Covers(f, other) || wire.Covers(other, f) {
+				return Refuse(400, 10138, "consumer subject filters cannot overlap")
+			}
+		}
+	}
+	return nil
+}
+
+// AllFilters returns the filters; none if the consumer gets all.
+func (c *ConsumerConfig) AllFilters() []string {
+	if c.Filter != "" {
+		return []string{c.Filter}
+	}
+	return c.Filters
+}
+
+// Scope returns what a consumer of the stream reads and writes with these settings.
+func (c *ConsumerConfig) Scope(st *catalog.Stream) *scope.Consumer {
+	return &scope.Consumer{Reads: Narrowed(st, c.AllFilters()...), DeliverTo: c.DeliverTo}
+}
+
+// percent returns how many acks in a hundred are sampled; below 0 if Sample is not valid.
+func (c *ConsumerConfig) percent() int {
+	if c.Sample == "" {
+		return 0
+	}
+	n, err := strconv.Atoi(strings.TrimSuffix(c.Sample, "%"))
+	if err != nil {
+		return -1
+	}
+	return n
+}
+
+// Samples decides whether an ack becomes a metric.
+func (c *ConsumerConfig) Samples() bool { return c.Sample != "" && rand.IntN(100) < c.percent() }
+
+// Kept is a consumer as a note has it.
+type Kept struct {
+	Config  *ConsumerConfig `json:"config"`
+	Created time.Time       `json:"created"`
+	Maker   *auth.Identity  `json:"maker,omitempty"` // of a push consumer; nil if an older version has made it
+}
+
+// MadeBy returns the consumer with the settings of a client. A push consumer has that client's rights from then on.
+func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
+	id.Expires = time.Time{} // the client renews its certificate, and the rules for its name stay
+	same := k.Maker != nil && k.Maker.Principal() == id.Principal() && k.Maker.Method == id.Method && k.Maker.Token == id.Token && k.Maker.Key == id.Key
+	if k.Config = c; c.DeliverTo != "" && !same {
+		k.Maker = &id
+	}
+	return &k
+}
+
+// KeptConsumers returns the names of the consumers whose settings are notes of a stream, in order. The partition has the settings of all others.
+func KeptConsumers(st *catalog.Stream) (names []string) {
+	for name := range streamnotes.NATSConsumers.All(st.Notes) {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// changes returns an error if a consumer that exists cannot get these settings.
+func (c *ConsumerConfig) changes(next *ConsumerConfig) error {
+	for _, f := range []struct {
+		name string
+		same bool
+	}{
+		{"deliver policy", c.Deliver == next.Deliver}, {"storage type", c.Memory == next.Memory}, {"start sequence", c.StartSeq == next.StartSeq},
+		{"start time", c.StartTime == next.StartTime || c.StartTime != nil && next.StartTime != nil && c.StartTime.Equal(*next.StartTime)},
+		{"ack policy", c.Ack == next.Ack}, {"replay policy", c.Replay == next.Replay}, {"heart beats", c.Heartbeat == next.Heartbeat},
+		{"flow control", c.FlowControl == next.FlowControl},
+	} {
+		if !f.same {
+			return Refuse(500, 10012, "%s can not be updated", f.name)
+		}
+	}
+	switch {
+	case c.DeliverTo == "" && next.DeliverTo != "":
+		return Refuse(500, 10012, "can not update pull consumer to push based")
+	case c.DeliverTo != "" && next.DeliverTo == "":
+		return Refuse(500, 10012, "can not update push consumer to pull based")
+	case c.MaxWaiting != next.MaxWaiting:
+		return Refuse(500, 10012, "max waiting can not be updated")
+	}
+	return nil
+}
+
+// Wait is how long a client may take for a record that it has got for so many times.
+func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
+	if len(c.Backoff) > 0 {
+		return c.Backoff[min(deliveries, len(c.Backoff))-1]
+	}
+	return c.AckWait
+}
+
+func SameJSON(a, b any) bool {
+	one, _ := json.Marshal(a)
+	other, _ := json.Marshal(b)
+	return string(one) == string(other)
+}
+
+// Native returns the settings that the cluster has of consumers, too.
+func (c *ConsumerConfig) Native() wire.ConsumerConfig {
+	filters := c.AllFilters()
+	if len(filters) == 0 {
+		filters = []string{">"}
+	}
+	native := wire.ConsumerConfig{Kind: wire.KindQueue, Filters: filters, AckWait: c.AckWait, MaxDeliveries: uint32(max(c.MaxDeliver, 0))}
+	if c.Inactive.Milliseconds() <= math.MaxUint32 {
+		native.Expire = c.Inactive
+	}
+	return native
+}

@@ -1,0 +1,83 @@
+package jsapi
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/backup/saved"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+)
+
+// ErrRestoring answers a request for a consumer of a stream that may not have its consumers yet.
+var ErrRestoring = Refuse(503, 10008, "the stream is being restored from a backup: try again")
+
+// RestoredNotes returns the notes of a stream with settings from a backup.
+func RestoredNotes(settings string) (catalog.Notes, error) {
+	if settings == "" {
+		return nil, nil
+	}
+	c := new(notedConfig)
+	if err := json.Unmarshal([]byte(settings), c); err != nil {
+		return nil, err
+	}
+	if err := c.Complete(); err != nil {
+		return nil, err
+	}
+	c.StorageGiven = c.StorageGiven || c.Storage != "file"
+	return c.notes()
+}
+
+// CheckRestored validates the settings of a consumer from a backup. The limits of the stream do not apply, because they
+// may be newer than the consumer.
+func (c *ConsumerConfig) CheckRestored() error {
+	if err := c.complete(new(StreamConfig).Limits, false); err != nil {
+		return err
+	}
+	return c.check()
+}
+
+// AdoptConsumer checks the note of a consumer from a backup, and derives its name and settings from the note. If by is not nil,
+// that client becomes the creator of a push consumer. It returns the creator, if there is one.
+func AdoptConsumer(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (*auth.Identity, error) {
+	name, note, _ := strings.Cut(c.Note, " ")
+	k := DecodeKept(note)
+	if k == nil || name == "" || k.Config.Name != name {
+		return nil, errors.New("its NATS settings cannot be read")
+	}
+	if err := k.Config.CheckRestored(); err != nil {
+		return nil, err
+	}
+	if by != nil {
+		k = Kept{Created: k.Created}.MadeBy(*by, k.Config)
+	}
+	b, err := json.Marshal(k)
+	c.Name, c.Config, c.Note = importnames.ConsumerName(st.Name, name), k.Config.Native(), name+" "+string(b)
+	return k.Maker, err
+}
+
+// DecodeKept parses the JSON of a stored consumer. It returns nil if that is not valid.
+func DecodeKept(note string) *Kept {
+	k := new(Kept)
+	if json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
+		return nil
+	}
+	return k
+}
+
+// SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
+func SavedSettings(st *catalog.Stream) string { return streamnotes.NATS.In(st.Notes) }
+
+// Adopt gives a new stream the settings of a stream of JetStream, whose configuration is in JSON. It refuses what STREAM.CREATE refuses.
+func Adopt(spec *catalog.StreamSpec, config string) error {
+	c, err := ParseStreamConfig([]byte(config))
+	if err != nil {
+		return err
+	}
+	spec.Retention, spec.KeepLatest = c.NativeRetention(), c.keepLatest(nil)
+	spec.Notes, err = c.Notes()
+	return err
+}

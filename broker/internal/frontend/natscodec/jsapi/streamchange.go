@@ -1,0 +1,87 @@
+package jsapi
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+)
+
+// ParseStreamRequest is ParseStreamConfig for a request whose subject names the stream.
+func ParseStreamRequest(name string, data []byte) (*StreamConfig, error) {
+	c, err := ParseStreamConfig(data)
+	if err == nil && c.Name != name {
+		return nil, Refuse(400, 10056, "stream name in subject does not match request")
+	}
+	return c, err
+}
+
+// Spec returns the new stream that has these settings. maxPayload is that of this node.
+func (c *StreamConfig) Spec(state *catalog.State, maxPayload int) (catalog.StreamSpec, error) {
+	if nodes := max(len(state.Nodes), 1); c.Replicas > nodes {
+		return catalog.StreamSpec{}, Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", nodes, c.Replicas)
+	}
+	name := importnames.StreamName(c.Name)
+	if name != c.Name { // an older node would not find the stream
+		if err := state.AllRead(catalog.FormatUpgrade); err != nil {
+			return catalog.StreamSpec{}, err
+		}
+	}
+	c.chooseLimit(state, nil, maxPayload)
+	notes, err := c.Notes()
+	return catalog.StreamSpec{Name: name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
+		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), RecordLimit: c.limit, Notes: notes}, cmp.Or(err, c.Possible(state, nil))
+}
+
+// Finds returns an error unless an existing stream is the one that a client asks to create.
+func (c *StreamConfig) Finds(st *catalog.Stream) error {
+	if err := Served(st); err != nil {
+		return err
+	}
+	has := ConfigOf(st)
+	if c.Replicas == 0 {
+		c.Replicas = has.Replicas
+	}
+	if !c.Same(has) {
+		return Refuse(400, 10058, "stream name already in use with a different configuration")
+	}
+	return nil
+}
+
+// Update returns the change that gives a stream these settings.
+func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPayload int) (change catalog.StreamUpdate, err error) {
+	if err := cmp.Or(ConfigOf(st).Changes(c), c.Possible(state, st)); err != nil {
+		return change, err
+	}
+	change.Seal = c.Sealed && !st.Sealed
+	if !slices.Equal(st.Subjects, c.Subjects) {
+		change.Subjects = c.Subjects
+		change.RemoveSubjects = slices.ContainsFunc(st.Subjects, func(f string) bool { return !slices.Contains(c.Subjects, f) })
+	}
+	if keep := c.NativeRetention(); keep != st.Retention {
+		change.Retention = &keep
+	}
+	if c.Replicas != 0 && c.Replicas != int(st.Replicas) {
+		if c.Replicas > max(len(state.Nodes), 1) {
+			return change, Refuse(500, 10074, "the cluster has fewer nodes than the stream wants replicas, %d", c.Replicas)
+		}
+		change.Replicas = new(uint8(c.Replicas))
+	}
+	if c.chooseLimit(state, ConfigOf(st), maxPayload); c.limit != st.RecordLimit {
+		change.RecordLimit = new(c.limit)
+	}
+	if change.Notes, err = c.Notes(); err != nil {
+		return change, err
+	}
+	switch per := c.keepLatest(st); {
+	case per == st.KeepLatest:
+	case per > 0:
+		change.KeepLatest = &per
+	default:
+		change.Uncompact, change.Notes = true, streamnotes.KafkaPolicy.Set(change.Notes, "")
+		err = state.AllRead(catalog.FormatUpgrade)
+	}
+	return change, err
+}

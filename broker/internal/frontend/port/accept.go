@@ -1,0 +1,217 @@
+package port
+
+import (
+	"errors"
+	"net"
+	"os"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// acceptor takes connections and gives them to the loops. It replaces gnet's own acceptor, which ends the whole engine, and with it every
+// session, when an accept finds no free file descriptor. This one decides about a connection before the connection costs more than its
+// descriptor. If there is no free descriptor, the acceptor refuses the connection with a spare one.
+type acceptor struct {
+	port       *Port
+	listener   sys.Listener
+	spare      *os.File // closed for a moment to refuse a connection when descriptors have run out; nil if another file has taken its descriptor
+	done       sync.WaitGroup
+	limiter    *rate.Limiter // of the nanoseconds that accepting takes
+	lastLogged time.Time     // when the log last said that connections are refused
+	notLogged  int           // connections refused since then
+
+	refused     [maxRefused]sys.Conn // refused connections that may still read why: a ring; only run uses it
+	nextRefused int                  // where in refused the next connection goes
+	lingering   sync.WaitGroup       // the goroutines that read from refused
+}
+
+// run accepts until the listener is closed.
+func (a *acceptor) run() {
+	a.port.LowerPriority()
+	a.keepSpare()
+	defer func() {
+		a.closeRefused()
+		if a.spare != nil {
+			_ = a.spare.Close()
+		}
+	}()
+	for {
+		c, err := a.listener.AcceptTCP()
+		switch {
+		case err == nil:
+			a.admit(c)
+			a.throttle()
+		case errors.Is(err, net.ErrClosed):
+			return
+		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+			a.shed(err)
+		default: // for example, the kernel is short of memory: the connection waits in its queue
+			a.warn("a connection cannot be accepted", err)
+			a.port.Pause(AcceptPause)
+		}
+	}
+}
+
+// Accepting connections gets acceptShare of the machine's processor time, and acceptBurst more. Thousands of connections can come at once,
+// from an attacker or after a failure. They wait in the kernel's queue, so that connected clients do not wait for them. The share allows
+// about 500 connections a second for each core.
+const (
+	acceptShare = 0.125
+	acceptBurst = time.Millisecond
+	// acceptCost is about what one connection costs. In a flood it is 350 µs, with the work of its loop and of the kernel until it ends.
+	acceptCost = 250 * time.Microsecond
+	// handshakeCost is about what a TLS handshake costs in addition, most of it for signatures.
+	handshakeCost = 350 * time.Microsecond
+)
+
+// Cores is how many processors this process may use; its cgroup may limit them. A node has as many loops.
+var Cores = runtime.GOMAXPROCS(0) // read before main changes it
+
+func newAcceptor(pt *Port, l sys.Listener) *acceptor {
+	share := acceptShare * float64(Cores)
+	return &acceptor{port: pt, listener: l, limiter: rate.NewLimiter(rate.Limit(share*float64(time.Second)), int(acceptBurst))}
+}
+
+// throttle waits after each accepted connection, so that accepting keeps to its share.
+func (a *acceptor) throttle() {
+	cost := acceptCost
+	if a.port.Certs != nil {
+		cost += handshakeCost
+	}
+	_ = a.limiter.WaitN(a.port.Ctx, int(cost)) // fails only when the node ends
+}
+
+// peerConnections is how many connections above the limit are reserved for hosts of other nodes, so that a flood of clients does not cost
+// the cluster its majority.
+const peerConnections = 64
+
+// admit gives the connection to a loop, or refuses it.
+func (a *acceptor) admit(c sys.Conn) {
+	pt := a.port
+	if !pt.Admit(0) && !(pt.peers.MayBePeer(c.RemoteAddr()) && pt.Admit(peerConnections)) {
+		a.refuse(c, uint64(pt.Config().MaxConnections), "", "too many connections: close some, or raise limits.max-connections")
+		return
+	}
+	if !sys.FilesFor(c) {
+		pt.Connections.Add(-1)
+		a.refuse(c, uint64(sys.OpenFileLimit()), wire.DetailOutOfFiles, "this node has almost as many files open as its process may: raise its limit of open files")
+		return
+	}
+	if pt.Certs != nil {
+		pt.Handshakes.begin(c)
+		return
+	}
+	if err := pt.Door.Take(c, Entrant{}); err != nil {
+		a.warn("a connection cannot be served", err)
+	}
+}
+
+const outOfFiles = "this node is out of file descriptors: raise its limit of open files"
+
+// shed refuses one connection although no descriptor is free.
+func (a *acceptor) shed(cause error) {
+	a.warn("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
+	if a.spare == nil {
+		a.port.CountUnserved(nil, cause)
+		a.port.Pause(AcceptPause) // a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue
+		a.closeRefused()
+		a.keepSpare()
+		return
+	}
+	_ = a.spare.Close()
+	a.spare = nil
+	_ = a.listener.SetDeadline(time.Now().Add(10 * time.Millisecond)) // the client may have given up
+	c, err := a.listener.AcceptTCP()
+	_ = a.listener.SetDeadline(time.Time{})
+	if err == nil {
+		a.refuse(c, uint64(sys.OpenFileLimit()), wire.DetailOutOfFiles, outOfFiles)
+	}
+	a.keepSpare()
+}
+
+func (a *acceptor) keepSpare() {
+	if f, err := os.Open(os.DevNull); err == nil {
+		a.spare = f
+	}
+}
+
+// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use descriptors of the reserve.
+const maxRefused = 16
+
+// refuse sends OVERLOADED and closes the connection. It never waits, as the frame fits into an empty socket buffer. It sends the frame
+// without TLS, as a handshake costs more than the refusal saves, and clients read it in place of a handshake. The client sends at
+// least HELLO before it reads the answer, so the node reads and discards what comes. If the node closed the connection with unread data, or
+// more data arrived after that, the kernel would reset the connection, and the client would not see the reason.
+func (a *acceptor) refuse(c sys.Conn, value uint64, detail wire.Detail, why string) {
+	a.warn(why, nil)
+	a.port.Counts().Accepted.Add(1)
+	a.port.Counts().Refused.Add(wire.CodeOverloaded, 1)
+	a.port.Failures.Add(failures.Refusal("", new(access.Anonymous(c.RemoteAddr())), "", wire.CodeOverloaded.String(), why, wire.About{Detail: detail}))
+	we := wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second, Value: value, Message: why}
+	tell := func(first []byte) bool {
+		if a.port.MayBeKafka(first) {
+			return false
+		}
+		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		return true
+	}
+	told := tell(nil)
+	i := a.nextRefused % min(maxRefused, max(sys.FileReserve(sys.OpenFileLimit())/4, 1))
+	a.nextRefused = i + 1
+	if oldest := a.refused[i]; oldest != nil {
+		_ = oldest.Close() // most are closed already
+	}
+	a.refused[i] = c
+	a.lingering.Go(func() {
+		if !told { // the first byte shows whether the client speaks Kafka
+			var first [1]byte
+			_ = c.SetReadDeadline(time.Now().Add(time.Second))
+			n, _ := c.Read(first[:])
+			tell(first[:n])
+		}
+		sys.Linger(c)
+	})
+}
+
+// closeRefused closes all refused connections and waits for their goroutines.
+func (a *acceptor) closeRefused() {
+	for i, c := range a.refused {
+		if c != nil {
+			_ = c.Close()
+			a.refused[i] = nil
+		}
+	}
+	a.lingering.Wait()
+}
+
+// warn logs at most once in ten seconds, as there may be thousands of refusals a second.
+func (a *acceptor) warn(what string, err error) {
+	a.notLogged++
+	if time.Since(a.lastLogged) < 10*time.Second {
+		return
+	}
+	a.port.Log.Warn(what, zap.Int("connections", a.notLogged), zap.Error(err))
+	a.lastLogged, a.notLogged = time.Now(), 0
+}
+
+// AcceptPause is how long a listener waits after it could not accept.
+const AcceptPause = 10 * time.Millisecond
+
+// CountUnserved counts a connection that the node has accepted and cannot serve, if that is for lack of descriptors.
+func (pt *Port) CountUnserved(client net.Addr, err error) {
+	if sys.OutOfFiles(err) {
+		pt.Failures.Add(failures.Refusal("", new(access.Anonymous(client)), "", wire.CodeOverloaded.String(), outOfFiles,
+			wire.About{Detail: wire.DetailOutOfFiles}))
+	}
+}

@@ -1,0 +1,255 @@
+package manage
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
+	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const (
+	// forecastLook is how often the node reads its counters.
+	forecastLook = 5 * time.Second
+	// A node with many replicas waits between two forecasts: replicaPause for each, and at most longestPause.
+	replicaPause = 5 * time.Millisecond
+	longestPause = 15 * time.Second
+	// rateDrift is the part of the traffic that has to change for a forecast before the minute is over.
+	rateDrift = .1
+	// presentWarns is how far warnings look ahead with the present rate.
+	presentWarns = 24 * time.Hour
+
+	presentBasis = adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
+	learnedBasis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
+)
+
+// forecasts measures the rates of this node, and forecasts from them. One goroutine uses it.
+type forecasts struct {
+	manager *Manager
+	meter
+	history
+	lesson  *lesson // nil before the first forecast
+	last    premises
+	watched watchedAt
+	failed  bool // the rates could not be kept the last time
+}
+
+// premises is what the last forecast rests on.
+type premises struct {
+	time          time.Time
+	catalog       *catalog.State
+	rates         map[uint64]float64 // of meter.paces
+	full, hasRate bool
+	fills         bool // the present rate fills the disk within presentWarns
+}
+
+// openForecasts reads the rates that the node has kept. Without them it begins anew: no error here stops a node.
+func (mg *Manager) openForecasts(now time.Time) *forecasts {
+	f := &forecasts{manager: mg, meter: newMeter(now)}
+	if err := f.open(mg.disk.Data.Root, now); err != nil {
+		mg.Log.Warn("some of the rates from which the node forecasts are lost", zap.Error(err))
+	}
+	return f
+}
+
+// RunForecasts counts rates and forecasts until the node stops.
+func (mg *Manager) RunForecasts() {
+	select {
+	case <-mg.CatalogOpen:
+	case <-mg.Ctx.Done():
+		return
+	}
+	f := mg.openForecasts(time.Now())
+	tick := time.NewTicker(forecastLook)
+	defer tick.Stop()
+	for {
+		if r := mg.reported.Load(); r == nil || !r.Time.After(time.Now()) { // never replaces a later forecast; the clock is monotonic
+			f.look(time.Now())
+		}
+		select {
+		case <-tick.C:
+		case <-mg.Ctx.Done():
+			return
+		}
+	}
+}
+
+// look reads the counters. It keeps their rates at each forecast.Step of the clock, and forecasts each minute, and when the
+// forecast is outdated.
+func (f *forecasts) look(now time.Time) {
+	mg := f.manager
+	step, minuteOver := f.count(mg, now)
+	if mg.Clustered && !mg.CaughtUp.Load() {
+		return
+	}
+	if step != nil {
+		err := f.keep(step, mg.Catalog.State(), now)
+		if err != nil && !f.failed {
+			mg.Log.Warn("the rates from which the node forecasts cannot be kept", zap.Error(err))
+		}
+		f.failed = err != nil
+	}
+	f.watchTraffic(now)
+	if minuteOver || f.lesson == nil || f.outdated(now) {
+		f.update(now)
+	}
+}
+
+// outdated reports whether the premises of the last forecast have changed, or a warning may rest on it.
+func (f *forecasts) outdated(now time.Time) bool {
+	if f.last.full != (f.manager.freeBytes() < 0) || f.last.hasRate != f.hasRate() {
+		return true
+	}
+	if now.Sub(f.last.time) < min(time.Duration(len(f.written))*replicaPause, longestPause) {
+		return false
+	}
+	var all, changed float64
+	for id, p := range f.paces {
+		all, changed = all+f.last.rates[id], changed+math.Abs(p.Rate()-f.last.rates[id])
+	}
+	return f.last.full || f.last.fills || changed > rateDrift*all || f.last.catalog != f.manager.Catalog.State()
+}
+
+// update makes the one forecast of the disk that the admin API, the console, the metrics and the judge get.
+func (f *forecasts) update(now time.Time) {
+	mg := f.manager
+	f.last = premises{time: now, catalog: mg.Catalog.State(), rates: make(map[uint64]float64), hasRate: f.hasRate()}
+	for id, p := range f.paces {
+		f.last.rates[id] = p.Rate()
+	}
+	streams := f.streamsHere(now)
+	f.learn(streams, now)
+	window, recent := f.window(), f.recentRates(streams, now)
+	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: f.pastRates(now)}
+	report := f.report(streams, now)
+	if f.last.full = report.Free < 0; window != nil && !window.troubled {
+		report.Proven = max(report.Proven, window.rate())
+	} else if window == nil && recent != nil && !mg.troubled() {
+		report.Proven = max(report.Proven, recent[len(recent)-1])
+	}
+
+	chosen, learned := outcome{Report: report}, f.lesson.all
+	if learned != nil {
+		chosen = simulate(report, learned, streams, func(s *streamHere) (float64, *forecast.Forecast) { return f.lesson.rates[s.ID], f.lesson.of[s.ID] })
+		out.Stored.Basis = learnedBasis
+	}
+	alarm := chosen.disk.GetAlarmTime() // long-range warnings rest on the learned forecast alone
+	if recent != nil {
+		if present := f.present(report, recent, streams); learned == nil || prefersPresent(present, chosen) {
+			chosen, out.Stored.Basis, f.last.fills = present, presentBasis, present.fullWithin(presentWarns)
+		}
+	}
+	if out.Disk = chosen.disk; out.Disk == nil {
+		out.Stored.Reason, out.Stored.AnswerTime = "the node has not measured its rates yet", timestamppb.New(now.Add(firstRate-f.counted))
+	} else {
+		if out.Disk.Warns, out.Disk.AlarmTime = warns(learned), nil; out.Disk.Warns {
+			out.Disk.AlarmTime = alarm
+		}
+		describe(out.Stored, chosen.In, learned, now)
+	}
+	chosen.Warning = f.warning(chosen, streams)
+	if mg.Ctx.Err() == nil { // otherwise some forecasts are missing
+		mg.reported.Store(chosen.Report)
+		mg.lastForecast.Store(out)
+	}
+}
+
+// warning returns what the judge gets of an outcome. A burst stays in the present rate for minutes, but the judge sees it
+// only while it lasts.
+func (f *forecasts) warning(o outcome, streams []*streamHere) (w outlook.Warning) {
+	if f.last.full || o.disk.GetFullTime() != nil || o.disk.GetAlarmTime() != nil {
+		w.Limits = o.SizeLimits(o.disk.GetStream())
+	}
+	if !f.last.fills || f.last.full {
+		return w
+	}
+	lasting, within := outcome{Report: new(*o.Report)}, presentWarns
+	lasting.Streams = slices.Clone(o.Streams)
+	for i, s := range streams {
+		if pace := f.paces[s.ID]; !pace.Continues() {
+			lasting.Streams[i].Share = forecast.Share{}
+		}
+	}
+	if o.disk.Warns {
+		within = diagnose.FullSoon
+	}
+	if lasting.disk = lasting.Disk(); lasting.fullWithin(within) {
+		w.Filling = o.disk
+	}
+	return w
+}
+
+// warns reports whether a learned forecast, which may be nil, is good enough for warnings.
+func warns(learned *forecast.Forecast) bool { return learned != nil && !learned.Record.Worse() }
+
+// pastRates returns a RateForecast with only what the node has stored.
+func (f *forecasts) pastRates(now time.Time) *adminv1.RateForecast {
+	out := &adminv1.RateForecast{Highest: f.lesson.highest, Past: f.stored.Recent(storedSeries, now)}
+	if len(out.Past) > 0 {
+		start := now.Truncate(forecast.Step).Add(-time.Duration(len(out.Past)) * forecast.Step)
+		out.PastStartTime, out.PastStep = timestamppb.New(start), durationpb.New(forecast.Step)
+	}
+	return out
+}
+
+// describe adds the forecast in, and the record of its basis. learned may be nil.
+func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time.Time) {
+	to.StartTime, to.Mean, to.Low, to.High, to.Sure = timestamppb.New(now.Truncate(forecast.Slot)), in.Mean[:], in.Low[:], in.High[:], in.Sure
+	if learned == nil {
+		return
+	}
+	r := learned.Record
+	if in != learned {
+		r.Error = r.Present
+	}
+	if to.Compared = uint32(r.Forecasts); r.Level > 0 {
+		to.Error, to.YesterdayError = r.Error/r.Level, r.Yesterday/r.Level
+	}
+}
+
+// latestForecast is the forecast for the admin API; nil if there is none yet.
+func (mg *Manager) latestForecast() *adminv1.Forecast {
+	f, lags := mg.lastForecast.Load(), mg.lags.latest.Load()
+	if f == nil || lags == nil {
+		return f
+	}
+	return &adminv1.Forecast{Node: f.Node, Time: f.Time, Stored: f.Stored, Disk: f.Disk, Consumers: lags.forecasts}
+}
+
+// warnings returns the parts of the forecast that NodeActivity and the metrics have. disk may be nil.
+func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adminv1.ConsumerForecast) {
+	if !f.GetDisk().GetWarns() {
+		return nil, nil
+	}
+	return f.Disk, slices.DeleteFunc(slices.Clone(f.Consumers), func(c *adminv1.ConsumerForecast) bool { return !c.Warns })
+}
+
+// measureForecast adds the forecast to the metrics.
+func (mg *Manager) measureForecast(s *telemetry.State) {
+	f := mg.latestForecast()
+	until := func(t *timestamppb.Timestamp) float64 {
+		if t == nil {
+			return math.Inf(1)
+		}
+		return max(time.Until(t.AsTime()).Seconds(), 0)
+	}
+	if f.GetDisk() == nil {
+		return
+	}
+	disk, consumers := warnings(f)
+	out := &telemetry.Forecast{DiskLeft: until(f.Disk.FullTime), Unlearned: disk == nil,
+		DiskFull: until(disk.GetAlarmTime()), Peak: slices.Max(f.Stored.Mean), Error: f.Stored.Error}
+	for _, c := range consumers[:min(len(consumers), max(mg.Config().MetricStreams, 0))] {
+		out.Losses = append(out.Losses, telemetry.Loss{Stream: c.Stream, Consumer: c.Consumer, Until: until(c.LosesTime)})
+	}
+	s.Forecast = out
+}

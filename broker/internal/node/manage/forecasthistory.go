@@ -1,0 +1,190 @@
+package manage
+
+import (
+	"errors"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/forecast"
+)
+
+const (
+	forecastDir = "forecast"
+
+	// forecastSeries is how many streams have a history. Each has two series, of up to 13 KB in memory and about as much on disk.
+	forecastSeries = 512
+
+	storedSeries   = "disk"     // all that the node stores
+	troubledSeries = "troubled" // the same, but only in the steps in which the node did not keep up
+)
+
+// history is the rates that a node keeps.
+type history struct {
+	stored   *forecast.Store // bytes a second that each stream stores here
+	replicas *forecast.Store // how many replicas of each stream have stored them
+	outages  *forecast.Store // 1 in the steps in which a stream could not take publishes
+}
+
+func streamSeries(id uint64) string { return "stream/" + strconv.FormatUint(id, 10) }
+
+// streamOf returns the number of the stream to which a series belongs; 0 if it belongs to none.
+func streamOf(series string) uint64 {
+	id, _ := strconv.ParseUint(strings.TrimPrefix(series, "stream/"), 10, 64)
+	return id
+}
+
+// open reads the stores. They can be used in spite of an error.
+func (h *history) open(root *os.Root, now time.Time) (all error) {
+	all = root.RemoveAll(forecastDir + "/consumers") // 0.2.0 keeps the speeds of consumers there
+	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "outages": &h.outages} {
+		var err error
+		*s, err = forecast.Open(root, forecastDir+"/"+name, forecastSeries, now)
+		all = errors.Join(all, err)
+	}
+	return all
+}
+
+// keep stores the rates of the step that has just ended, and forgets the streams that were purged.
+func (h *history) keep(t *tally, state *catalog.State, now time.Time) error {
+	stored, replicas := map[string]float64{storedSeries: 0}, make(map[string]float64)
+	for id, c := range t.streams {
+		stored[streamSeries(id)] = c.amount / t.seconds
+		stored[storedSeries] += c.amount / t.seconds
+	}
+	if t.troubled {
+		stored[troubledSeries] = stored[storedSeries]
+	}
+	err := h.stored.Add(now, stored)
+	names := h.stored.Names()
+	for _, name := range names {
+		if c, here := t.streams[streamOf(name)]; here {
+			replicas[name] = c.replicas()
+		}
+	}
+	for _, name := range h.replicas.Names() {
+		if _, kept := slices.BinarySearch(names, name); !kept {
+			h.replicas.Remove(name)
+		}
+	}
+	err = errors.Join(err, h.replicas.Add(now, replicas))
+	for _, s := range []*forecast.Store{h.stored, h.replicas} {
+		for _, name := range s.Names() {
+			if id := streamOf(name); id != 0 && state.Streams[id] == nil {
+				s.Remove(name)
+			}
+		}
+		err = errors.Join(err, s.Save())
+	}
+	return err
+}
+
+// ratesOf returns a series. step is forecast.Slot for all its rates, or forecast.Step for those of the last day.
+func ratesOf(s *forecast.Store, series string, step time.Duration, now time.Time) []float64 {
+	if step == forecast.Step {
+		return s.Recent(series, now)
+	}
+	return s.History(series, now)
+}
+
+// asNow returns the rates of the node and of its streams as if it had always had the replicas that it has now. So a move leaves no jump in
+// them. step is as for ratesOf.
+func (h *history) asNow(step time.Duration, state *catalog.State, here []*streamHere, now time.Time) (all []float64, streams map[uint64][]float64) {
+	byID := make(map[uint64]*streamHere)
+	for _, s := range here {
+		byID[s.ID] = s
+	}
+	all, streams = ratesOf(h.stored, storedSeries, step, now), make(map[uint64][]float64)
+	for _, name := range h.stored.Names() {
+		st := state.Streams[streamOf(name)]
+		if st == nil || st.Deleted != 0 {
+			continue
+		}
+		was := ratesOf(h.stored, name, step, now)
+		addRates(all, was, -1)
+		s := byID[st.ID]
+		if s == nil {
+			continue
+		}
+		is := rescale(was, ratesOf(h.replicas, name, step, now), s.arrived)
+		if s.moved {
+			is = backfill(is, min(len(all), int(now.Sub(time.UnixMilli(st.Created))/step)), int(24*time.Hour/step))
+		}
+		addRates(all, is, 1)
+		streams[st.ID] = is
+	}
+	for i := range all {
+		all[i] = max(all[i], 0) // stored rates are rounded
+	}
+	return all, streams
+}
+
+// The series below end at the same time. Unknown values are NaN.
+
+// addRates adds the known rates, times sign, to sum.
+func addRates(sum, rates []float64, sign float64) {
+	for back := 1; back <= min(len(sum), len(rates)); back++ {
+		if v := rates[len(rates)-back]; v == v {
+			sum[len(sum)-back] += sign * v
+		}
+	}
+}
+
+// rescale returns the rates that so many replicas would have had. counts say how many have had them. If one is unknown, the next counts.
+func rescale(rates, counts []float64, replicas float64) []float64 {
+	out, then := slices.Clone(rates), max(replicas, 1)
+	for back := 1; back <= len(out); back++ {
+		if back <= len(counts) && counts[len(counts)-back] > 0 {
+			then = counts[len(counts)-back]
+		}
+		out[len(out)-back] *= replicas / then
+	}
+	return out
+}
+
+// backfill guesses the unknown ones of the last n rates, which another node has stored: that of a day later, or else the mean.
+func backfill(rates []float64, n, day int) []float64 {
+	usual, known := meanOfKnown(rates)
+	if !known {
+		return rates
+	}
+	out := append(slices.Repeat([]float64{math.NaN()}, max(n-len(rates), 0)), rates...)
+	for i := len(out) - 1; i >= max(len(out)-n, 0); i-- {
+		switch {
+		case out[i] == out[i]:
+		case i+day < len(out):
+			out[i] = out[i+day]
+		default:
+			out[i] = usual
+		}
+	}
+	return out
+}
+
+func meanOfKnown(rates []float64) (mean float64, known bool) {
+	n := 0.0
+	for _, v := range rates {
+		if v == v {
+			mean, n = mean+v, n+1
+		}
+	}
+	return mean / max(n, 1), n > 0
+}
+
+// highest returns the highest rate that the node has stored in a step, and the highest at which it has kept up.
+func (h *history) highest(step time.Duration, now time.Time) (ever, untroubled float64) {
+	all, troubled := ratesOf(h.stored, storedSeries, step, now), ratesOf(h.stored, troubledSeries, step, now)
+	for i, v := range all {
+		if v > ever { // not for NaN
+			ever = v
+		}
+		if at := i - len(all) + len(troubled); v > untroubled && (at < 0 || math.IsNaN(troubled[at])) {
+			untroubled = v
+		}
+	}
+	return ever, untroubled
+}

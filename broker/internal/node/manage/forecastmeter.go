@@ -1,0 +1,174 @@
+package manage
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/forecast"
+)
+
+const (
+	// windowMinutes is the time over which the node measures the rate that it has proven.
+	windowMinutes = int(forecast.Step / time.Minute)
+	// firstRate is how long the node must have counted for a present rate.
+	firstRate = 15 * time.Second
+	// shortestSample is how long the node must have counted for a rate that it keeps.
+	shortestSample = time.Minute
+	// longestCatchUp is for how long after its start a node may take what its replicas fetch for records that they have missed.
+	longestCatchUp = time.Hour
+)
+
+// meter counts the traffic of this node: in the steps of the clock for the history, in minutes since its start for the
+// window, and at each look for the present rates.
+type meter struct {
+	began, looked time.Time
+	written       map[*replica.Partition]int64 // Partition.Written at the last look, of the replicas that had arrived
+
+	step, minute           *tally // under way
+	stepBegan, minuteBegan time.Time
+	minutes                []*tally // the last ones in which something was counted, at most windowMinutes
+
+	counted time.Duration
+	paces   map[uint64]outlook.Pace // bytes a second of one replica, by the number of the stream
+	room    float64                 // the free bytes and those of the logs, at the last look
+	drain   outlook.Pace            // bytes a second by which room shrinks: indexes, the WAL, and the files of other processes
+}
+
+// tally is what a meter has counted in some time.
+type tally struct {
+	seconds  float64
+	troubled bool             // the judge has found that the node does not keep up
+	streams  map[uint64]count // bytes, by the number of the stream
+}
+
+// count is an amount, and for how long it was counted.
+type count struct {
+	amount, seconds float64
+	replicaSeconds  float64 // seconds, times the number of replicas
+}
+
+func (c count) plus(d count) count {
+	return count{c.amount + d.amount, c.seconds + d.seconds, c.replicaSeconds + d.replicaSeconds}
+}
+
+// replicas is the mean number of replicas that were counted.
+func (c count) replicas() float64 { return c.replicaSeconds / c.seconds }
+
+func newTally() *tally {
+	return &tally{streams: make(map[uint64]count)}
+}
+
+func (t *tally) add(other *tally) {
+	t.seconds, t.troubled = t.seconds+other.seconds, t.troubled || other.troubled
+	for id, c := range other.streams {
+		t.streams[id] = t.streams[id].plus(c)
+	}
+}
+
+func newMeter(now time.Time) meter {
+	return meter{began: now, looked: now, stepBegan: now, minuteBegan: now, step: newTally(), minute: newTally(),
+		paces: make(map[uint64]outlook.Pace)}
+}
+
+// count reads the counters. It returns the tally of a forecast.Step if one has ended, and whether a minute has.
+//
+// It leaves out the time in which the counters do not show what clients publish: while the disk is full, while the replicas catch up after
+// the start, and if the machine was suspended.
+func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool) {
+	took, room := now.Sub(m.looked), m.room
+	catchesUp := now.Sub(m.began) < longestCatchUp && mg.placer.CheckReplicas() != nil
+	if t := m.read(mg, took.Seconds()); took > 0 && took <= 2*forecast.Step && !catchesUp && !mg.disk.Space.Stays.Load() {
+		m.step.add(t)
+		m.minute.add(t)
+		m.addPaces(t)
+		m.drain.Add((room-m.room)/t.seconds, t.seconds)
+		m.counted += took
+	}
+	m.looked = now
+	if minuteOver = now.Sub(m.minuteBegan) >= time.Minute-forecastLook/2; minuteOver {
+		if m.minute.seconds > 0 {
+			m.minutes = append(m.minutes[max(len(m.minutes)+1-windowMinutes, 0):], m.minute)
+		}
+		m.minute, m.minuteBegan = newTally(), now
+	}
+	if !now.Truncate(forecast.Step).Equal(m.stepBegan.Truncate(forecast.Step)) {
+		if m.step.seconds >= shortestSample.Seconds() {
+			step = m.step
+		}
+		m.step, m.stepBegan = newTally(), now
+	}
+	return step, minuteOver
+}
+
+// addPaces adds a look to the present rates, and forgets the streams that have left the node.
+func (m *meter) addPaces(t *tally) {
+	maps.DeleteFunc(m.paces, func(id uint64, _ outlook.Pace) bool { return t.streams[id].seconds == 0 })
+	for id, c := range t.streams {
+		p := m.paces[id]
+		p.Add(c.amount/c.replicaSeconds, c.seconds)
+		m.paces[id] = p
+	}
+}
+
+// read returns what has happened since the last look. A replica counts from the look after its arrival: what it has copied is no traffic.
+func (m *meter) read(mg *Manager, seconds float64) *tally {
+	t := newTally()
+	t.seconds, t.troubled = seconds, mg.troubled()
+	written := make(map[*replica.Partition]int64)
+	m.room = mg.freeBytes()
+	for _, p := range mg.replicas.Partitions.All() {
+		if !p.Gone.Load() {
+			m.room += float64(p.Raft.Log().Bounds().Bytes)
+		}
+		if p.Gone.Load() || p.Joining.Load() {
+			continue
+		}
+		id := p.Stream().ID
+		written[p] = p.Written.Load()
+		if before, known := m.written[p]; known {
+			c := t.streams[id]
+			t.streams[id] = count{c.amount + float64(written[p]-before), seconds, c.replicaSeconds + seconds}
+		}
+	}
+	m.written = written
+	return t
+}
+
+// window returns the tally of the last five minutes. It is nil until the node has counted so many.
+func (m *meter) window() *tally {
+	if len(m.minutes) < windowMinutes {
+		return nil
+	}
+	sum := newTally()
+	for _, t := range m.minutes {
+		sum.add(t)
+	}
+	return sum
+}
+
+// rate is the bytes a second of all streams.
+func (t *tally) rate() (rate float64) {
+	for _, c := range t.streams {
+		rate += c.amount / t.seconds
+	}
+	return rate
+}
+
+// troubled reports whether the judge has found that this node does not keep up with what it has to store.
+func (mg *Manager) troubled() bool {
+	j := mg.judged.Load()
+	if j == nil {
+		return false
+	}
+	about := fmt.Sprintf("node %d", mg.Identity.Node)
+	for f := range j.findings {
+		if f.About == about && slices.Contains([]string{"node-overloaded", "disk-slow", "disk-hangs"}, f.Kind) {
+			return true
+		}
+	}
+	return false
+}

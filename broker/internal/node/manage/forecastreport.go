@@ -1,0 +1,125 @@
+package manage
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/forecast"
+)
+
+// streamHere is what this node has of a stream.
+type streamHere struct {
+	*catalog.Stream
+	replicas []outlook.Replica
+	moved    bool      // replicas of the stream have changed their nodes
+	recent   []float64 // its rates for forecast.Present; nil until the node has a present rate
+
+	// Of the replicas that have arrived:
+	arrived, bytes, records float64
+}
+
+// streamsHere describes the streams with replicas on this node, by their numbers.
+func (f *forecasts) streamsHere(now time.Time) []*streamHere {
+	found := make(map[uint64]*streamHere)
+	for _, p := range f.manager.replicas.Partitions.All() {
+		if p.Gone.Load() {
+			continue
+		}
+		st := p.Stream()
+		s := found[st.ID]
+		if s == nil {
+			s = &streamHere{Stream: st, moved: slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return p.Moved })}
+			found[st.ID] = s
+		}
+		r := outlook.Replica{Group: p.Group, Joining: p.Joining.Load(), Held: agesOf(p, now), Limits: limitsOf(p, f.manager.Config().SegmentBytes)}
+		if b := p.Raft.Log().Bounds(); !r.Joining {
+			s.arrived, s.bytes, s.records = s.arrived+1, s.bytes+r.Bytes(), s.records+float64(p.Span(uint64(b.Start), uint64(b.End)))
+		}
+		s.replicas = append(s.replicas, r)
+	}
+	for _, s := range found {
+		for i := range s.replicas {
+			if r := &s.replicas[i]; !r.Joining {
+				r.Part = (r.Bytes() + 1) / (s.bytes + s.arrived) // a partition that holds more also gets more
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(found), func(a, b *streamHere) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// limitsOf returns what limits the size of a log.
+func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
+	st, b := p.Stream(), p.Raft.Log().Bounds()
+	l := outlook.Limits{Segment: float64(segment)}
+	if !st.Sealed {
+		l.MaxAge, l.MaxBytes = st.Retention.MaxAge, float64(st.Retention.MaxBytes)
+		if records := float64(p.Span(uint64(b.Start), uint64(b.End))); records > 0 {
+			l.CountBytes = float64(st.Retention.MaxRecords) * float64(b.Bytes) / records
+			l.MaxBytes = outlook.Lower(l.MaxBytes, l.CountBytes)
+		}
+	}
+	switch {
+	case st.KeepLatest > 0: // compaction keeps about as much as there is
+		l.MoveBytes = max(float64(b.Bytes), 1)
+	case st.Tiering != nil:
+		l.MoveAge, l.MoveBytes = st.Tiering.Age(), float64(st.Tiering.Bytes)
+	}
+	return l
+}
+
+// agesOf returns the bytes of a log by their age. It merges segments whose ages differ by less than 1%.
+func agesOf(p *replica.Partition, now time.Time) (all []forecast.Aged) {
+	rest, first := float64(p.Raft.Log().Bounds().Bytes), time.Duration(0)
+	for _, seg := range p.Raft.Log().Sealed() {
+		if seg.Newest == math.MinInt64 { // it has no record
+			continue
+		}
+		age, last := max(now.Sub(time.UnixMilli(seg.Newest)), 0), len(all)-1
+		if rest -= float64(seg.Bytes); last >= 0 && age >= first-min(first/100, forecast.Slot) {
+			all[last] = forecast.Aged{Age: min(age, all[last].Age), Bytes: all[last].Bytes + float64(seg.Bytes)}
+		} else {
+			all, first = append(all, forecast.Aged{Age: age, Bytes: float64(seg.Bytes)}), age
+		}
+	}
+	return append(all, forecast.Aged{Bytes: max(rest, 0)})
+}
+
+// freeBytes is how many bytes the node can take. It is below 0 while the node refuses publishes.
+func (mg *Manager) freeBytes() float64 {
+	disk := mg.disk.State()
+	if disk.Full && disk.Free < disk.Resume {
+		return float64(disk.Free - disk.Resume)
+	}
+	return float64(max(disk.Free-disk.Floor-mg.disk.WAL.Stats().Buffered, 0) + mg.disk.Pool.Bytes())
+}
+
+// report returns what the node holds. divide adds what it expects.
+func (f *forecasts) report(streams []*streamHere, now time.Time) *outlook.Report {
+	_, proven := f.highest(forecast.Step, now)
+	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.lesson.proven)}
+	for _, s := range streams {
+		learned := f.lesson.of[s.ID]
+		usual := outlook.Usual{Learned: learned, Warns: warns(learned), History: f.lesson.histories[s.ID], Recent: s.recent,
+			PerByte: s.records / max(s.bytes, 1)}
+		r.Streams = append(r.Streams, outlook.Stream{Name: s.Name, Replicas: s.replicas, Usual: usual})
+	}
+	return r
+}
+
+// divide sets the forecast of a report, and the shares of its streams. rate returns what a stream stores, and its forecast or nil.
+func divide(r *outlook.Report, in *forecast.Forecast, streams []*streamHere, rate func(*streamHere) (float64, *forecast.Forecast)) {
+	rates, own := make([]float64, len(streams)), make([]*forecast.Forecast, len(streams))
+	for i, s := range streams {
+		rates[i], own[i] = rate(s)
+	}
+	r.In, r.Streams = in, slices.Clone(r.Streams)
+	for i, share := range forecast.Divide(in, rates, own) {
+		r.Streams[i].Share = share
+	}
+}

@@ -1,0 +1,153 @@
+package manage
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
+	"github.com/tidewire/tidewire/broker/internal/frontend/web"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// liveChecks say whether the process works at all. If one fails, the process should be restarted.
+func (mg *Manager) liveChecks() []web.Check {
+	return []web.Check{{Name: "loops", Func: mg.server.CheckLoops}}
+}
+
+// readyChecks say whether the node can serve. They ask no other node, and fail only for a trouble of this one, or if it reaches no majority.
+// Whether the cluster is well is for package diagnose to say.
+func (mg *Manager) readyChecks() []web.Check {
+	return []web.Check{
+		{Name: "loops", Func: mg.server.CheckLoops},
+		{Name: "not-draining", Func: mg.checkDraining},
+		{Name: "catalog", Func: mg.CheckCatalog, Note: mg.disk.NoteOlderCatalog},
+		{Name: "partitions", Func: mg.CheckPartitions, Note: mg.notePartitions},
+		{Name: "disk", Func: mg.checkDisk, Note: mg.noteTiering},
+		{Name: "writes", Func: mg.checkWrites},
+		{Name: "started", Func: mg.checkStarted},
+		{Name: "replicas", Func: mg.placer.CheckReplicas, With: "replicas"},
+	}
+}
+
+// openly returns details that name streams or the object store. Everybody may ask for the checks, so a node with certificates keeps them back.
+func (mg *Manager) openly(details string) string {
+	if mg.Certs != nil {
+		return "ask `tidewire why` for the details"
+	}
+	return details
+}
+
+func (mg *Manager) noteTiering() string {
+	if why := mg.replicas.Tiering.WhyUnmoved(); why != "" {
+		return "old records stay on the disks, because they cannot be moved to object storage: " + mg.openly(why)
+	}
+	return ""
+}
+
+func (mg *Manager) checkStarted() error {
+	if !mg.Started.Load() {
+		return errors.New("the node is starting, and does not serve all protocols yet")
+	}
+	return nil
+}
+
+func (mg *Manager) checkDraining() error {
+	if mg.Draining.Load() {
+		return errors.New("the node is stopping: it takes nothing new")
+	}
+	return nil
+}
+
+func (mg *Manager) CheckCatalog() error {
+	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() && !mg.Stalled.Load() { // a hung disk has its own check
+		return errors.New("the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
+	}
+	if we, waits := errors.AsType[*wire.Error](mg.engine.CheckGathered(0)); waits {
+		return errors.New(we.Message)
+	}
+	return nil
+}
+
+// CheckPartitions returns an error that names a few of the partitions that this node should serve and does not. After the start, it also waits
+// for the elections that can succeed.
+func (mg *Manager) CheckPartitions() error {
+	elected := mg.elected.Load()
+	names := mg.namePartitions(func(p *replica.Partition) bool {
+		return p == nil || !p.Serves() && (!p.Replicated() || !elected && !p.CutOff())
+	})
+	if names != "" {
+		return errors.New(names + "; the log says why")
+	}
+	if mg.Catalog.Group().Leader() != "" {
+		mg.elected.Store(true)
+	}
+	return nil
+}
+
+// notePartitions names what this node cannot serve although it is ready.
+func (mg *Manager) notePartitions() string {
+	names := mg.namePartitions(func(p *replica.Partition) bool { return p != nil && !p.Serves() })
+	if names == "" {
+		return mg.NoteDamage()
+	}
+	return strings.TrimSuffix(names+"; they have no leader, and `tidewire why` says why. "+mg.NoteDamage(), " ")
+}
+
+// namePartitions names a few of the partitions that take no publishes; "" if there are none. such gets nil for one that is not open.
+func (mg *Manager) namePartitions(such func(*replica.Partition) bool) string {
+	const named = 5
+	var first string
+	total, bad := 0, 0
+	mg.replicas.EachPartition(func(stream string, number int, p *replica.Partition) {
+		if total++; !such(p) {
+			return
+		}
+		if bad++; bad <= named {
+			first += fmt.Sprintf(" %s/%d", stream, number)
+		}
+	})
+	if bad == 0 {
+		return ""
+	}
+	if bad > named {
+		first += " …"
+	}
+	return fmt.Sprintf("%d of %d take no publishes: %s", bad, total, mg.openly(first[1:]))
+}
+
+// checkDisk uses the last look at the disk, so that a file system that hangs does not make the check hang.
+func (mg *Manager) checkDisk() error {
+	if d := mg.disk.State(); d.Full {
+		return errors.New(d.Why() + "; publishes are refused until then")
+	}
+	return nil
+}
+
+func (mg *Manager) checkWrites() error {
+	if err := mg.Err(); err != nil {
+		return errors.New("a write failed and the process ends: " + mg.openly(err.Error()))
+	}
+	if age := mg.replicas.WriteAge(); age > native.WriteStall {
+		return fmt.Errorf("a write to disk has been running for %s: the disk hangs", age.Round(time.Second))
+	}
+	return nil
+}
+
+// NoteDamage names the damaged records of living streams; "" if none are known.
+func (mg *Manager) NoteDamage() string {
+	found, more := mg.replicas.Damaged()
+	if len(found) == 0 {
+		return ""
+	}
+	var notes []string
+	for _, r := range found {
+		notes = append(notes, fmt.Sprintf("%s/%d: offsets %d to %d", r.Stream, r.Partition, r.Start, r.End-1))
+	}
+	if more > 0 {
+		notes = append(notes, fmt.Sprintf("%d more", more))
+	}
+	return "corrupt on disk and not served, though all other records are: " + mg.openly(strings.Join(notes, "; "))
+}

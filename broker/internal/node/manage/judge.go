@@ -1,0 +1,106 @@
+package manage
+
+import (
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// judged is the result of the node's last examination of the cluster.
+type judged struct {
+	findings map[telemetry.Finding]int
+	atRisk   int // partitions that this node leads
+	seen     diagnose.Seen
+}
+
+// looksPerLimit is how often the node looks at the cluster at least, within the shortest time that the autopilot waits.
+const looksPerLimit = 5
+
+// Judge examines the cluster until the node stops: for the metrics, for the autopilot, and to learn which findings last.
+func (mg *Manager) Judge() {
+	for began := time.Now(); ; {
+		cfg := mg.Config()
+		every := min(diagnose.WatchEvery, cfg.AutopilotDownAfter/looksPerLimit, cfg.AutopilotSlowAfter/looksPerLimit, cfg.AutopilotLiftAfter/looksPerLimit)
+		if !mg.Pause(max(every-time.Since(began), every/2)) {
+			return
+		}
+		began = time.Now()
+		mg.judge()
+	}
+}
+
+func (mg *Manager) judge() {
+	began := time.Now()
+	s, err := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Watched)
+	if err != nil || mg.Ctx.Err() != nil { // a node that stops gets no answers
+		return
+	}
+	mg.placer.Observe(mg.observations(s, began))
+	mg.series.Add(s)
+	mg.noteTraffic(s)
+	mg.forecastLags(s)
+	found, seen := s.Watch()
+	j, named := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}, make(map[string]bool)
+	for _, f := range found.Serious() {
+		if kind, _, _ := strings.Cut(f.About, " "); kind == diagnose.KindStream || kind == diagnose.KindConsumer {
+			if named[f.About] || len(named) < mg.Config().MetricStreams {
+				named[f.About] = true
+			} else {
+				f.About = telemetry.OtherStreams
+			}
+		}
+		j.findings[telemetry.Finding{Level: f.Level, Kind: f.Kind, About: f.About}]++
+	}
+	mg.judged.Store(j)
+}
+
+// observations returns what the autopilot needs of a snapshot that was begun at a time.
+func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *catalog.Observations {
+	cfg := mg.Config()
+	o := &catalog.Observations{Time: began, Nodes: make(map[uint64]catalog.Observed), Stopped: make(map[uint64]bool),
+		Rates: make(map[uint64]float64), Throttled: make(map[uint64]time.Time),
+		DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, LiftAfter: cfg.AutopilotLiftAfter,
+		Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate, SegmentBytes: cfg.SegmentBytes}
+	for _, n := range s.Nodes {
+		c := s.Condition(n)
+		one := catalog.Observed{Health: healthOf(c), Hangs: c.Hangs, Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: n.Stored}
+		if total := n.Disk.GetTotalBytes(); total > 0 && !n.Freeing {
+			one.Used, one.Capacity = int64(total-min(n.Disk.FreeBytes+n.DiskSpare, total)), max(int64(total)-int64(n.DiskFloor), 1)
+		}
+		if st := s.Named[n.Activity.GetFillingStream()]; st != nil {
+			one.Filling = st.Id
+		}
+		for _, f := range n.Failures {
+			if at := began.Add(-f.Ago); f.Kind == diagnose.Throttled && at.After(o.Throttled[f.Stream]) {
+				o.Throttled[f.Stream] = at
+			}
+		}
+		o.Nodes[n.Id] = one
+		o.Mixed = o.Mixed || n.Version != "" && n.Version != mg.Built
+	}
+	for _, st := range s.Streams {
+		for _, g := range st.Groups {
+			o.Rates[g.ID] = g.Published
+		}
+		for _, number := range st.Activity.Stopped {
+			o.Stopped[st.Groups[number].ID] = true
+		}
+	}
+	return o
+}
+
+func healthOf(c diagnose.Condition) catalog.Health {
+	switch {
+	case c.Down, c.Hangs:
+		return catalog.Down
+	case c.Unclear:
+		return catalog.Unknown
+	case c.Slow:
+		return catalog.Slow
+	}
+	return catalog.Well
+}

@@ -1,0 +1,122 @@
+package manage
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/frontend/httpapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
+	"github.com/tidewire/tidewire/broker/internal/frontend/port"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
+	"github.com/tidewire/tidewire/broker/internal/frontend/web"
+	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
+	"github.com/tidewire/tidewire/broker/internal/observe/recorder"
+	"github.com/tidewire/tidewire/broker/internal/observe/steps"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Manager serves what operators see and do.
+type Manager struct {
+	*env.Env
+	disk      *disk.Disk
+	guard     *access.Guard
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+	placer    *placement.Placer
+	engine    *engine.Engine
+	port      *port.Port
+	server    *native.Server
+	loopback  *inside.Loopback
+	nats      *natsport.Port
+	recorder  *recorder.Recorder
+
+	gate         *calls.Gate
+	web          *web.Server
+	Admin        *admin.Server
+	LogAPI       *logapi.Service
+	pulses       pulses
+	traffic      trafficWatch
+	series       steps.History
+	lags         lagWatch
+	serving      sync.WaitGroup // the goroutines of web and admin
+	lastForecast atomic.Pointer[adminv1.Forecast]
+	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
+	judged       atomic.Pointer[judged]         // nil before the first examination
+
+	elected atomic.Bool // after the start, all partitions have had the time to elect a leader
+}
+
+// New returns the Manager of a node. It starts nothing.
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *natsport.Port, rec *recorder.Recorder) *Manager {
+	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, loopback: lb, nats: np, recorder: rec}
+	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
+		return mg.status(r), nil
+	})
+	mg.handleConsole()
+	peer.Handle(mg.peers, peer.AskClients, mg.answerClients)
+	peer.Handle(mg.peers, peer.AskOutlook, mg.answerOutlook)
+	peer.Handle(mg.peers, peer.AskSteps, func(context.Context, peer.Nothing) (steps.Found, error) { return mg.series.Steps(), nil })
+	return mg
+}
+
+// StartHTTP starts the servers for HTTP and gRPC. Their connections come from the client port, or from the admin port.
+func (mg *Manager) StartHTTP() {
+	node := &adminNode{manager: mg, began: time.Now()}
+	mg.gate = calls.NewGate(node, mg.Log.Named("admin"), mg.Metrics)
+	rs := records.New(logNode{node}, mg.Memory, mg.loopback.NewPool(records.ClientName))
+	mg.LogAPI = logapi.New(logNode{node}, rs)
+	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
+		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.recorder.Settings(),
+		Past: past{mg}})
+	mg.web = web.New(mg.webConfig(httpapi.New(mg.Env, mg.gate, rs)))
+	mg.pulses.ready.Store(true)
+	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
+		mg.serving.Go(func() {
+			if err := serve(l); err != nil && !mg.Draining.Load() {
+				mg.Log.Error("a server has ended unexpectedly", zap.String("server", what), zap.Error(err))
+			}
+		})
+	}
+	serve("web", mg.web.Serve, mg.port.HTTP1)
+	serve("admin", mg.Admin.Serve, mg.port.HTTP2)
+}
+
+// Disconnect closes the connections of these servers without a word. StopHTTP must follow.
+func (mg *Manager) Disconnect() {
+	now, cancel := context.WithCancel(context.Background())
+	cancel()
+	mg.Admin.Disconnect()
+	_ = mg.web.Stop(now) // StopHTTP reports the errors
+}
+
+// StopHTTP ends these servers. Calls under way may finish until ctx ends.
+func (mg *Manager) StopHTTP(ctx context.Context) (err error) {
+	mg.port.CloseAdminPort()
+	if mg.web != nil {
+		mg.LogAPI.Drain()
+		mg.Admin.Stop(ctx)
+		err = mg.web.Stop(ctx) // the console calls LogAPI too
+		mg.LogAPI.Close()
+		mg.serving.Wait()
+	}
+	return err
+}

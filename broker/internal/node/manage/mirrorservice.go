@@ -1,0 +1,122 @@
+package manage
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/internal/catalog"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// mirrorService implements MirrorService of the admin API.
+type mirrorService struct {
+	adminv1.UnsafeMirrorServiceServer
+	node *adminNode
+}
+
+const (
+	mostPartitions   = 256 // in one request
+	partitionsAtOnce = 16
+	savedBytes       = 1 << 20 // after which an answer takes no further partition
+	problemBytes     = 512
+)
+
+func checkCount(what string, count, most int) error {
+	if count == 0 || count > most {
+		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the request has %d %s: give 1 to %d", count, what, most)}
+	}
+	return nil
+}
+
+// SaveConsumers implements adminv1.MirrorServiceServer.
+func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsumersRequest) (*adminv1.SaveConsumersResponse, error) {
+	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
+		return nil, err
+	}
+	if err := s.node.State().AllRead(catalog.FormatBackups); err != nil {
+		return nil, err
+	}
+	out, backups := new(adminv1.SaveConsumersResponse), &backupService{node: s.node}
+	var size atomic.Int64
+	var all errgroup.Group
+	all.SetLimit(partitionsAtOnce)
+	for i := 0; i < len(r.Partitions) && size.Load() < savedBytes; i++ {
+		one := new(adminv1.SavedConsumers)
+		out.Partitions = append(out.Partitions, one)
+		all.Go(func() error {
+			one.Problem = s.problemOf(func() (err error) {
+				one.Page, err = backups.SavePartition(ctx, r.Partitions[i])
+				return err
+			})
+			if size.Add(int64(proto.Size(one))); one.Problem != "" {
+				one.Page = nil
+			}
+			return nil
+		})
+	}
+	return out, all.Wait()
+}
+
+// problemOf returns the error of a part of a call as the client may see it, or "".
+func (s *mirrorService) problemOf(do func() error) string {
+	if err := s.node.manager.Guarded(do); err != nil {
+		return s.node.manager.WireError(err).Message
+	}
+	return ""
+}
+
+// MirrorConsumers implements adminv1.MirrorServiceServer.
+func (s *mirrorService) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumersRequest) (*adminv1.MirrorConsumersResponse, error) {
+	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
+		return nil, err
+	}
+	if err := s.node.State().AllRead(catalog.FormatStandby); err != nil {
+		return nil, err
+	}
+	out := &adminv1.MirrorConsumersResponse{Partitions: make([]*adminv1.MirroredResult, len(r.Partitions))}
+	var all errgroup.Group
+	all.SetLimit(partitionsAtOnce)
+	for i, p := range r.Partitions {
+		all.Go(func() error {
+			if problem := s.problemOf(func() (err error) {
+				out.Partitions[i], err = s.node.caller(ctx).MirrorConsumers(ctx, p)
+				return err
+			}); problem != "" {
+				out.Partitions[i] = &adminv1.MirroredResult{Problem: problem}
+			}
+			return nil
+		})
+	}
+	return out, all.Wait()
+}
+
+// ReportMirrors implements adminv1.MirrorServiceServer.
+func (s *mirrorService) ReportMirrors(ctx context.Context, r *adminv1.ReportMirrorsRequest) (*adminv1.ReportMirrorsResponse, error) {
+	if err := checkCount("reports", len(r.Reports), catalog.MaxStreams); err != nil {
+		return nil, err
+	}
+	var news []catalog.MirrorNews
+	for _, one := range r.Reports {
+		if err := wire.ValidStreamName(one.Name); err != nil {
+			return nil, err
+		}
+		n := catalog.MirrorNews{Name: one.Name, Stream: one.Id, Problem: strings.ToValidUTF8(one.Problem[:min(len(one.Problem), problemBytes)], "")}
+		if one.Age != nil {
+			n.Age = new(max(one.Age.AsDuration().Milliseconds(), 0))
+		}
+		news = append(news, n)
+	}
+	return new(adminv1.ReportMirrorsResponse), s.node.caller(ctx).ReportMirrors(ctx, news)
+}
+
+// SettleStream implements adminv1.MirrorServiceServer.
+func (s *mirrorService) SettleStream(ctx context.Context, r *adminv1.SettleStreamRequest) (*adminv1.SettleStreamResponse, error) {
+	ends, err := s.node.caller(ctx).Settle(ctx, r.Id)
+	return &adminv1.SettleStreamResponse{EndOffsets: ends}, err
+}

@@ -1,0 +1,171 @@
+package manage
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// survey turns the answers of the nodes into the facts from which package diagnose judges.
+func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses map[uint64]placement.NodeStatus, members []admin.Member) diagnose.Survey {
+	replicas := placement.ReplicasOf(statuses)
+	s := diagnose.Survey{Asked: mg.Identity.Node, Activity: mg.clusterActivity(state, statuses, replicas), Nodes: make(map[uint64]diagnose.NodeFacts),
+		Groups: make(map[string][]diagnose.Group)}
+	s.Joined, s.Listed = mg.engine.Gathered()
+	s.Forecasts = lagForecasts(statuses)
+	if j := mg.judged.Load(); j != nil {
+		s.Seen = j.seen
+	}
+	ports, mustLead := mg.probePorts(ctx, members), placement.MustLead(state, replicas)
+	old := state.TooOldForMoves()
+	movesWait := len(old) > 0 && !state.Settled()
+	for i, m := range members {
+		facts := diagnose.NodeFacts{Port: ports[i]}
+		if status, answers := statuses[m.ID]; answers {
+			facts = factsOf(&status)
+		}
+		facts.GivenUp, facts.MustLead = m.GivenUp, mustLead[m.ID]
+		facts.DelaysMoves = movesWait && slices.Contains(old, m.ID)
+		if n := state.Nodes[m.ID]; n != nil {
+			facts.DialError = mg.peers.DialError(n.Server())
+			facts.Joined = time.UnixMilli(n.Joined)
+			facts.Revoked = state.CurrentAccess().Revocation(n.Key) != nil
+		}
+		for _, a := range s.Activity.Nodes {
+			facts.DiskHangs = facts.DiskHangs || a.Node == m.ID && a.WriteAge.AsDuration() > native.WriteStall
+		}
+		s.Nodes[m.ID] = facts
+	}
+	for _, st := range state.Living() {
+		if now := mg.Catalog.State().Streams[st.ID]; now == nil || now.Deleted != 0 {
+			continue // it was deleted while the nodes were asked, so they may have closed their replicas
+		}
+		groups := make([]diagnose.Group, len(st.Partitions))
+		for i := range st.Partitions {
+			p := &st.Partitions[i]
+			groups[i] = mg.groupOf(state, p, replicas[p.Group])
+			if a := statuses[groups[i].Leader].Activity; a != nil {
+				groups[i].Records, groups[i].Published = a.Replicas[p.Group].Records, a.Replicas[p.Group].Bytes
+			}
+			groups[i].Recovering = p.Generation > 0 && len(p.Nodes) == 1 && st.Replicas > 1
+		}
+		s.Groups[st.Name] = groups
+	}
+	return s
+}
+
+var repairs = map[replica.RepairState]diagnose.Repair{replica.RepairWaits: diagnose.RepairWaits, replica.RepairLost: diagnose.RepairLost, replica.RepairNever: diagnose.RepairNever}
+
+func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
+	facts := diagnose.NodeFacts{Reaches: s.Reaches, Hears: s.Hears, Starting: s.Starting, Stopping: s.Stopping, DiskFloor: s.DiskFloor, Clock: time.UnixMilli(s.Now),
+		Certificates: s.Certificates, Reached: s.Reached, Failures: s.Failures, Restarts: s.Restarts, Credentials: s.Credentials, Hosts: s.Hosts,
+		MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread,
+		DiskSpare: s.DiskSpare, Freeing: s.Freeing, CatalogUnheard: nodesOf(s.CatalogUnheard), Stored: make(map[uint64]int64, len(s.Replicas))}
+	if !s.HasAbout {
+		facts.Failures = diagnose.OfOldNode(s.Failures)
+	}
+	facts.Load, facts.NoInodes, facts.KafkaGroups, facts.Budgets = s.Load, s.NoInodes, s.KafkaGroups, s.Budgets
+	facts.Beat, facts.Lateness, facts.Pauses, facts.RoundTrips = s.Beat, s.Lateness, s.Pauses, s.RoundTrips
+	facts.Traffic, facts.Publishers, facts.Issuers = s.Traffic, s.Publishers, s.Issuers
+	facts.ForecastsLags = s.Activity != nil && s.Activity.ForecastsLags
+	for _, r := range s.Replicas {
+		facts.Stored[r.Group] = int64(r.Bytes)
+	}
+	if s.Certificates == nil && s.CertEnds != 0 { // an older version
+		facts.Certificates = []diagnose.Certificate{{Ends: time.UnixMilli(s.CertEnds)}}
+	}
+	for _, d := range s.Damaged {
+		facts.Damaged = append(facts.Damaged, diagnose.Damage{Stream: d.Stream, Partition: d.Partition, Start: d.Start, End: d.End, Repair: repairs[d.State]})
+	}
+	return facts
+}
+
+// muchLag is more records than are usually on their way while a replica keeps up. It counts if only older versions have replicas.
+const muchLag = 100_000
+
+func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, on placement.GroupReplicas) diagnose.Group {
+	furthest := furthestOf(on)
+	g := diagnose.Group{ID: p.Group, High: furthest.High, Bytes: furthest.Bytes + furthest.Moved, New: true, Skipped: p.Skipped(), Leader: mg.leaderOf(on)}
+	measured, elected := false, false
+	for _, r := range on {
+		elected = elected || r.Term > 1 // a group begins in term 1
+		g.New = g.New && r.Term <= 2 && r.End == 0
+		if r.Earlier != nil {
+			g.Earlier, measured = max(g.Earlier, *r.Earlier), true
+		}
+	}
+	if !measured {
+		g.Earlier = g.Skipped.Back(furthest.High, muchLag)
+	}
+	for _, id := range p.Nodes {
+		if r, open := on[id]; !state.GivenUp(id) {
+			g.Replicas = append(g.Replicas, diagnose.Replica{Node: id, Joining: slices.Contains(p.Joining, id), Votes: r.Votes,
+				Blank: open && !r.Votes && !r.Doubt && elected, End: r.End, Doubt: r.Doubt, Unheard: nodesOf(r.Unheard),
+				Undecided: r.Undecided})
+		}
+	}
+	if p.Recovery != nil {
+		g.Survivor = p.Recovery.Node
+	}
+	for _, l := range p.Losses {
+		if !l.Dismissed {
+			g.Losses = append(g.Losses, diagnose.Loss{Start: l.Start, End: l.End, Cause: string(l.Cause), Partly: l.Partly})
+		}
+	}
+	return g
+}
+
+// leaderOf returns the node that leads a group, or 0. One whose disk hangs does not know that it was deposed.
+func (mg *Manager) leaderOf(on placement.GroupReplicas) (leader uint64) {
+	var term uint64
+	for id, r := range on {
+		if mg.NodeOf(r.Leader) == id && r.Term >= term { // what others say may be out of date
+			leader, term = id, r.Term
+		}
+	}
+	return leader
+}
+
+// nodesOf returns the numbers of the nodes of servers, also of those that were replaced.
+func nodesOf(servers []raft.ServerID) (nodes []uint64) {
+	for _, server := range servers {
+		nodes = append(nodes, env.NumberIn(server))
+	}
+	return nodes
+}
+
+// portProbeTime is how long the machine of a node may take to accept or refuse a connection.
+const portProbeTime = 500 * time.Millisecond
+
+// probePorts connects to the members that do not answer. That tells a node that has ended from one that hangs, and both from one that is cut off.
+func (mg *Manager) probePorts(ctx context.Context, members []admin.Member) []diagnose.Port {
+	ports := make([]diagnose.Port, len(members))
+	var all sync.WaitGroup
+	for i, m := range members {
+		if m.Reachable || m.GivenUp {
+			continue
+		}
+		all.Go(func() {
+			c, err := mg.Host.Dial(ctx, m.Address, portProbeTime)
+			if err == nil {
+				ports[i], _ = diagnose.PortAccepts, c.Close()
+			} else if errors.Is(err, syscall.ECONNREFUSED) {
+				ports[i] = diagnose.PortRefuses
+			}
+		})
+	}
+	all.Wait()
+	return ports
+}

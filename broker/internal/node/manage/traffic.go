@@ -1,0 +1,146 @@
+package manage
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/observe/unusual"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/forecast"
+)
+
+// mostUnusual is for how many streams a node's status has the publishers.
+const mostUnusual = 64
+
+// trafficWatch compares each stream's traffic with its history.
+type trafficWatch struct {
+	mu          sync.Mutex
+	latest      map[uint64]diagnose.Traffic // by the number of the stream
+	suspects    []string                    // the streams that any node finds unusual
+	interrupted map[string]float64          // the next step of forecasts.outages
+}
+
+// noteTraffic takes from a snapshot what a node cannot know alone. Clients also publish through nodes without a replica.
+func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
+	w, watched, changed := &mg.traffic, make(map[string]bool), s.Unstored()
+	for _, step := range mg.series.Steps().Steps {
+		if step.OfPublishers() {
+			changed = append(changed, step.Object.Name)
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.suspects = nil
+	for _, st := range s.Streams {
+		suspect := slices.Contains(changed, st.Name)
+		for _, n := range s.Nodes {
+			t := n.Traffic[st.Name]
+			watched[st.Name], suspect = watched[st.Name] || t.Learned, suspect || t.Silent || t.Flood
+		}
+		if suspect && len(w.suspects) < mostUnusual {
+			w.suspects = append(w.suspects, st.Name)
+		}
+		if w.interrupted != nil && s.Interrupted(st) {
+			w.interrupted[streamSeries(st.Id)] = 1
+		}
+	}
+	mg.Clients.Publishers.MakeRoom(watched)
+}
+
+// trafficFacts returns the parts of the node's status from which the judge finds unusual traffic.
+func (mg *Manager) trafficFacts() (traffic map[string]diagnose.Traffic, publishers []diagnose.Publisher) {
+	w, state := &mg.traffic, mg.Catalog.State()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	traffic = make(map[string]diagnose.Traffic)
+	for id, t := range w.latest {
+		if st := state.Streams[id]; st != nil && st.Deleted == 0 {
+			traffic[st.Name] = t
+		}
+	}
+	for _, name := range w.suspects {
+		publishers = append(publishers, mg.Clients.Publishers.Of(name)...)
+	}
+	return traffic, publishers
+}
+
+// watchTraffic judges the streams once in each forecast.Step, after the history has got the last one. It also does so
+// when replicas have opened or moved.
+func (f *forecasts) watchTraffic(now time.Time) {
+	mg, w := f.manager, &f.manager.traffic
+	at := watchedAt{now.Truncate(forecast.Step).Unix(), len(mg.replicas.Partitions.All())}
+	if at == f.watched {
+		return
+	}
+	if at.step != f.watched.step {
+		f.keepOutages(now)
+	}
+	f.watched = at
+	latest := make(map[uint64]diagnose.Traffic)
+	for _, s := range f.streamsHere(now) {
+		if t, known := f.trafficOf(s, now); known {
+			latest[s.ID] = t
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.latest = latest
+}
+
+// watchedAt says when watchTraffic has last judged.
+type watchedAt struct {
+	step     int64 // Unix seconds
+	replicas int
+}
+
+// keepOutages stores which streams were interrupted in the step that has just ended.
+func (f *forecasts) keepOutages(now time.Time) {
+	w := &f.manager.traffic
+	w.mu.Lock()
+	interrupted := w.interrupted
+	w.interrupted = make(map[string]float64)
+	w.mu.Unlock()
+	if len(interrupted) == 0 {
+		return
+	}
+	if err := errors.Join(f.outages.Add(now.Truncate(forecast.Step), interrupted), f.outages.Save()); err != nil {
+		f.manager.Log.Warn("the times of outages cannot be kept", zap.Error(err))
+	}
+}
+
+// trafficOf judges one stream. It returns false if the node does not know the stream's latest rate.
+func (h *history) trafficOf(s *streamHere, now time.Time) (diagnose.Traffic, bool) {
+	name := streamSeries(s.ID)
+	rates := func(step time.Duration) []float64 {
+		y, outages := ratesOf(h.stored, name, step, now), ratesOf(h.outages, name, step, now)
+		for back := 1; back <= min(len(y), len(outages)); back++ {
+			if outages[len(outages)-back] > 0 {
+				y[len(y)-back] = math.NaN()
+			}
+		}
+		if s.moved {
+			return rescale(y, ratesOf(h.replicas, name, step, now), s.arrived)
+		}
+		return y
+	}
+	series := unusual.Series{Slots: rates(forecast.Slot), Steps: rates(forecast.Step), Now: now}
+	r, known := series.Detect()
+	if !known || s.arrived == 0 {
+		return diagnose.Traffic{}, false
+	}
+	if r.Flood && s.moved && int(s.arrived) < len(s.Partitions) {
+		// The node may have got a partition that was always busier than its others. The range needs a week to adapt.
+		counts := h.replicas.History(name, now)
+		counts = counts[max(len(counts)-7*forecast.Horizon, 0):]
+		if slices.ContainsFunc(counts, func(n float64) bool { return math.Abs(n-s.arrived) > .5 }) {
+			r = unusual.Result{Rate: r.Rate}
+		}
+	}
+	return diagnose.Traffic{Rate: r.Rate / s.arrived, Learned: r.Learned, Low: r.Low / s.arrived, High: r.High / s.arrived,
+		Quiet: r.Quiet / s.arrived, Silent: r.Silent, Flood: r.Flood, Long: r.Long, Since: r.Since}, true
+}

@@ -1,0 +1,136 @@
+package outlook
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/internal/diagnose/catchup"
+	"github.com/tidewire/tidewire/internal/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Cluster is what the nodes and the catalog have said at one moment.
+type Cluster struct {
+	Now        time.Time
+	Nodes      []Node // by number
+	LastNode   uint64 // the highest number that a node has had; added nodes get the next ones
+	Partitions []Partition
+	// Place returns the nodes of the groups whose replicas move, if some nodes are lost and some are added. That includes the moves that are
+	// under way.
+	Place func(lost []uint64, added int) map[uint64][]uint64
+}
+
+// Node is the answer of one node.
+type Node struct {
+	ID       uint64
+	Down     bool
+	Forecast *adminv1.Forecast // what it says itself, or in Stored.Reason why it says nothing; not nil
+	Report   *Report           // nil if it has given none
+	Lags     *Lags             // nil if it forecasts no consumers
+}
+
+// Partition is a partition of a stream that is not deleted.
+type Partition struct {
+	Stream          string
+	Number          uint32
+	Group           uint64
+	Nodes           []uint64 // of its replicas, without those that are still being copied
+	Limited, Sealed bool     // its stream has a limit of retention; its stream is sealed
+	Tiered          bool     // its old records move to object storage
+	KeepsWhenFull   bool     // a size limit deletes none of its records
+}
+
+func (c *Cluster) node(id uint64) *Node {
+	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.ID == id }); i >= 0 {
+		return &c.Nodes[i]
+	}
+	return nil
+}
+
+func (n *Node) known() bool { return n.Report != nil && n.Report.In != nil }
+
+// Answer forecasts for the cluster under some assumptions. It names no stream that is hidden, and only the consumers
+// that are shown.
+//
+// Errors: AssumptionError; that of ctx.
+func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption, hidden func(stream string) bool,
+	shown func(*adminv1.ConsumerForecast) bool) (*adminv1.GetClusterForecastResponse, error) {
+	if len(assumptions) > mostAssumptions {
+		return nil, refuse("there may be at most %d", mostAssumptions)
+	}
+	a, err := c.assume(assumptions, hidden)
+	if err != nil {
+		return nil, err
+	}
+	w := c.world(a, c.Place(a.lost, a.added))
+	out := &adminv1.GetClusterForecastResponse{Time: timestamppb.New(c.Now), Horizon: durationpb.New(w.horizon)}
+	var first consumer
+	listed := make(map[[2]string]bool) // two nodes have a consumer while one takes over from the other
+	for _, d := range w.disks {
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		one := d.forecast(len(assumptions) > 0)
+		if disk := one.Forecast.Disk; disk != nil && hidden(disk.Stream) {
+			disk.Stream = ""
+		}
+		for _, con := range d.Lags.consumers(a) {
+			name := [2]string{con.Stream, con.Consumer}
+			if listed[name] || !shown(con.ConsumerForecast) {
+				continue
+			}
+			listed[name], one.Forecast.Consumers = true, append(one.Forecast.Consumers, con.ConsumerForecast)
+			if catchup.LosesBefore(con.ConsumerForecast, first.ConsumerForecast) {
+				first = con
+			}
+		}
+		out.Nodes = append(out.Nodes, one)
+	}
+	if first.ConsumerForecast != nil {
+		out.FirstLoss, out.NeededSpeed = first.ConsumerForecast, first.neededSpeed()
+	}
+	out.MajorityLoss = w.majorityLoss(hidden)
+	out.Fixes, out.SizeFix = w.fixes(ctx, assumptions, hidden)
+	return out, ctx.Err()
+}
+
+// forecast simulates the disk, and returns the part of its node in the answer, without the consumers. Warnings never rest on assumptions.
+func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
+	f := proto.CloneOf(d.Forecast)
+	own := f.Disk
+	f.Node, f.Disk, f.Consumers = d.ID, nil, nil
+	out := &adminv1.NodeOutlook{Forecast: f, Lost: d.lost, Added: d.added, Unknown: !d.lost && d.space == nil}
+	if d.space == nil {
+		if d.lost {
+			f.Stored = &adminv1.RateForecast{Reason: "the node is assumed to be lost"}
+		}
+		return out
+	}
+	d.full = d.space.Full()
+	f.Disk = diskForecast(d.time, d.space.Free, d.full)
+	if f.Disk.AlarmTime = nil; !assumes {
+		f.Disk.AlarmTime, f.Disk.Warns = own.GetAlarmTime(), own.GetWarns()
+	}
+	var mean, low, high [forecast.Horizon]float64
+	for _, l := range d.space.Logs {
+		for h := range mean {
+			share := l.Share.At(h)
+			mean[h], low[h], high[h] = mean[h]+share*l.In.Mean[h], low[h]+share*l.In.Low[h], high[h]+share*l.In.High[h]
+		}
+	}
+	start := d.time.Truncate(forecast.Slot)
+	f.Stored.StartTime, f.Stored.Mean, f.Stored.Low, f.Stored.High = timestamppb.New(start), mean[:], low[:], high[:]
+	h := slices.Index(mean[:], slices.Max(mean[:]))
+	proven := cmp.Or(d.Report, new(Report)).Proven
+	out.Peak = &adminv1.Peak{Time: after(start, time.Duration(h)*forecast.Slot), Rate: mean[h], High: high[h], Proven: proven, Fits: mean[h] <= proven*sameRate}
+	return out
+}
+
+// sameRate is the factor within which two rates count as the same. Stored rates are rounded, and a steady load varies a little.
+const sameRate = 1.05

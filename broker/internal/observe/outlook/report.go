@@ -1,0 +1,150 @@
+// Package outlook turns the forecasts of rates into those of nodes and of the cluster, also under assumptions such as a lost node. It does
+// no I/O, and has no clock.
+//
+// Each node makes a Report, whose methods give the forecast of its disk. A consumer belongs to no node, so one node for each stream
+// measures that stream's consumers in all their partitions, with a Watch, and makes Lags. Cluster.Answer puts the Reports and Lags of all
+// nodes together. Both travel between nodes as JSON, so their fields keep their names and meanings.
+package outlook
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/internal/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// JustStarted is why a node has no forecast before it has made its first Report.
+const JustStarted = "the node has just started"
+
+// Report is what one node holds and expects. A published Report never changes.
+type Report struct {
+	Time    time.Time          // when the node made it
+	Free    float64            // bytes that the node can take; below 0 if its disk is full
+	In      *forecast.Forecast // bytes a second that it will store; nil if it does not know yet
+	Proven  float64            // the highest rate that it has stored without trouble
+	Streams []Stream
+
+	Warning Warning `json:"-"`
+}
+
+// Warning is what the judge gets of a Report.
+type Warning struct {
+	Filling *adminv1.DiskForecast // nil unless the present rate continues, and fills the disk within a day
+	Limits  []*adminv1.SizeLimit
+}
+
+// Stream is what a node has of one stream.
+type Stream struct {
+	Name     string
+	Share    forecast.Share // of Report.In
+	Replicas []Replica
+	Usual    Usual `json:"-"`
+}
+
+// Usual is what a node knows of the bytes a second that its replicas of a stream store.
+type Usual struct {
+	Learned *forecast.Forecast // may be nil
+	Warns   bool               // Learned is good enough for warnings
+	History []float64          // from which it has learned
+	Recent  []float64          // the steps of the last day
+	PerByte float64            // records in a byte; 0 if the replicas are empty
+}
+
+// Replica is the log of one partition on one node.
+type Replica struct {
+	Group   uint64
+	Joining bool            `json:",omitempty"` // it is still being copied, and has no Part
+	Part    float64         `json:",omitempty"` // of the Share of its stream
+	Held    []forecast.Aged `json:",omitempty"`
+	Limits  Limits
+}
+
+// Limits say how large the log of a replica gets. 0 is no limit.
+type Limits struct {
+	MaxAge     time.Duration `json:",omitempty"` // of retention
+	MaxBytes   float64       `json:",omitempty"` // of retention, by size or by number
+	CountBytes float64       `json:",omitempty"` // of retention by number alone
+	MoveAge    time.Duration `json:",omitempty"` // older records move to the object store
+	MoveBytes  float64       `json:",omitempty"` // records beyond that move to the object store, or compaction removes as much as arrives
+	Segment    float64       // bytes of the largest segment
+}
+
+// Lower returns the lower of two limits, of which 0 means none.
+func Lower[T time.Duration | float64](a, b T) T {
+	if a == 0 || b == 0 {
+		return a + b
+	}
+	return min(a, b)
+}
+
+// log returns a log with the limits that hold on the disk.
+func (l Limits) log() forecast.Log {
+	return forecast.Log{MaxAge: Lower(l.MaxAge, l.MoveAge), MaxBytes: Lower(l.MaxBytes, l.MoveBytes), Segment: l.Segment}
+}
+
+// Bytes is the size of the log.
+func (r *Replica) Bytes() (bytes float64) {
+	for _, a := range r.Held {
+		bytes += a.Bytes
+	}
+	return bytes
+}
+
+// held is a replica with what its node says of it.
+type held struct {
+	*Replica
+	stream *Stream
+	report *Report
+}
+
+// noTraffic stands in for the forecast of a node that has none.
+var noTraffic = new(forecast.Forecast)
+
+// log returns the log of the replica under the assumptions.
+func (h held) log(a *assumed) forecast.Log {
+	l := a.limits(h.stream.Name, h.Limits).log()
+	l.Name, l.In, l.Share, l.Held = h.stream.Name, cmp.Or(h.report.In, noTraffic), h.stream.Share.Times(h.Part*a.traffic), h.Held
+	return l
+}
+
+// replicas returns the replicas of the node.
+func (r *Report) replicas() (all []held) {
+	for i := range r.Streams {
+		s := &r.Streams[i]
+		for j := range s.Replicas {
+			all = append(all, held{&s.Replicas[j], s, r})
+		}
+	}
+	return all
+}
+
+// Disk returns the forecast of the node's disk. In must not be nil.
+func (r *Report) Disk() *adminv1.DiskForecast {
+	return diskForecast(r.Time, r.Free, r.space().Full())
+}
+
+func (r *Report) space() *forecast.Space {
+	a, space := nothingAssumed(), &forecast.Space{Free: r.Free}
+	for _, h := range r.replicas() {
+		if !h.Joining {
+			space.Logs = append(space.Logs, h.log(a))
+		}
+	}
+	return space
+}
+
+func diskForecast(now time.Time, free float64, full forecast.Full) *adminv1.DiskForecast {
+	return &adminv1.DiskForecast{FullTime: after(now, full.Likely), EarlyTime: after(now, full.Early), LateTime: after(now, full.Latest),
+		AlarmTime: after(now, full.Alarm), Stream: full.Stream, FreeBytes: uint64(max(free, 0))}
+}
+
+// after is a time from now; nil if that is never.
+func after(now time.Time, d time.Duration) *timestamppb.Timestamp {
+	if d == forecast.Never {
+		return nil
+	}
+	return timestamppb.New(now.Add(d))
+}

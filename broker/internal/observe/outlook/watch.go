@@ -1,0 +1,344 @@
+package outlook
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const (
+	late         = time.Minute     // the lag from which a consumer has a forecast
+	mostLags     = 128             // consumers that one node forecasts
+	mostLagParts = 4096            // it adds no consumer once it has so many partitions
+	blocks       = 5 * time.Minute // a record that fails for so long, without a limit of deliveries, is expected to stay
+	shareTime    = 2 * time.Minute // time constant of the rates of single partitions
+	leastApart   = 5 * time.Second // between two measurements
+	mostApart    = time.Minute     // after a longer gap, the measurement begins again
+)
+
+// Watch measures consumers from successive snapshots of the whole cluster. The zero value is ready for use. It is not safe for
+// concurrent use.
+type Watch struct {
+	meters
+	lags *Lags
+}
+
+// meters is what one measurement leaves for the next.
+type meters struct {
+	counters map[meterKey]counter // of partitions
+	paces    map[meterKey]Pace    // of streams and members
+}
+
+// meterKey names what is measured. Without a consumer, that is the arriving records.
+type meterKey struct {
+	consumer, stream, member string
+	partition                int
+}
+
+// counter is how far the records of a partition have arrived, or were processed.
+type counter struct {
+	offset      uint64
+	leader      uint64
+	latest, avg float64 // records a second since the last measurement, and their moving average
+	member      string
+}
+
+// measurement turns one snapshot into Lags.
+type measurement struct {
+	*diagnose.Snapshot
+	last, next meters
+	seconds    float64 // since last
+	report     *Report
+	lags       *Lags
+	shares     map[string][]float64 // of each partition in the records of its stream
+}
+
+// Observe returns the lags that the node of the snapshot forecasts. report is that node's latest one, or nil.
+func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
+	m := &measurement{Snapshot: s, seconds: diagnose.WatchEvery.Seconds(), report: cmp.Or(report, new(Report)),
+		next: meters{make(map[meterKey]counter), make(map[meterKey]Pace)},
+		lags: &Lags{Time: s.Now, Streams: make(map[string]*Arrivals)}, shares: make(map[string][]float64)}
+	if w.lags != nil {
+		switch apart := s.Now.Sub(w.lags.Time); {
+		case apart < 0 || apart > mostApart:
+		case apart < leastApart:
+			return w.lags
+		default:
+			m.last, m.seconds = w.meters, apart.Seconds()
+		}
+	}
+	behind := slices.DeleteFunc(slices.Clone(s.Consumers), func(c *adminv1.Consumer) bool {
+		return s.Unwatched[c.Name] || !slices.ContainsFunc(c.PartitionStates, m.isLate)
+	})
+	slices.SortStableFunc(behind, func(a, b *adminv1.Consumer) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
+	partitions := 0
+	for _, c := range behind {
+		here := func(p *adminv1.ConsumerPartition) bool { return m.isLate(p) && m.forecastsHere(p.Stream) }
+		if len(m.lags.Consumers) < mostLags && partitions < mostLagParts && slices.ContainsFunc(c.PartitionStates, here) {
+			m.lags.Consumers, partitions = append(m.lags.Consumers, m.lagOf(c)), partitions+len(c.PartitionStates)
+		}
+	}
+	w.meters, w.lags = m.next, m.lags
+	return w.lags
+}
+
+// forecastsHere reports whether this node forecasts the consumers of a stream. That is the first node with a replica that
+// can, because it knows the stream's history; or else the first of the cluster. Elections do not change it.
+func (m *measurement) forecastsHere(stream string) bool {
+	st := m.Named[stream]
+	if st == nil {
+		return false
+	}
+	for _, g := range st.Groups {
+		for _, r := range g.Replicas {
+			if n := m.Node(r.Node); n != nil && n.ForecastsLags && !r.Joining {
+				return n.Id == m.Asked
+			}
+		}
+	}
+	first := slices.IndexFunc(m.Nodes, func(n *diagnose.Node) bool { return n.ForecastsLags })
+	return first >= 0 && m.Nodes[first].Id == m.Asked
+}
+
+// age returns how long the oldest unprocessed record of a partition has been due.
+func (m *measurement) age(p *adminv1.ConsumerPartition) time.Duration {
+	if p.Lag.GetOldest() == nil {
+		return 0
+	}
+	return max(m.Now.Sub(p.Lag.Oldest.AsTime()), 0)
+}
+
+// isLate reports whether a partition is far behind: by its age, or because retention is even shorter.
+func (m *measurement) isLate(p *adminv1.ConsumerPartition) bool {
+	return m.age(p) >= late || isLosing(p) && p.Lag.GetRecords() > 0
+}
+
+// isLosing reports whether a consumer has just lost records in a partition. A new leader does not know when that was. A
+// consumer that has lost some then counts as losing while it is in the older half of the log.
+func isLosing(p *adminv1.ConsumerPartition) bool {
+	if p.SinceLost != nil {
+		return p.SinceLost.AsDuration() < late
+	}
+	return p.Lost > 0 && p.Position < (p.StartOffset+p.HighWatermark)/2
+}
+
+// count measures a partition that has reached an offset. Offsets are exact also if commits are seldom or the leader changes.
+// It takes the rate that the leader reports the first time, and while the offset also moves over lost records. A new
+// leader has measured no rate yet, so the last one stays.
+func (m *measurement) count(k meterKey, g *diagnose.Group, offset uint64, reported float64, losing bool) counter {
+	c, known := m.last.counters[k]
+	switch {
+	case !known:
+		c.latest, c.avg = reported, reported
+	case !losing:
+		c.latest = float64(g.Skipped.Records(c.offset, offset)) / m.seconds
+	case c.leader == g.Leader:
+		c.latest = reported
+	}
+	c.offset, c.leader = offset, g.Leader
+	c.avg += (c.latest - c.avg) * (1 - math.Exp(-m.seconds/shareTime.Seconds()))
+	return c
+}
+
+// pace adds the latest rate of a stream or a member, and returns its present rate.
+func (m *measurement) pace(k meterKey, latest float64) float64 {
+	p := m.last.paces[k]
+	p.Add(latest, m.seconds)
+	m.next.paces[k] = p
+	return p.Rate()
+}
+
+// measureStream adds the arrivals of a stream, unless they are there.
+func (m *measurement) measureStream(st *diagnose.Stream) {
+	if m.lags.Streams[st.Name] != nil {
+		return
+	}
+	var latest, bytes, bytesHere float64
+	shares := make([]float64, len(st.Groups))
+	for i := range st.Groups {
+		g, k := &st.Groups[i], meterKey{stream: st.Name, partition: i}
+		if g.Leader != 0 {
+			c := m.count(k, g, g.High, g.Records, false)
+			m.next.counters[k], latest, shares[i] = c, latest+c.latest, c.avg
+		}
+		bytes += float64(g.Bytes)
+		if slices.ContainsFunc(g.Replicas, func(r diagnose.Replica) bool { return r.Node == m.Asked && !r.Joining }) {
+			bytesHere += float64(g.Bytes)
+		}
+	}
+	m.shares[st.Name] = normalized(shares)
+
+	s := &Arrivals{Rate: m.pace(meterKey{stream: st.Name}, latest)}
+	if i := slices.IndexFunc(m.report.Streams, func(s Stream) bool { return s.Name == st.Name }); i >= 0 && bytesHere > 0 {
+		u := &m.report.Streams[i].Usual
+		s.Scale = u.PerByte * bytes / bytesHere // a partition that holds more also gets more
+		if u.Learned != nil && s.Scale > 0 {
+			s.Learned, s.Warns, s.Past = u.Learned, u.Warns, knownEnd(u.History, m.oldestOf(st))
+		}
+		for _, v := range u.Recent {
+			if !math.IsNaN(v) {
+				s.Recent = append(s.Recent, float32(v*s.Scale))
+			}
+		}
+	}
+	m.lags.Streams[st.Name] = s
+}
+
+// oldestOf returns the longest lag among the consumers of a stream.
+func (m *measurement) oldestOf(st *diagnose.Stream) (oldest time.Duration) {
+	for _, c := range st.Consumers {
+		oldest = max(oldest, m.Lag(c))
+	}
+	return oldest
+}
+
+// knownEnd returns the half hours of a history that cover some time until now, or those after its last gap.
+func knownEnd(history []float64, d time.Duration) []float64 {
+	first := len(history)
+	for first > max(len(history)-1-int(d/forecast.Slot), 0) && !math.IsNaN(history[first-1]) {
+		first--
+	}
+	return history[first:]
+}
+
+// normalized scales weights to a sum of 1. They become even if all are 0.
+func normalized(weights []float64) []float64 {
+	const least = 1e-9
+	sum := 0.0
+	for _, w := range weights {
+		sum += w + least
+	}
+	for i, w := range weights {
+		weights[i] = (w + least) / sum
+	}
+	return weights
+}
+
+// lagOf measures a consumer.
+func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
+	lag, in := Lag{Consumer: c.Name}, make(map[string]LagIn)
+	members, latest, lateIn := make(map[string]Member), make(map[string]float64), make(map[string]bool)
+	for _, p := range c.PartitionStates {
+		st := m.Named[p.Stream]
+		if st == nil || int(p.Partition) >= len(st.Groups) {
+			continue
+		}
+		m.measureStream(st)
+		k := meterKey{consumer: c.Name, stream: p.Stream, partition: int(p.Partition)}
+		done := m.count(k, &st.Groups[p.Partition], p.Position+p.FinishedAbove, p.Speed, isLosing(p))
+		if done.member == "" || !p.Rejoining {
+			done.member = memberOf(c, p)
+		}
+		b := m.backlogOf(st, p)
+		if b.Speed = done.avg; blocked(c, p) { // the progress of the later records does not help the oldest
+			held := b
+			held.Speed, held.Left, held.Done = 0, b.Left+b.Done, 0
+			lag.Members = append(lag.Members, Member{held})
+		}
+		m.next.counters[k], members[done.member] = done, append(members[done.member], b)
+		latest[done.member], lateIn[p.Stream] = latest[done.member]+done.latest, lateIn[p.Stream] || b.late
+		in[p.Stream] = LagIn{Stream: p.Stream, Left: in[p.Stream].Left + p.Lag.GetRecords(), Oldest: max(in[p.Stream].Oldest, b.Oldest),
+			AtMost: in[p.Stream].AtMost || p.Lag.GetAtMost()}
+	}
+	speeds := make(map[string]float64) // by stream
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		member := members[name]
+		behind := m.divide(member, m.pace(meterKey{consumer: c.Name, member: name}, latest[name]))
+		for _, b := range member {
+			speeds[b.Stream] += b.Speed
+		}
+		if len(behind) > 0 {
+			lag.Members = append(lag.Members, behind)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(in)) {
+		if one := in[name]; lateIn[name] && m.forecastsHere(name) {
+			one.Speed = speeds[name]
+			lag.Streams = append(lag.Streams, one)
+		}
+	}
+	return lag
+}
+
+// memberOf names the member whose speed a partition shares. The workers of a queue count as one.
+func memberOf(c *adminv1.Consumer, p *adminv1.ConsumerPartition) string {
+	if p.Owner != "" {
+		return "member " + p.Owner
+	}
+	name := "nobody"
+	if c.Queue != nil && len(c.Members) > 0 {
+		name = "workers"
+	}
+	if c.Id == 0 { // each stream may have another consumer with this name
+		name += " in " + p.Stream
+	}
+	return name
+}
+
+// blocked reports whether a queue is expected to keep the oldest record of a partition.
+func blocked(c *adminv1.Consumer, p *adminv1.ConsumerPartition) bool {
+	endless := c.Queue.GetMaxDeliveries() == 0 || p.Oldest.GetRejected()
+	return endless && p.Oldest.GetFailures() > 0 && p.PositionIdle.AsDuration() >= blocks
+}
+
+// backlogOf describes a partition, without its speed.
+func (m *measurement) backlogOf(st *diagnose.Stream, p *adminv1.ConsumerPartition) Backlog {
+	g, r := &st.Groups[p.Partition], st.Retention
+	since := func(offset uint64) float64 {
+		return float64(g.Skipped.Records(offset, p.HighWatermark))
+	}
+	b := Backlog{Stream: st.Name, Share: m.shares[st.Name][p.Partition], Oldest: m.age(p), Delay: p.OldestDelay.AsDuration(),
+		RecordBytes: float64(g.Bytes) / max(since(p.StartOffset), 1), late: m.isLate(p)}
+	if p.Lag.GetRecords() > 0 {
+		after := since(max(p.Position, p.StartOffset))
+		b.Left = max(after-float64(p.FinishedAbove+p.Delayed), float64(p.Lag.Records))
+		b.Done = max(after-b.Left, 0)
+	}
+	if st.Sealed {
+		return b
+	}
+	if b.Limits.MaxAge = r.GetMaxAge().AsDuration(); !st.KeepsWhenFull {
+		b.Limits.CountBytes = float64(r.GetMaxRecords()) * b.RecordBytes
+		b.Limits.MaxBytes = Lower(float64(r.GetMaxBytes()), b.Limits.CountBytes)
+	}
+	return b
+}
+
+// divide replaces the recent speeds of a member's partitions with their parts of its present speed. The partitions that keep
+// up get what arrives, and the late ones share the rest as they did recently. It returns the partitions to simulate: none
+// if all keep up, and only the late ones if the member ignores them although it has nothing else to do.
+func (m *measurement) divide(member Member, speed float64) Member {
+	keepsUp := func(b Backlog) bool { return !b.late }
+	arriving := func(b Backlog) float64 { return b.Share * m.lags.Streams[b.Stream].Rate }
+	var needed, worked float64
+	var weights []float64
+	for _, b := range member {
+		if keepsUp(b) {
+			needed += arriving(b)
+		} else {
+			worked, weights = worked+b.Speed, append(weights, b.Speed)
+		}
+	}
+	rest, anyLate := max(speed-needed, 0), len(weights) > 0
+	ignored := worked < speed/100 && rest < speed/10
+	if weights = normalized(weights); ignored {
+		rest = 0
+	}
+	for i, b := range member {
+		if keepsUp(b) {
+			member[i].Speed = arriving(b) * min(speed/max(needed, 1e-9), 1)
+		} else {
+			member[i].Speed, weights = rest*weights[0], weights[1:]
+		}
+	}
+	if ignored || !anyLate {
+		return slices.DeleteFunc(slices.Clone(member), keepsUp)
+	}
+	return member
+}

@@ -1,0 +1,176 @@
+package outlook
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// world is the cluster under some assumptions, after its replicas have moved. Moves take no time.
+type world struct {
+	*Cluster
+	assumed *assumed
+	horizon time.Duration
+	moved   map[uint64][]uint64 // what Place has said
+	disks   []*disk             // by node
+	of      map[uint64]*disk
+}
+
+// disk is one node of a world.
+type disk struct {
+	Node
+	lost, added bool
+	time        time.Time       // from which its times count
+	space       *forecast.Space // nil if the node is lost or unknown
+	full        forecast.Full   // forecast sets it if there is a space; 0 for a node that stores nothing now
+}
+
+func (c *Cluster) world(a *assumed, moved map[uint64][]uint64) *world {
+	w := &world{Cluster: c, assumed: a, moved: moved, of: make(map[uint64]*disk)}
+	var all []held
+	var smallest *Node
+	least := 0.0                               // bytes that the smallest disk has for streams
+	copies := make(map[uint64]map[uint64]held) // by group and node
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		d := w.add(*n)
+		if !n.known() {
+			continue
+		}
+		size := n.Report.Free
+		for _, h := range n.Report.replicas() {
+			if copies[h.Group] == nil {
+				copies[h.Group] = make(map[uint64]held)
+			}
+			all, copies[h.Group][n.ID], size = append(all, h), h, size+h.Bytes()
+		}
+		if smallest == nil || size < least {
+			smallest, least = n, size
+		}
+		if d.time = n.Report.Time; !d.lost {
+			d.space = &forecast.Space{Free: n.Report.Free}
+		}
+	}
+	for i := range uint64(a.added) {
+		d := w.add(Node{ID: c.LastNode + 1 + i, Forecast: &adminv1.Forecast{Stored: new(adminv1.RateForecast)}})
+		if d.added = true; smallest == nil {
+			d.Forecast.Stored.Reason = "no node is known that it could be like"
+		} else {
+			d.space, d.Forecast.Stored.Basis = &forecast.Space{Free: least}, smallest.Forecast.Stored.Basis
+		}
+	}
+	w.horizon = a.horizon(all)
+	for _, d := range w.disks {
+		if d.space != nil {
+			d.space.Free, d.space.Within = d.space.Free+a.disk[d.ID], w.horizon
+		}
+	}
+	for i := range c.Partitions {
+		w.place(&c.Partitions[i], copies[c.Partitions[i].Group])
+	}
+	return w
+}
+
+func (w *world) add(n Node) *disk {
+	d := &disk{Node: n, lost: slices.Contains(w.assumed.lost, n.ID), time: w.Now}
+	if !d.lost && !n.Down && (n.Report == nil || n.Report.Free >= 0) {
+		d.full = forecast.Full{Likely: forecast.Never, Early: forecast.Never, Latest: forecast.Never}
+	}
+	w.disks, w.of[n.ID] = append(w.disks, d), d
+	return d
+}
+
+// place takes the replicas of a partition from the disks that have them, and gives them to those that will.
+func (w *world) place(p *Partition, copies map[uint64]held) {
+	var source held
+	for _, id := range p.Nodes {
+		if h, ok := copies[id]; ok && !h.Joining && source.Replica == nil {
+			source = h
+		}
+	}
+	if source.Replica == nil {
+		return
+	}
+	for id, h := range copies {
+		if s := w.of[id].space; s != nil {
+			s.Free += h.Bytes()
+		}
+	}
+	for _, id := range w.nodesOf(p) {
+		h, ok := copies[id]
+		if !ok || h.Joining {
+			h = source
+		}
+		if d := w.of[id]; d != nil && d.space != nil {
+			d.space.Free, d.space.Logs = d.space.Free-h.Bytes(), append(d.space.Logs, h.log(w.assumed))
+		}
+	}
+}
+
+// nodesOf returns where the replicas of a partition will be. A partition without a majority cannot move.
+func (w *world) nodesOf(p *Partition) []uint64 {
+	up := 0
+	for _, id := range p.Nodes {
+		if d := w.of[id]; d != nil && !d.lost && !d.Down {
+			up++
+		}
+	}
+	if to := w.moved[p.Group]; to != nil && up > len(p.Nodes)/2 {
+		return to
+	}
+	return p.Nodes
+}
+
+// stop is when a partition loses its majority in one course, counted from Now, and the nodes that it lacks then.
+type stop struct {
+	after time.Duration
+	nodes []uint64
+}
+
+func (w *world) stopOf(p *Partition, course func(*forecast.Full) time.Duration) stop {
+	fails := func(id uint64) time.Duration {
+		d := w.of[id]
+		if d == nil {
+			return 0
+		}
+		if full := course(&d.full); full != forecast.Never {
+			return max(d.time.Add(full).Sub(w.Now), 0)
+		}
+		return forecast.Never
+	}
+	nodes := slices.SortedFunc(slices.Values(w.nodesOf(p)), func(a, b uint64) int { return cmp.Or(cmp.Compare(fails(a), fails(b)), cmp.Compare(a, b)) })
+	if len(nodes) == 0 {
+		return stop{after: forecast.Never}
+	}
+	nodes = nodes[:(len(nodes)+1)/2]
+	return stop{fails(nodes[len(nodes)-1]), nodes}
+}
+
+// majorityLoss returns the first partition that loses its majority, or nil. Of several at the same time, it names one that is not hidden.
+func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLoss) {
+	first := [2]time.Duration{forecast.Never, forecast.Never}
+	for i := range w.Partitions {
+		p := &w.Partitions[i]
+		likely := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Likely })
+		early := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Early })
+		times, nodes := [2]time.Duration{likely.after}, likely.nodes
+		if likely.after == forecast.Never {
+			times[1], nodes = early.after, early.nodes
+		}
+		switch order := slices.Compare(times[:], first[:]); {
+		case order > 0 || early.after == forecast.Never || order == 0 && hidden(p.Stream):
+		case order == 0 && out.Stream != "":
+			out.Others++
+		default:
+			late := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Latest })
+			first, out = times, &adminv1.MajorityLoss{Time: after(w.Now, likely.after), EarlyTime: after(w.Now, early.after), LateTime: after(w.Now, late.after), Nodes: nodes}
+			if !hidden(p.Stream) {
+				out.Stream, out.Partition = p.Stream, p.Number
+			}
+		}
+	}
+	return out
+}

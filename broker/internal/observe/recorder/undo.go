@@ -1,0 +1,79 @@
+package recorder
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/timeline"
+)
+
+// Events returns the timeline for people, the oldest event first. An event keeps its undo only while the catalog still has
+// what the event has changed. Later events cannot tell that: they may be evicted, or have an earlier time. Of several
+// changes of one setting, only the last keeps its undo.
+func (r *Recorder) Events() []timeline.Event {
+	all, state := r.Timeline.Read(), r.Catalog.State()
+	changedLater := make(map[setting]bool)
+	for i := range slices.Backward(all) {
+		e := &all[i]
+		for _, c := range e.Changes {
+			s := setting{e.Kind, e.Name, e.Node, c.Field}
+			if changedLater[s] {
+				e.Undo = nil
+			}
+			changedLater[s] = true
+		}
+		if e.Undo != nil && !inForce(state, e) {
+			e.Undo = nil
+		}
+	}
+	return all
+}
+
+// setting names one field of one stream, quota, node or cluster.
+type setting struct {
+	kind  timeline.Kind
+	name  string
+	node  uint64
+	field string
+}
+
+// inForce reports whether a change with an undo still holds.
+func inForce(state *catalog.State, e *timeline.Event) bool {
+	has := func(values map[string]string) bool {
+		return !slices.ContainsFunc(e.Changes, func(c timeline.Change) bool { return values[c.Field] != c.After })
+	}
+	var st *catalog.Stream
+	if len(e.Streams) > 0 {
+		st = state.Streams[e.Streams[0].ID]
+	}
+	access := state.CurrentAccess()
+	switch e.Kind {
+	case timeline.StreamChanged:
+		return st != nil && st.Deleted == 0 && !st.Sealed && (has(heldByStream(st)) || has(valuesOfStream(st))) // 0.3.0 records no defaults
+	case timeline.StreamDeleted:
+		return st != nil && st.Deleted != 0 && state.Stream(st.Name) == nil
+	case timeline.ConsumerPaused:
+		return state.Consumers != nil && slices.ContainsFunc(state.Consumers.Named(e.Name), func(c *definitions.Consumer) bool {
+			return c.PausedUntil > time.Now().UnixMilli() && definitions.Subset(e.Filters, c.Config.Filters)
+		})
+	case timeline.QuotaChanged:
+		var limits auth.Amounts
+		if i := slices.IndexFunc(access.Quotas, func(q auth.Quota) bool { return q.Who == e.Name }); i >= 0 {
+			limits = access.Quotas[i].Limits
+		}
+		return has(valuesOfQuota(limits))
+	case timeline.ACLAdded:
+		return slices.ContainsFunc(access.Rules, func(r auth.Rule) bool { return fmt.Sprint(r.ID) == e.Name && detailOf(&r) == e.Detail })
+	case timeline.ACLRemoved:
+		return !slices.ContainsFunc(access.Rules, func(r auth.Rule) bool { return detailOf(&r) == e.Detail })
+	case timeline.NodeChanged:
+		return state.Nodes[e.Node] != nil && has(valuesOfNode(state.Nodes[e.Node]))
+	case timeline.ClusterChanged:
+		return has(valuesOfCluster(state))
+	}
+	return false
+}

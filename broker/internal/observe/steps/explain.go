@@ -1,0 +1,348 @@
+package steps
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/text/prose"
+	"github.com/tidewire/tidewire/internal/timeline"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// The kinds of findings.
+const (
+	KindSuddenChange = "sudden-change"
+	KindRecentChange = "recent-change"
+)
+
+const (
+	// An event belongs to a step that begins within reach after it. If some are near, only these do.
+	reach, near = time.Minute, 20 * time.Second
+
+	// plainRatio is how large a step without an event must be in a report about the whole cluster.
+	plainRatio = 2
+
+	mostNamed    = 3 // events or other steps in one finding
+	mostFindings = 5
+)
+
+// Evidence is what one user may know of a cluster.
+type Evidence struct {
+	Snapshot *diagnose.Snapshot
+	Steps    []Step           // also of objects that the snapshot lacks; these are ignored
+	Events   []timeline.Event // the oldest first
+
+	// Uses reports whether a client, or a member of a role, has a permission for a stream.
+	Uses func(holder string, stream uint64) bool
+}
+
+// explained is a step with the events before it, the most likely first.
+type explained struct {
+	Step
+	*metric
+	rank   int // of its metric
+	events []*timeline.Event
+}
+
+// Explain adds notes to the report about a target: its steps with the events before them, and its other recent changes.
+func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
+	objects, scope := ev.partsOf(t)
+	var all []explained
+	for _, step := range ev.Steps {
+		rank := slices.IndexFunc(metrics[step.Object.Kind], func(m metric) bool { return m.name == step.Metric })
+		scopeOf, wanted := objects[step.Object]
+		if rank < 0 || !wanted { // another version may have other metrics
+			continue
+		}
+		x := explained{Step: step, metric: &metrics[step.Object.Kind][rank], rank: rank}
+		x.events = ev.before(&x, scopeOf())
+		if len(x.events) > 0 || t.Kind != "" || max(x.From, x.To) >= plainRatio*min(x.From, x.To) {
+			all = append(all, x)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b explained) int { return slices.Compare(a.order(), b.order()) })
+
+	var notes diagnose.Findings
+	named, repairs := make(map[*timeline.Event]bool), ev.repairs()
+	for len(all) > 0 && len(notes) < mostFindings {
+		lead, others := all[0], []explained{}
+		if lead.onlyReaders() && t.Kind != diagnose.KindStream && t.Kind != diagnose.KindSubject {
+			all = all[1:]
+			continue
+		}
+		all = slices.DeleteFunc(all[1:], func(x explained) bool {
+			if lead.sharesCause(&x) {
+				others = append(others, x)
+			}
+			return lead.sharesCause(&x)
+		})
+		notes = append(notes, lead.finding(others, ev.publishers(&lead), repairs))
+		for _, e := range lead.events {
+			named[e] = true
+		}
+	}
+	if f, has := ev.recentChanges(t, scope, named, repairs, r.OK && t.Kind == ""); has {
+		notes = append(notes, f)
+	}
+	r.Findings = slices.Insert(r.Findings, len(r.Findings.Serious()), notes...)
+	r.Checked = append(r.Checked, "changes: steps in rates, latencies and readers, and the timeline, in the last 20 minutes")
+}
+
+// partsOf returns the objects whose steps matter for a target, each with a function for its scope, and the scope of the
+// target. That is nil for the whole cluster.
+func (ev *Evidence) partsOf(t diagnose.Target) (objects map[Object]func() *timeline.Scope, scope *timeline.Scope) {
+	s, objects := ev.Snapshot, make(map[Object]func() *timeline.Scope)
+	var streams []*diagnose.Stream
+	for _, st := range s.Streams {
+		captures := t.Kind == diagnose.KindSubject && slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, t.Name) })
+		read := t.Kind == diagnose.KindConsumer && slices.ContainsFunc(st.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name })
+		if t.Kind == "" || t.String() == st.About() || captures || read {
+			streams = append(streams, st)
+			objects[streamObject(st)] = func() *timeline.Scope { return ev.scopeOf("", st) }
+		}
+	}
+	for _, c := range s.Consumers {
+		read := s.StreamsOf(c)
+		ofStreams := slices.ContainsFunc(read, func(st *diagnose.Stream) bool { return objects[streamObject(st)] != nil })
+		if ofStreams && (t.Kind != diagnose.KindConsumer || t.Name == c.Name) {
+			objects[consumerObject(c)] = func() *timeline.Scope { return ev.scopeOf(c.Name, read...) }
+		}
+	}
+	switch t.Kind {
+	case diagnose.KindStream:
+		scope = ev.scopeOf("", streams...)
+		scope.Streams = append(scope.Streams, timeline.Stream{Name: t.Name}) // it may be deleted
+	case diagnose.KindSubject:
+		scope = ev.scopeOf("", streams...)
+		scope.Subjects = []string{t.Name}
+	case diagnose.KindConsumer:
+		scope = ev.scopeOf(t.Name, streams...)
+	case diagnose.KindNode:
+		scope = new(timeline.Scope)
+	}
+	for _, n := range s.Nodes {
+		if t.String() == n.About() {
+			scope.Nodes = []uint64{n.Id}
+		}
+		if scope == nil || slices.Contains(scope.Nodes, n.Id) {
+			objects[nodeObject(n)] = func() *timeline.Scope { return &timeline.Scope{Nodes: []uint64{n.Id}} }
+		}
+	}
+	return objects, scope
+}
+
+func (ev *Evidence) scopeOf(consumer string, streams ...*diagnose.Stream) *timeline.Scope {
+	scope := &timeline.Scope{Consumer: consumer, UsedBy: func(holder string) bool {
+		return slices.ContainsFunc(streams, func(st *diagnose.Stream) bool { return ev.Uses(holder, st.Id) })
+	}}
+	for _, st := range streams {
+		scope.Streams = append(scope.Streams, timeline.Stream{ID: st.Id, Name: st.Name})
+		scope.Subjects, scope.Nodes = append(scope.Subjects, st.Subjects...), append(scope.Nodes, st.Activity.Nodes...)
+	}
+	return scope
+}
+
+// before returns the events of a scope that came shortly before a step, the most likely cause first.
+func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeline.Event) {
+	for i := range ev.Events {
+		e := &ev.Events[i]
+		inTime := x.At.Sub(e.Time) <= reach && !e.Time.After(x.Latest)
+		if inTime && x.mayFollow(e) && scope.Has(e) && (!cameOrLeft(e) || ev.contributes(e, &x.Step)) {
+			found = append(found, e)
+		}
+	}
+	far := func(e *timeline.Event) bool { return x.At.Sub(e.Time) > near }
+	if len(found) > 0 && !far(found[len(found)-1]) {
+		found = slices.DeleteFunc(found, far)
+	}
+	gap := func(e *timeline.Event) time.Duration { return x.At.Sub(e.Time).Abs() }
+	slices.SortStableFunc(found, func(a, b *timeline.Event) int {
+		return cmp.Or(cmp.Compare(rankOf(a), rankOf(b)), cmp.Compare(gap(a), gap(b)))
+	})
+	return found[:min(len(found), mostNamed)]
+}
+
+// rankOf orders the events around a step. A change of the very stream or its users says more than one that concerns all
+// streams of a node. What happens to a node makes clients and leaders move, so it comes before these.
+func rankOf(e *timeline.Event) int {
+	topic := e.Kind.Topic()
+	ofAll := len(e.Streams) == 0 && slices.Contains([]timeline.Topic{timeline.OfCluster, timeline.OfNode, timeline.OfSettings}, topic)
+	switch {
+	case ofAll:
+		return 1
+	case e.Kind.IsChange() && !e.IsRoutine():
+		return 0
+	case topic == timeline.OfLeaders:
+		return 3
+	}
+	return 2
+}
+
+// mayFollow reports whether an event is on the same side as a step. What readers do does not change what is published.
+func (x *explained) mayFollow(e *timeline.Event) bool {
+	ofReaders := e.Kind.Topic() == timeline.OfConsumer || e.Reads && !e.Publishes
+	switch {
+	case x.OfPublishers():
+		return !ofReaders
+	case x.Metric == fsyncTime, x.Metric == ackLatency: // a node is put on probation because it is slow
+		return e.Kind != timeline.ProbationBegan
+	case x.Metric == subscriptions:
+		return e.Reads || !e.Publishes
+	}
+	return true
+}
+
+// order ranks a step: for the worse first, then those with an event, then streams before their consumers, then by size.
+func (x *explained) order() []int {
+	isNot := func(is bool) int {
+		if is {
+			return 0
+		}
+		return 1
+	}
+	size := math.Abs(math.Log((x.To + x.least) / (x.From + x.least)))
+	return []int{isNot(len(x.events) > 0), isNot(x.Object.Kind == diagnose.KindStream && x.Metric == publishRate), isNot(x.worse()),
+		x.rank, -int(100 * size)}
+}
+
+func (x *explained) worse() bool { return cmp.Compare(x.To, x.From) == x.worseIf }
+
+// sharesCause reports whether another step has the same first event, or came at the same time without one.
+func (x *explained) sharesCause(other *explained) bool {
+	if len(x.events) == 0 || len(other.events) == 0 {
+		return len(x.events) == len(other.events) && x.At.Sub(other.At).Abs() <= near
+	}
+	return x.events[0] == other.events[0]
+}
+
+func (x *explained) text() string {
+	verb := "rose"
+	if x.To < x.From {
+		verb = "fell"
+	}
+	return fmt.Sprintf("%s %s from %s to %s", fmt.Sprintf(x.subject, x.Object), verb, x.format(x.From), x.format(x.To))
+}
+
+func clock(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
+
+// publishers names the clients behind a step in the publishes that no event explains: those that have fallen silent, or
+// else the busiest one.
+func (ev *Evidence) publishers(x *explained) (sentences []string) {
+	st, now := ev.Snapshot.Named[x.Object.Name], ev.Snapshot.Now
+	if !x.OfPublishers() || len(x.events) > 0 {
+		return nil
+	}
+	all := slices.DeleteFunc(ev.Snapshot.PublishersOf(st), func(p diagnose.Publisher) bool { return x.At.Sub(p.Last) > near })
+	slices.SortStableFunc(all, func(a, b diagnose.Publisher) int { return cmp.Compare(b.RateAt(now), a.RateAt(now)) })
+	for _, p := range all {
+		if stopped := p.Last.Sub(x.Latest) <= near && now.Sub(p.Last) > near; stopped && len(sentences) < mostNamed {
+			sentences = append(sentences, fmt.Sprintf("The %s stopped publishing at that time.", p.Sender))
+		}
+	}
+	if len(all) > 0 && (sentences == nil || x.To > x.From) {
+		return []string{fmt.Sprintf("The %s has published most in the last minutes.", all[0].Sender)}
+	}
+	return sentences
+}
+
+func (x *explained) finding(others []explained, why []string, repairs map[*timeline.Event]bool) diagnose.Finding {
+	f := diagnose.Note(KindSuddenChange, x.Object.String())
+	if len(x.events) == 0 {
+		f.What = fmt.Sprintf("%s at %s.", x.text(), clock(x.At))
+		why = append(why, "The timeline has no event before it that you may see.")
+	} else {
+		at, gap := x.At, "just"
+		if first := x.events[0].Time; at.Sub(first) >= 2*time.Second {
+			gap = prose.Roughly(at.Sub(first))
+		} else if first.After(at) {
+			at = first
+		}
+		f.What = fmt.Sprintf("%s at %s, %s after %s.", x.text(), clock(at), gap, x.events[0].Text())
+	}
+	for _, other := range others[:min(len(others), mostNamed)] {
+		why = append(why, other.text()+".")
+	}
+	if more := len(others) - mostNamed; more > 0 {
+		why = append(why, prose.Numbered(more, "more series has", "more series have")+" changed with them.")
+	}
+	for i, e := range x.events {
+		if i > 0 {
+			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
+		}
+		if x.worse() || !repairs[e] {
+			addUndo(&f, e)
+		}
+	}
+	f.What, f.Why = prose.Printable(f.What), prose.Printable(strings.Join(why, " "))
+	if len(x.events) == 0 && x.Object.Kind == diagnose.KindStream {
+		f.Do = append(f.Do, diagnose.Advice("If that is not intended, see its clients:", "client", "ls", "--stream", x.Object.Name))
+	} else {
+		f.Do = append(f.Do, diagnose.Advice("See all that happened:", "events", "--"+x.Object.Kind, x.Object.Name))
+	}
+	return f
+}
+
+// addUndo offers no undo of something new, which may well be in use.
+func addUndo(f *diagnose.Finding, e *timeline.Event) {
+	if command := e.UndoCommand(); command != "" && !e.IsRoutine() {
+		f.Do = append(f.Do, diagnose.Remedy{Text: "If the change to " + e.Object() + " is not intended, undo it:", Command: command})
+	}
+}
+
+// recentChanges returns a note about the changes that no step names. The autopilot has its own findings. A brief note
+// offers no undo.
+func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, named, repairs map[*timeline.Event]bool,
+	brief bool) (diagnose.Finding, bool) {
+	var found []*timeline.Event
+	for i := range slices.Backward(ev.Events) {
+		e := &ev.Events[i]
+		if ev.isRecent(e) && e.Kind.IsChange() && !e.IsRoutine() && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
+			found = append(found, e)
+		}
+	}
+	if len(found) == 0 {
+		return diagnose.Finding{}, false
+	}
+	f := diagnose.Note(KindRecentChange, t.String())
+	f.What = fmt.Sprintf("At %s, %s.", clock(found[0].Time), found[0].Text())
+	var why []string
+	for i, e := range found[:min(len(found), mostNamed)] {
+		if i > 0 {
+			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
+		}
+		if !brief && !repairs[e] {
+			addUndo(&f, e)
+		}
+	}
+	f.Why = strings.Join(why, " ")
+	f.Do = append(f.Do, diagnose.Advice("See all recent changes, and how to undo them:", "events", "--changes", "--since", "20m", "-o", "wide"))
+	return f, true
+}
+
+func (ev *Evidence) isRecent(e *timeline.Event) bool {
+	return ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
+}
+
+// repairs returns the changes that only revert the recent change before them. A change that reverts a repair is none.
+func (ev *Evidence) repairs() map[*timeline.Event]bool {
+	found, last := make(map[*timeline.Event]bool), make(map[string]*timeline.Event)
+	for i := range ev.Events {
+		e := &ev.Events[i]
+		if !ev.isRecent(e) || len(e.Changes) == 0 {
+			continue
+		}
+		if earlier := last[e.About()]; earlier != nil && !found[earlier] {
+			found[e] = slices.EqualFunc(earlier.Changes, e.Changes, func(a, b timeline.Change) bool {
+				return a.Field == b.Field && a.Before == b.After && a.After == b.Before
+			})
+		}
+		last[e.About()] = e
+	}
+	return found
+}

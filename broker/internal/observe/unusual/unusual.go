@@ -1,0 +1,244 @@
+// Package unusual learns a stream's usual range for each half hour from its history, and detects a silence or a flood.
+// It keeps no state and does no I/O, so a node that restarts gets the same result.
+//
+// The range comes from quantiles of earlier days. The intervals of forecast.Learn do not fit: that forecast follows
+// the latest values, also those of a silence.
+package unusual
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/forecast"
+)
+
+const (
+	stepsInSlot = int(forecast.Slot / forecast.Step)
+	day         = int(24 * time.Hour / forecast.Slot) // slots
+	week        = 7 * day
+	month       = 4 * week
+
+	shift      = 2       // slots by which traffic may be early or late, as after a change to summer time
+	staleSteps = 2       // how many of the latest steps may be unknown, as after a restart
+	leastDays  = 5       // that a range needs
+	quietPart  = 0.05    // of the median rate; not 0, because a log also stores elections and committed offsets
+	leastFlood = 1 << 10 // bytes a second
+	leastBusy  = 0.5     // bytes a second; an election stores less
+)
+
+// rule has the parameters that TestTune chooses.
+type rule struct {
+	silentSteps int     // the shortest silence
+	pauses      float64 // a silence is longer than the stream's short pauses by this factor
+	floodSteps  int     // the shortest flood
+	factor      float64 // a flood exceeds the usual range by this factor
+	fastSteps   int     // the shortest flood that also exceeds the month's peak
+	fastFactor  float64 // by this factor
+	longSteps   int     // the shortest flood that gets a warning
+}
+
+var tuned = rule{silentSteps: 2, pauses: 2, floodSteps: 18, factor: 2, fastSteps: 4, fastFactor: 1.5, longSteps: 24}
+
+// Series is the history of a stream in bytes a second. Unknown rates are NaN.
+type Series struct {
+	Slots []float64 // from forecast.Store.History
+	Steps []float64 // from forecast.Store.Recent
+	Now   time.Time // of both calls
+}
+
+// Result describes the latest rate of a series, in bytes a second.
+type Result struct {
+	Rate      float64
+	Learned   bool    // the history is long enough for the fields below
+	Low, High float64 // the usual range at this hour
+	Quiet     float64 // the highest rate that counts as silence
+
+	Silent, Flood bool
+	Long          bool      // the flood has lasted long enough for a warning
+	Since         time.Time // of the silence or the flood
+}
+
+// Detect judges the end of the series. It returns false if the latest rate is unknown.
+func (s *Series) Detect() (r Result, known bool) {
+	latest := 1 + s.gap(1)
+	if latest > 1+staleSteps {
+		return r, false
+	}
+	r.Rate = s.rate(latest)
+	if r.Low, r.High, r.Learned = s.usual(s.slot(latest), len(s.Slots)); !r.Learned {
+		return r, true
+	}
+	l := s.levels()
+	silence := s.silence(tuned, l.quiet)
+	flood, long := s.flood(tuned, l)
+	r.Quiet, r.Silent, r.Flood, r.Long = l.quiet, silence > 0, flood > 0, long
+	if first := max(silence, flood); first > 0 {
+		r.Since = s.Now.Truncate(forecast.Step).Add(-time.Duration(first) * forecast.Step)
+		if low, high, ok := s.usual(s.slot(latest), s.slot(first)); ok {
+			r.Low, r.High = low, high
+		}
+	}
+	return r, true
+}
+
+// levels are the rates that do not depend on the hour.
+type levels struct {
+	quiet float64 // the highest that counts as silence
+	burst float64 // usual at any hour
+	peak  float64 // of the busiest half hour
+}
+
+// levels leaves out the last day, so that a flood does not raise its own limit.
+func (s *Series) levels() levels {
+	all := slices.DeleteFunc(slices.Clone(s.Slots[max(len(s.Slots)-month, 0):len(s.Slots)-day]), math.IsNaN)
+	slices.Sort(all)
+	idle, _ := slices.BinarySearch(all, leastBusy)
+	return levels{quietPart * quantile(all[idle:], .5), quantile(all, .9), quantile(all, 1)}
+}
+
+// Below, steps count backwards: step 1 has just ended. A slot is an index of Slots.
+
+// slot returns the slot of a step. It is len(s.Slots) for the half hour that is not over.
+func (s *Series) slot(step int) int {
+	begun := int(s.Now.Unix() / int64(forecast.Step/time.Second) % int64(stepsInSlot))
+	return len(s.Slots) - (step-begun+stepsInSlot-1)/stepsInSlot
+}
+
+// rate returns the rate in a step. Before the last day, that is the mean of its slot.
+func (s *Series) rate(step int) float64 {
+	if step <= len(s.Steps) {
+		return s.Steps[len(s.Steps)-step]
+	}
+	if slot := s.slot(step); step > day*stepsInSlot && slot >= 0 {
+		return s.Slots[slot]
+	}
+	return math.NaN()
+}
+
+// gap counts the unknown steps from a step backwards, up to a day.
+func (s *Series) gap(step int) (n int) {
+	for n < day*stepsInSlot && math.IsNaN(s.rate(step+n)) {
+		n++
+	}
+	return n
+}
+
+// usual returns the range of a slot, from the same time of earlier days. It uses only the slots before end. It leaves
+// out the most extreme days, unless they are typical of this day of the week.
+func (s *Series) usual(slot, end int) (low, high float64, ok bool) {
+	var lows, highs, weekLows, weekHighs []float64
+	for at := slot - day; at >= max(slot-month, 0); at -= day {
+		if at+shift >= end || math.IsNaN(s.Slots[at]) {
+			continue
+		}
+		low, high = s.Slots[at], s.Slots[at]
+		for _, v := range s.Slots[max(at-shift, 0) : at+shift+1] {
+			if !math.IsNaN(v) {
+				low, high = min(low, v), max(high, v)
+			}
+		}
+		if lows, highs = append(lows, low), append(highs, high); (slot-at)%week == 0 {
+			weekLows, weekHighs = append(weekLows, low), append(weekHighs, high)
+		}
+	}
+	if len(lows) < leastDays || len(weekLows) == 0 {
+		return 0, 0, false
+	}
+	low = quantile(weekLows, .49)
+	var working []float64 // without days off, such as weekends
+	for i := range lows {
+		if highs[i] >= low/10 {
+			working = append(working, lows[i])
+		}
+	}
+	if 2*len(working) > len(lows) {
+		lows = working
+	}
+	return min(quantile(lows, .15), low), max(quantile(highs, .85), quantile(weekHighs, .5)), true
+}
+
+// silence returns the first step of a silence, or 0. It compares with the time before the silence, for up to a week.
+func (s *Series) silence(by rule, quiet float64) (first int) {
+	known := 0
+	for step := 1; s.slot(step) >= 0; step++ {
+		if v := s.rate(step); v > quiet {
+			break
+		} else if !math.IsNaN(v) {
+			first, known = step, known+1
+		}
+	}
+	if quiet == 0 || known < by.silentSteps || first > week*stepsInSlot {
+		return 0
+	}
+	began := s.slot(first)
+	// A stream that gets records only now and then is silent after twice its longest pause.
+	pause := longestPause(s.Slots[max(began-month, 0):began], quiet, month)
+	if began >= week && known > 2*(pause+shift)*stepsInSlot {
+		return first
+	}
+	// The means of half hours hide pauses of less than an hour.
+	pause = longestPause(s.Steps[:max(len(s.Steps)-first, 0)], quiet, 2*stepsInSlot)
+	missing := max(by.silentSteps, int(by.pauses*float64(pause))+1)
+	for step := first; step > 0; step-- {
+		if low, _, _ := s.usual(s.slot(step), began); low >= leastBusy && s.rate(step) < low/10 {
+			if missing--; missing == 0 {
+				return first
+			}
+		}
+	}
+	return 0
+}
+
+// longestPause returns the length of the longest run of quiet rates that is shorter than limit.
+func longestPause(rates []float64, quiet float64, limit int) (longest int) {
+	run := 0
+	for i, v := range rates {
+		if v <= quiet {
+			run++
+		}
+		if v > quiet || i == len(rates)-1 {
+			if run < limit {
+				longest = max(longest, run)
+			}
+			run = 0
+		}
+	}
+	return longest
+}
+
+// flood returns the first step of a flood, or 0, and whether it has lasted long enough for a warning.
+func (s *Series) flood(by rule, l levels) (first int, long bool) {
+	known, extreme := 0, 0
+	for step := 1; step <= week*stepsInSlot; step++ {
+		v := s.rate(step)
+		if math.IsNaN(v) {
+			continue
+		}
+		if v <= max(by.factor*l.burst, leastFlood) {
+			break
+		}
+		if _, high, ok := s.usual(s.slot(step), len(s.Slots)); !ok || v <= by.factor*high {
+			break
+		}
+		first, known = step, known+1
+		if v > by.fastFactor*l.peak {
+			extreme++
+		}
+	}
+	// After an outage, clients send their backlog. They may need a step to reconnect.
+	backlog := int(float64(max(s.gap(first+1), s.gap(first+2))) / (by.factor - 1))
+	if known < by.floodSteps+backlog && extreme < by.fastSteps+backlog {
+		return 0, false
+	}
+	return first, known >= by.longSteps+backlog
+}
+
+// quantile sorts the values and returns the one nearest to a quantile; 0 if there are none.
+func quantile(values []float64, q float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	slices.Sort(values)
+	return values[int(math.Round(q*float64(len(values)-1)))]
+}

@@ -1,0 +1,151 @@
+package erase
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Erasure says which records of a partition go. A record goes if all conditions hold.
+type Erasure struct {
+	ID string `json:"id"` // chosen by the client
+	// Subject has the tokens of the filter: "*" and ">" as they are, and digests of the others. Empty: any subject.
+	Subject []string `json:"subject,omitempty"`
+	// Key is the digest of the key. Empty: any key, and records without one.
+	Key string `json:"key,omitempty"`
+	// Offsets are those of the records. Empty: any offset.
+	Offsets offsets.Set `json:"offsets,omitempty"`
+	// Below is the offset from which on all records stay.
+	Below storage.Offset `json:"below"`
+	Began int64          `json:"began,omitempty"` // Unix ms
+	// Keyless spares the records that have a key. A replica sets it for one Sweep, and it is not stored.
+	Keyless bool `json:"-"`
+}
+
+// New returns an erasure of the records below an offset. filter and key may be empty.
+func New(id, filter string, key []byte, below storage.Offset) Erasure {
+	e := Erasure{ID: id, Below: below}
+	if len(key) > 0 {
+		e.Key = e.digest(key)
+	}
+	if filter != "" {
+		for token := range strings.SplitSeq(filter, ".") {
+			if token != "*" && token != ">" {
+				token = e.digest([]byte(token))
+			}
+			e.Subject = append(e.Subject, token)
+		}
+	}
+	return e
+}
+
+// digest stands for a key or a token. Other erasures have other digests for it.
+func (e *Erasure) digest(text []byte) string {
+	var room [256]byte
+	sum := sha256.Sum256(append(append(append(room[:0], e.ID...), 0), text...))
+	return base64.RawStdEncoding.EncodeToString(sum[:18])
+}
+
+// Instance tells an erasure from an earlier one with its ID, which a client may use again.
+func (e *Erasure) Instance() string { return fmt.Sprintf("%s/%d/%d", e.ID, e.Began, e.Below) }
+
+// takesAll reports whether the erasure has no condition but Below.
+func (e *Erasure) takesAll() bool { return len(e.Subject) == 0 && e.Key == "" && len(e.Offsets) == 0 }
+
+// reaches reports whether the erasure may have records of [from, to).
+func (e *Erasure) reaches(from, to storage.Offset) bool {
+	return from < e.Below && (len(e.Offsets) == 0 || e.Offsets.Overlaps(uint64(from), uint64(to)))
+}
+
+// takes reports whether the filter takes a subject.
+func (e *Erasure) takes(subject []byte) bool {
+	for i, want := range e.Subject {
+		if want == ">" {
+			return true
+		}
+		token, rest, more := bytes.Cut(subject, []byte("."))
+		if want != "*" && want != e.digest(token) {
+			return false
+		}
+		if subject = rest; !more {
+			return i == len(e.Subject)-1
+		}
+	}
+	return len(e.Subject) == 0
+}
+
+// takesKeyOf reports whether a record has the key of the erasure, or is a part of the dead letter of such a record.
+func (e *Erasure) takesKeyOf(r *wire.Record) bool {
+	if len(r.Key) > 0 && e.Key == e.digest(r.Key) {
+		return true
+	}
+	for h := range r.Headers {
+		if string(h.Name) == wire.PartKeyHeader {
+			return e.Key == e.digest(h.Value)
+		}
+	}
+	return false
+}
+
+// Matcher finds the records of some erasures. It is not safe for concurrent use.
+type Matcher struct {
+	erasures []Erasure
+	below    storage.Offset
+	known    []map[string]bool // for each erasure, whether it takes a subject
+}
+
+// mostKnown is how many subjects a Matcher remembers for an erasure.
+const mostKnown = 4096
+
+// NewMatcher returns a Matcher.
+func NewMatcher(erasures []Erasure) *Matcher {
+	m := &Matcher{erasures: erasures, known: make([]map[string]bool, len(erasures))}
+	for i := range erasures {
+		m.below = max(m.below, erasures[i].Below)
+		if len(erasures[i].Subject) > 0 {
+			m.known[i] = make(map[string]bool)
+		}
+	}
+	return m
+}
+
+// Below returns the offset from which on no record matches.
+func (m *Matcher) Below() storage.Offset { return m.below }
+
+// Reaches reports whether records of [from, to) may match.
+func (m *Matcher) Reaches(from, to storage.Offset) bool {
+	return slices.ContainsFunc(m.erasures, func(e Erasure) bool { return e.reaches(from, to) })
+}
+
+// Match reports whether the record at an offset belongs to an erasure.
+func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
+	for i := range m.erasures {
+		e := &m.erasures[i]
+		if e.Keyless && r.HasKey() {
+			continue
+		}
+		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Matcher) takes(i int, subject []byte) bool {
+	takes, known := m.known[i][string(subject)]
+	if !known {
+		takes = m.erasures[i].takes(subject)
+		if len(m.known[i]) == mostKnown {
+			clear(m.known[i])
+		}
+		m.known[i][string(subject)] = takes
+	}
+	return takes
+}

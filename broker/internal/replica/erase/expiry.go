@@ -1,0 +1,114 @@
+package erase
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Expiry removes the records of one replica whose time to live is over. Only one goroutine may use it.
+type Expiry struct {
+	part   *raft.Partition
+	latest *latest.Keeper // nil if the stream keeps all records of each key
+	pause  func(bytes int64) error
+
+	filled uint64            // Partition.Restored when seen was begun
+	seen   map[uint64]expiry // by the ID of the segment
+}
+
+// expiry is what is known of a segment.
+type expiry struct {
+	next    int64 // when its next record expires, Unix ms
+	changed bool  // it was written again, or is damaged
+}
+
+// NewExpiry returns an Expiry. For pause see Config.
+func NewExpiry(p *raft.Partition, keeper *latest.Keeper, pause func(int64) error) *Expiry {
+	return &Expiry{part: p, latest: keeper, pause: pause}
+}
+
+// never is when a record without a time to live expires.
+const never = math.MaxInt64
+
+// Run removes the records that have expired at a time in Unix milliseconds, as far as the entries are settled. If the stream keeps the newest
+// records of each key, it only marks them as deletions of their keys, which the next passes remove.
+func (x *Expiry) Run(now int64) (err error) {
+	if filled := x.part.Restored(); x.seen == nil || filled != x.filled {
+		x.seen, x.filled = make(map[uint64]expiry), filled
+	}
+	if x.latest != nil {
+		if err := x.latest.Advance(); err != nil {
+			return err
+		}
+	}
+	all, seen := x.part.Log().Settled(), make(map[uint64]expiry)
+	changed := false
+	for _, s := range all {
+		known, ok := x.seen[s.ID]
+		if !ok || known.next <= now {
+			if known, err = x.expire(s, now); err != nil {
+				return err
+			}
+		}
+		seen[s.ID] = known
+		changed = changed || known.changed
+	}
+	x.seen = seen
+	if x.latest == nil && !changed {
+		err = mergeSmall(x.part, x.pause)
+	}
+	return err
+}
+
+// expire removes the expired records of a segment.
+func (x *Expiry) expire(s storage.SettledSegment, now int64) (expiry, error) {
+	gone, known, err := x.look(s.ID, now)
+	if err == nil && len(gone) > 0 && x.latest == nil {
+		known.changed = true // the next call looks at the new segment
+		err = x.rewrite([]storage.SettledSegment{s}, gone)
+	}
+	if errors.Is(err, storage.ErrCorrupt) || errors.Is(err, storage.ErrNotFound) { // a repair will write another segment, or retention has removed it
+		return expiry{never, true}, nil
+	}
+	return known, err
+}
+
+func (x *Expiry) rewrite(segments []storage.SettledSegment, gone []storage.Offset) error {
+	_, err := x.part.Rewrite(segments, raft.Thinning{All: true, Keep: func(o storage.Offset, _ *wire.Record) bool {
+		_, found := slices.BinarySearch(gone, o)
+		return !found
+	}}, x.pause)
+	return err
+}
+
+// look returns the records of a segment that have expired, and what is known of the others.
+func (x *Expiry) look(segment uint64, now int64) (gone []storage.Offset, known expiry, err error) {
+	var read int64
+	known.next = never
+	err = x.part.Log().Look(segment, func(e storage.Entry) error {
+		stored := x.part.StoredAt(e.Base, e.Time, now)
+		err := raft.Records(e, func(o storage.Offset, r *wire.Record) {
+			ttl := r.TTL()
+			switch {
+			case ttl == 0:
+			case stored+ttl > now:
+				known.next = min(known.next, stored+ttl)
+			default:
+				gone = append(gone, o)
+				if x.latest != nil {
+					x.latest.Expire(r, o)
+				}
+			}
+		})
+		if read += int64(len(e.Payload)); err == nil && read >= 1<<20 {
+			err, read = x.pause(read), 0
+		}
+		return err
+	})
+	return gone, known, err
+}

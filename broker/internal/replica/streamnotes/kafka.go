@@ -1,0 +1,46 @@
+package streamnotes
+
+import (
+	"fmt"
+
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/interop/kafkatopic"
+)
+
+// Kafka returns the topic configs in the notes of a stream. The result is never nil.
+func Kafka(notes catalog.Notes) kafkatopic.Settings {
+	s := make(kafkatopic.Settings)
+	for i := 0; i < len(kafkatopic.Configs) && len(notes) > 0; i++ {
+		if value := notes[string(kafka)+kafkatopic.Configs[i].Name]; value != "" {
+			s[kafkatopic.Configs[i].Name] = value
+		}
+	}
+	return s
+}
+
+// KafkaChanges returns the notes to set so that a stream with the given notes has exactly s. An empty one is removed.
+func KafkaChanges(s kafkatopic.Settings, notes catalog.Notes) catalog.Notes {
+	changes := make(catalog.Notes)
+	for _, c := range kafkatopic.Configs {
+		if notes[string(kafka)+c.Name] != s[c.Name] {
+			changes[string(kafka)+c.Name] = s[c.Name]
+		}
+	}
+	return changes
+}
+
+// DescribeKafka returns a phrase for each setting in a change of notes, for the audit log.
+func DescribeKafka(changes catalog.Notes) (phrases []string) {
+	for _, c := range kafkatopic.Configs {
+		if value, changed := changes[string(kafka)+c.Name]; changed {
+			phrases = append(phrases, fmt.Sprintf("%s %q", c.Name, value))
+		}
+	}
+	return phrases
+}
+
+// UsesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a record, in a stream
+// with these notes. It does not allocate.
+func UsesLogAppendTime(notes catalog.Notes) bool {
+	return notes[string(kafka)+kafkatopic.TimestampType] == kafkatopic.LogAppendTime
+}

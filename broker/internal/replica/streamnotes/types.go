@@ -1,0 +1,64 @@
+package streamnotes
+
+import (
+	"iter"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/internal/catalog"
+)
+
+// Text names a note with a text.
+type Text string
+
+// In returns the text, or "".
+func (n Text) In(notes catalog.Notes) string { return notes[string(n)] }
+
+// Set adds the note to a change, which may be nil, and returns the change.
+func (n Text) Set(change catalog.Notes, text string) catalog.Notes {
+	if change == nil {
+		change = make(catalog.Notes)
+	}
+	change[string(n)] = text
+	return change
+}
+
+// Flag is a note that exists or not.
+type Flag struct {
+	name   Text
+	stored string
+}
+
+func (n Flag) In(notes catalog.Notes) bool              { return n.name.In(notes) != "" }
+func (n Flag) Set(change catalog.Notes) catalog.Notes   { return n.name.Set(change, n.stored) }
+func (n Flag) Clear(change catalog.Notes) catalog.Notes { return n.name.Set(change, "") }
+
+// Time names a note with Unix milliseconds, in decimal.
+type Time string
+
+// In returns the time, or 0.
+func (n Time) In(notes catalog.Notes) int64 {
+	ms, _ := strconv.ParseInt(Text(n).In(notes), 10, 64)
+	return ms
+}
+
+func (n Time) Set(change catalog.Notes, ms int64) catalog.Notes {
+	return Text(n).Set(change, strconv.FormatInt(ms, 10))
+}
+
+// Family is the prefix of notes that differ by a key.
+type Family string
+
+// Of returns the note of a key.
+func (f Family) Of(key string) Text { return Text(string(f) + key) }
+
+// All yields each key with its text, in no order.
+func (f Family) All(notes catalog.Notes) iter.Seq2[string, string] {
+	return func(yield func(string, string) bool) {
+		for name, text := range notes {
+			if key, ok := strings.CutPrefix(name, string(f)); ok && !yield(key, text) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,230 @@
+package streamrules
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/record/offsets"
+)
+
+// End is the offset for a caller that needs only new records, and those that the index has already.
+const End = math.MaxUint64
+
+// smallLog is how many bytes of a log are read so fast that a partial index is not worth it.
+const smallLog = 1 << 20
+
+// missing returns the offsets that the index has to read so that it knows all records from an offset on, and about
+// their size. ok is false if it knows them.
+func (s *Stream) missing(from uint64) (r offsets.Range, bytes float64, ok bool) {
+	if s.from.Load() == 0 {
+		return r, 0, false
+	}
+	start, end, size := s.log.Bounds()
+	if size <= smallLog || s.Rules().thins() {
+		from = 0
+	}
+	from = max(from, start)
+	r = offsets.Range{Start: min(from, end), End: end}
+	skipped := s.log.Skipped()
+	share := float64(skipped.Records(r.Start, end)) / float64(max(skipped.Records(start, end), 1))
+	return r, share * float64(size), from < s.from.Load()
+}
+
+// Near reports whether Cover has little or nothing to read.
+func (s *Stream) Near(from uint64) bool {
+	_, bytes, ok := s.missing(from)
+	return !ok || bytes <= smallLog
+}
+
+// Cover extends the index back to an offset. The errors are those of Look.
+//
+// The rules apply in the order of the log, so it reads from there to the end into a second Stream, a build. Meanwhile
+// the index keeps serving. After an error of the log, the next call continues the build.
+func (s *Stream) Cover(from uint64) error {
+	err := s.coverBeside(from)
+	if isFull(err) {
+		return s.coverAlone(from)
+	}
+	return err
+}
+
+// coverBeside is the first attempt of Cover, which holds up no other caller.
+func (s *Stream) coverBeside(from uint64) error {
+	for {
+		r, _, ok := s.missing(from)
+		if !ok {
+			return nil
+		}
+		b, err := s.buildFor(r)
+		if err != nil {
+			return err
+		}
+		switch err := s.finish(b); {
+		case isFull(err):
+			s.closeBuildsIf(func(other *Stream) bool { return other == b })
+			return err
+		case err != nil && (!b.closed.Load() || s.closed.Load()): // otherwise another caller has closed the build
+			return err
+		}
+		s.closeBuilds(s.from.Load())
+	}
+}
+
+func isFull(err error) bool {
+	_, full := errors.AsType[*memory.FullError](err)
+	return full
+}
+
+// coverAlone is Cover with the least memory. It ends all builds, reads no more than it has to, and does not count the
+// index that it replaces. It leaves no build behind, since that would take the memory of running consumers.
+func (s *Stream) coverAlone(from uint64) error {
+	s.alone.Lock()
+	defer s.alone.Unlock()
+	r, _, ok := s.missing(from)
+	if !ok {
+		return nil
+	}
+	began, _ := s.log.Now()
+	if s.refused.applies(r, began) {
+		return s.refused.err
+	}
+	s.closeBuilds(0)
+	b := open(s.log, s.budget, r.Start)
+	s.Mu.Lock()
+	b.replaces, s.builds = s.memory, append(s.builds, b)
+	s.Mu.Unlock()
+	defer s.closeBuilds(0)
+	err := s.finish(b)
+	if now, _ := s.log.Now(); isFull(err) {
+		s.refused = refusal{err: err, from: r.Start, at: now, pause: min(refusalFactor*now.Sub(began), longestRefusal)}
+	}
+	return err
+}
+
+// refusal is a build that did not fit. Callers that retry get its error for a while, so that they do not keep the node
+// reading.
+type refusal struct {
+	err   error
+	from  uint64
+	at    time.Time
+	pause time.Duration
+}
+
+const (
+	refusalFactor  = 20 // a refusal lasts so many times as long as its build took
+	longestRefusal = time.Minute
+)
+
+func (f *refusal) applies(r offsets.Range, now time.Time) bool {
+	return r.Start <= f.from && now.Sub(f.at).Abs() < f.pause
+}
+
+// LookLast is Look for a caller that needs no record before the newest one that matches a filter. f may be nil.
+func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
+	for from, back := uint64(End), uint64(1); ; back = min(back, End/16) * 16 {
+		enough := false
+		err := s.LookFrom(from, func(x *subjectindex.Index) {
+			if enough = x.From == 0; !enough {
+				_, enough = x.Newest(subjectindex.NewSelection(filters...))
+			}
+			if enough && f != nil { // under the same lock, because the record can go at any time
+				f(x)
+			}
+			from = x.Skipped.Back(x.Next, back)
+		})
+		if err != nil || enough {
+			return err
+		}
+	}
+}
+
+// buildFor returns a build that reads a range, and at most as much again. A new one reads a quarter more, so that any
+// number of consumers with rising lags together read the log only a few times.
+func (s *Stream) buildFor(r offsets.Range) (*Stream, error) {
+	s.alone.Lock()
+	defer s.alone.Unlock()
+	if now, _ := s.log.Now(); s.refused.applies(r, now) {
+		return nil, s.refused.err
+	}
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	start, _, _ := s.log.Bounds()
+	skipped := s.log.Skipped()
+	lag := skipped.Records(r.Start, r.End)
+	for _, b := range s.builds {
+		if from := b.from.Load(); from <= r.Start && skipped.Records(max(from, start), r.Start) <= lag {
+			return b, nil
+		}
+	}
+	b := open(s.log, s.budget, skipped.Back(r.Start, lag/4))
+	s.builds = append(s.builds, b)
+	return b, nil
+}
+
+// closeBuilds closes the builds that begin at an offset or later.
+func (s *Stream) closeBuilds(from uint64) {
+	s.closeBuildsIf(func(b *Stream) bool { return b.from.Load() >= from })
+}
+
+func (s *Stream) closeBuildsIf(ends func(*Stream) bool) {
+	var over []*Stream
+	s.Mu.Lock()
+	s.builds = slices.DeleteFunc(s.builds, func(b *Stream) bool {
+		if !ends(b) {
+			return false
+		}
+		over = append(over, b)
+		return true
+	})
+	s.Mu.Unlock()
+	for _, b := range over {
+		b.close()
+	}
+}
+
+// finish reads the rest of the log into a build, and takes over its index.
+func (s *Stream) finish(b *Stream) error {
+	s.building.Add(1)
+	defer s.building.Add(-1)
+	b.reading.Lock()
+	defer b.reading.Unlock()
+	if s.from.Load() <= b.from.Load() { // the index has grown while the caller waited
+		return nil
+	}
+	for range 2 { // the second round reads what has come during the first
+		m, err := s.present()
+		if err == nil {
+			err = b.update(m, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	s.reading.Lock()
+	defer s.reading.Unlock()
+	m, err := s.present()
+	if err != nil || s.from.Load() <= b.from.Load() {
+		return err
+	}
+	if s.reader != nil {
+		_ = s.update(m, nil) // this only counts exactly what the cursors have missed
+	}
+	if err := b.update(m, nil); err != nil {
+		return err
+	}
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	s.Index.Replace(b.Index)
+	b.counted, b.due, b.lastTime = max(b.counted, s.counted), b.due || s.due, max(b.lastTime, s.lastTime)
+	s.scan, b.scan = b.scan, s.scan // closing the build releases the old reader
+	b.memory.Close()
+	s.memory.Set(s.charge())
+	s.Deleting.CompareAndSwap(false, b.Deleting.Load())
+	s.from.Store(s.Index.From)
+	b.closed.Store(true)
+	return nil
+}

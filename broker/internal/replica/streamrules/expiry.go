@@ -1,0 +1,226 @@
+package streamrules
+
+import (
+	"container/heap"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// TTLHeader has the time to live of a message; see ParseTTL.
+	TTLHeader = "Nats-TTL"
+	// markerHeader says that a record stands in the place of the last one of its subject, which has expired.
+	markerHeader = "Nats-Marker-Reason"
+)
+
+// Never is the time to live of a message that asks not to expire.
+const Never = time.Duration(math.MaxInt64)
+
+// ParseTTL reads a number of seconds, a duration of at least a second such as 1h30m, or "never". 0: the message has no time to live of its own.
+func ParseTTL(text string) (ttl time.Duration, ok bool) {
+	if strings.EqualFold(text, "never") {
+		return Never, true
+	}
+	if d, err := time.ParseDuration(text); err == nil {
+		return d.Truncate(time.Second), d >= time.Second
+	}
+	seconds, err := strconv.ParseUint(text, 10, 63)
+	return time.Duration(min(seconds, uint64(Never/time.Second))) * time.Second, err == nil || text == ""
+}
+
+// expiry has the records with a time to live.
+type expiry struct {
+	now       int64 // the clock at the last Look, Unix ms
+	deadlines deadlines
+	unmarked  map[string]struct{} // subjects whose last record has expired
+}
+
+type deadline struct {
+	ms         int64 // what expiresAt returned last
+	offset     uint64
+	stamp, ttl int64
+
+	tombstone bool
+}
+
+// deadlines is a heap, with the earliest first. Its records may be gone.
+type deadlines []deadline
+
+func (d deadlines) Len() int { return len(d) }
+func (d deadlines) Less(i, j int) bool {
+	return d[i].ms < d[j].ms || d[i].ms == d[j].ms && d[i].offset < d[j].offset
+}
+func (d deadlines) Swap(i, j int) { d[i], d[j] = d[j], d[i] }
+func (d *deadlines) Push(x any)   { *d = append(*d, x.(deadline)) }
+func (d *deadlines) Pop() (last any) {
+	last, *d = (*d)[len(*d)-1], (*d)[:len(*d)-1]
+	return last
+}
+
+func (e *expiry) size() int64 {
+	return int64(40*len(e.deadlines) + subjectindex.SubjectBytes*len(e.unmarked))
+}
+
+// expect notes when the record expires that the index has just got.
+func (s *Stream) expect(r *Rules, rec *Record, subject *subjectindex.Subject, h *headers) {
+	e := &s.expiry
+	if delete(e.unmarked, subject.Name); h.marker {
+		subject.Marker = rec.Offset + 1
+	}
+	if h.size == 0 {
+		return
+	}
+	var ms int64
+	if r.stream.KeepLatest == 0 { // otherwise readers get a deletion in its place
+		ms = rec.TTL()
+	}
+	if ttl, ok := ParseTTL(string(h.ttl)); ok && r.TTL && ttl > 0 && ttl != Never {
+		if r.perSubject() != 1 { // otherwise a marker could outlast the newer record that replaces it
+			ttl = max(ttl, r.Markers.Truncate(time.Second))
+		}
+		if ms == 0 || ttl.Milliseconds() < ms {
+			ms = ttl.Milliseconds()
+		}
+	}
+	if ms == 0 {
+		return
+	}
+	d := deadline{offset: rec.Offset, stamp: rec.Stored, ttl: ms, tombstone: h.tombstone}
+	d.ms = s.expiresAt(d)
+	heap.Push(&e.deadlines, d)
+	if uint64(len(e.deadlines)) > 2*s.Index.Seen+1024 {
+		e.deadlines = slices.DeleteFunc(e.deadlines, func(d deadline) bool { return s.Index.At(d.offset) == 0 })
+		heap.Init(&e.deadlines)
+	}
+}
+
+// expiresAt returns when a record expires, in Unix ms. The result changes if the record's stamp is in the future.
+func (s *Stream) expiresAt(d deadline) int64 {
+	return s.log.StoredAt(d.offset, d.stamp, s.expiry.now) + d.ttl
+}
+
+// setClock notes the time of a Look. If the clock was set back, it calculates the deadlines again.
+func (s *Stream) setClock(now int64) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	e := &s.expiry
+	back := now < e.now
+	if e.now = now; back {
+		for i, d := range e.deadlines {
+			e.deadlines[i].ms = s.expiresAt(d)
+		}
+		heap.Init(&e.deadlines)
+	}
+}
+
+// expire drops the records whose time to live is over at a time in Unix ms.
+func (s *Stream) expire(r *Rules, now int64) {
+	for d := &s.expiry.deadlines; len(*d) > 0 && (*d)[0].ms <= now; {
+		if ms := s.expiresAt((*d)[0]); ms > now {
+			(*d)[0].ms = ms
+			heap.Fix(d, 0)
+		} else if due := heap.Pop(d).(deadline); s.Index.At(due.offset) != 0 {
+			for _, at := range goesWith(s.Index, due.offset, due.tombstone) {
+				s.needMarker(r, at)
+				s.drop(at)
+			}
+		}
+	}
+}
+
+// expireBelow drops the records that are too old, if they may need markers.
+func (s *Stream) expireBelow(r *Rules, young uint64) {
+	if r.Markers == 0 {
+		return
+	}
+	x := s.Index
+	x.NoteDeleted(0, young)
+	for at := range x.In(0, young) {
+		s.needMarker(r, at)
+		x.Hide(at)
+		s.due = true
+	}
+}
+
+// needMarker notes that a subject needs a marker, if the record that expires is its last one, and no marker itself.
+func (s *Stream) needMarker(r *Rules, offset uint64) {
+	subject := &s.Index.Names[s.Index.At(offset)]
+	if subject.Count > 1 || subject.Marker == offset+1 || !r.marks(subject.Name) {
+		return
+	}
+	if s.expiry.unmarked == nil {
+		s.expiry.unmarked = make(map[string]struct{})
+	}
+	s.expiry.unmarked[subject.Name] = struct{}{}
+}
+
+// nextExpiry returns when a record expires next, as far as Tend has to act then; 0 if none does.
+func (s *Stream) nextExpiry(r *Rules) (ms int64) {
+	s.Mu.Lock()
+	if len(s.expiry.deadlines) > 0 {
+		ms = s.expiry.deadlines[0].ms
+	}
+	oldest := s.Index.Oldest()
+	s.Mu.Unlock()
+	if r.Markers > 0 && r.limits.MaxAge > 0 {
+		_, _ = s.log.At(oldest, func(rec *Record) { // after an error, the next call of Tend is in time
+			if aged := s.StoredAt(rec.Offset, rec.Stored) + r.limits.MaxAge.Milliseconds() + 1; ms == 0 || aged < ms {
+				ms = aged
+			}
+		})
+	}
+	return ms
+}
+
+// mostMarkers is how many markers are on their way at a time.
+const mostMarkers = 256
+
+// mark publishes some markers. It returns false if none is missing, or if it could store none.
+//
+// A marker replaces the older records of its subject. So it is stored only if no record has come since the index was up to date.
+func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool, err error) {
+	var all errgroup.Group
+	var stored atomic.Bool
+	err = s.Look(func(x *subjectindex.Index) {
+		count, end := 0, x.Next
+		for subject := range s.expiry.unmarked {
+			if !r.marks(subject) {
+				delete(s.expiry.unmarked, subject)
+				continue
+			}
+			all.Go(func() error {
+				done, err := s.publishMarker(ctx, publish, subject, r.Markers, end)
+				stored.CompareAndSwap(false, done)
+				return err
+			})
+			if count++; count == mostMarkers || r.stream.KeepLatest == 0 { // then any other record is in the way
+				break
+			}
+		}
+	})
+	err = errors.Join(err, all.Wait())
+	return stored.Load(), err
+}
+
+func (s *Stream) publishMarker(ctx context.Context, publish Publish, subject string, ttl time.Duration, end uint64) (stored bool, err error) {
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	now, _ := s.log.Now()
+	headers := []wire.Header{{Name: []byte(markerHeader), Value: []byte("MaxAge")}, {Name: []byte(TTLHeader), Value: []byte(ttl.Truncate(time.Second).String())},
+		{Name: []byte(RollupHeader), Value: []byte("sub")}}
+	if err := b.Append(subject, nil, nil, headers, now.UnixMilli()); err != nil {
+		return false, err
+	}
+	return publish(ctx, b.Finish(0, false), end)
+}

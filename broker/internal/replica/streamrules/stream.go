@@ -1,0 +1,444 @@
+package streamrules
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/interop/natssize"
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// RollupHeader has a record replace the older ones: those of its subject (sub), or all.
+const RollupHeader = "Nats-Rollup"
+
+// Stream knows which records a stream holds. It is safe for concurrent use.
+type Stream struct {
+	log       Store
+	term      uint64 // Store.Term when it was opened
+	compacted bool   // the stream was so when it was opened
+	closed    atomic.Bool
+	budget    *memory.Budget
+	rules     atomic.Pointer[Rules]
+
+	// doubted is a minute before the last untrusted time by which records may have expired, in Unix ms. If the clock
+	// goes back below it, the index lacks records that must stay.
+	doubted atomic.Int64
+
+	// Deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
+	Deleting atomic.Bool
+
+	from     atomic.Uint64 // Index.From; it only falls
+	wanted   atomic.Bool   // Tend has to index the whole stream
+	tooLarge atomic.Int64  // when it last tried and the memory was not enough, in Unix ms
+
+	idle     atomic.Int32 // calls of Streams.Sweep since the last use
+	building atomic.Int32 // calls of finish that are under way
+
+	alone    sync.Mutex // held to start a build, and throughout coverAlone; guards refused; taken before reading
+	refused  refusal
+	replaces *memory.Account // if set, this build counts only what it needs beyond that account
+
+	reading sync.Mutex          // held while the index is brought up to date; taken after that of a build, and before Mu
+	Mu      sync.Mutex          // guards Index and builds
+	Index   *subjectindex.Index // only Look and LookFrom bring it up to date
+	builds  []*Stream           // see Cover
+	scan
+	room room
+}
+
+// scan is the state of reading the log into an index.
+type scan struct {
+	// Stream.reading guards these fields.
+	memory   *memory.Account
+	reader   Reader // nil: the index was never needed
+	stop     func() // ends FollowRemovals
+	erasures uint64 // Store.Erasures when the index last had all of them
+	removed  *removed
+
+	// Stream.Mu guards these fields.
+	lastTime int64  // of the newest record that the index has got, Unix ms
+	counted  uint64 // the limits by size and number have dropped all records below this offset
+	keyed    bool   // records replace each other by their keys, which the index does not know
+	due      bool   // Tend has to store what was dropped
+	expiry   expiry
+	interest interest
+}
+
+// removed are records that are removed, and may still be in the index.
+type removed struct {
+	sync.Mutex
+	offsets.Set
+}
+
+func (r *removed) add(records offsets.Set) {
+	r.Lock()
+	defer r.Unlock()
+	r.Set = offsets.Union(r.Set, records)
+}
+
+// open returns a Stream whose index will begin at an offset. It reads nothing yet.
+func open(log Store, budget *memory.Budget, from uint64) *Stream {
+	st := log.Stream()
+	s := &Stream{log: log, term: log.Term(), compacted: st.KeepLatest > 0, budget: budget, Index: subjectindex.New(0, RulesOf(st).perSubject()),
+		memory: budget.Open(), removed: new(removed)}
+	s.from.Store(from)
+	return s
+}
+
+// close ends a read that is under way, and releases what the Stream holds.
+func (s *Stream) close() {
+	s.closed.Store(true)
+	s.closeBuilds(0)
+	s.reading.Lock()
+	defer s.reading.Unlock()
+	s.memory.Close()
+	if s.reader != nil {
+		s.reader.Close()
+		s.stop()
+		s.reader = nil
+	}
+}
+
+// Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, a wrong clock was set back,
+// compaction was turned on or off, or nobody has used this one for long.
+func (s *Stream) Stale() bool {
+	if s.doubted.Load() != 0 {
+		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {
+			s.closed.Store(true)
+		}
+	}
+	return s.closed.Load() || s.log.Gone() || s.log.Term() != s.term || s.compacted != (s.log.Stream().KeepLatest > 0)
+}
+
+// Rules returns the present rules. It parses them only after they have changed.
+func (s *Stream) Rules() *Rules {
+	st, r := s.log.Stream(), s.rules.Load()
+	if r == nil || r.stream != st {
+		r = RulesOf(st)
+		s.rules.Store(r)
+	}
+	return r
+}
+
+// LastTime returns when the newest record was stored, in Unix ms, even if it was dropped; 0 if the index has got none.
+func (s *Stream) LastTime() int64 {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	return s.lastTime
+}
+
+// StoredAt returns when the age of a record begins, in Unix ms. stamp is Record.Stored.
+func (s *Stream) StoredAt(offset uint64, stamp int64) int64 {
+	now, _ := s.log.Now()
+	return s.log.StoredAt(offset, stamp, now.UnixMilli())
+}
+
+// moment is the state of the log up to which an index is brought.
+type moment struct {
+	rules             *Rules
+	now               int64  // Unix ms
+	start, young, end uint64 // the log's first record, the first one that is not too old, and after the last one
+	bytes             int64  // of the log
+}
+
+// present returns the present moment.
+func (s *Stream) present() (m moment, err error) {
+	r := s.Rules()
+	now, trusted := s.log.Now()
+	if s.closed.Load() || now.UnixMilli() < s.doubted.Load() {
+		return m, ErrClosed
+	}
+	if !trusted && r.Stores() && (r.TTL || r.limits.MaxAge > 0) {
+		s.doubted.Store(now.Add(-time.Minute).UnixMilli())
+	}
+	m.start, m.end, m.bytes = s.log.Bounds()
+	if r.limits.MaxAge > 0 {
+		m.young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
+		m.young = max(m.young, s.log.AgedBelow(r.limits.MaxAge))
+	}
+	m.rules, m.now, m.young = r, now.UnixMilli(), max(m.start, min(m.young, m.end))
+	return m, err
+}
+
+// ErrClosed is the error of a Stream that Streams has closed.
+var ErrClosed = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "the stream has moved or was deleted: try again"}
+
+// Look calls f with the index, which knows all committed records that the stream holds. f must not block.
+//
+// Errors: those of the log; *memory.FullError if there is no room for the newest records; ErrClosed.
+func (s *Stream) Look(f func(*subjectindex.Index)) error { return s.LookFrom(0, f) }
+
+// LookFrom is Look for a caller that needs no record below an offset. f may be nil.
+func (s *Stream) LookFrom(from uint64, f func(*subjectindex.Index)) error {
+	if err := s.Cover(from); err != nil {
+		return err
+	}
+	s.reading.Lock()
+	defer s.reading.Unlock()
+	m, err := s.present()
+	if err != nil {
+		return err
+	}
+	return s.update(m, f)
+}
+
+// update brings the index up to a moment, and calls f unless it is nil. The caller holds reading.
+func (s *Stream) update(m moment, f func(*subjectindex.Index)) (err error) {
+	if s.closed.Load() {
+		return ErrClosed
+	}
+	r, x := m.rules, s.Index
+	s.begin(r, m.start, m.young, m.end)
+	s.forgetDismissed(r)
+	s.setClock(m.now)
+	defer s.reader.Leave() // an erasure waits for every reader of the file
+	if err = s.forgetErased(); err == nil {
+		err = s.read(r, m.end)
+	}
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	if err == nil {
+		s.expire(r, m.now)
+		s.expireBelow(r, m.young)
+		x.NoteDeleted(m.start, m.young)
+	}
+	s.limit(r)
+	s.thin(r)
+	x.Trim(x.Deleted)
+	s.memory.Set(s.charge())
+	if err == nil && f != nil {
+		f(x)
+	}
+	return err
+}
+
+// charge returns how many bytes the Stream counts in its account.
+func (s *Stream) charge() int64 {
+	size := s.Index.Size() + s.expiry.size()
+	if s.replaces != nil {
+		size -= min(size, s.replaces.Held())
+	}
+	return size
+}
+
+// begin prepares the index for new records.
+func (s *Stream) begin(r *Rules, start, young, end uint64) {
+	if s.reader == nil {
+		s.reader, s.erasures, s.stop = s.log.Reader(start), s.log.Erasures(), s.log.FollowRemovals(s.removed.add)
+	}
+	s.removed.Lock()
+	removed := s.removed.Set
+	s.removed.Set = nil
+	s.removed.Unlock()
+
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	x := s.Index
+	if x.Skipped = s.log.Skipped(); x.Skipped != nil {
+		x.Missed = s.log.Missed
+	}
+	x.NoteDropped(r.set && !s.keyed)
+	for _, gone := range removed {
+		x.Stored(gone)
+	}
+	first := start
+	if r.Markers == 0 { // nobody needs the subjects of records that are too old
+		first = young
+	}
+	x.NoteDeleted(start, first)
+	x.Stored(offsets.Range{End: start})
+	x.Trim(first)
+	if x.From = min(s.from.Load(), end); x.From <= start {
+		x.From = 0
+	}
+	s.from.Store(x.From)
+	x.Pass(x.From)
+	if s.compacted == (r.stream.KeepLatest > 0) { // otherwise the Stream is stale, and may not have looked for keys
+		s.due = x.Keep(r.perSubject()) && r.Trims() || s.due
+	}
+	if x.Next < end {
+		s.learnInterest(r)
+	}
+}
+
+// forgetDismissed ends the errors about offsets that a recovery has skipped, after an operator has dismissed the loss.
+func (s *Stream) forgetDismissed(r *Rules) {
+	if len(r.stream.Partitions) == 0 {
+		return
+	}
+	for _, l := range r.stream.Partitions[0].Losses {
+		s.Mu.Lock()
+		if l.Skipped() && s.Index.LostIn(l.Start, l.End).Count > 0 {
+			if _, err := s.log.At(l.End-1, func(*Record) {}); err == nil { // the log knows the current catalog
+				s.Index.ForgetLost(l.Start, l.End)
+			}
+		}
+		s.Mu.Unlock()
+	}
+}
+
+// read adds the records below end to the index.
+func (s *Stream) read(r *Rules, end uint64) error {
+	x := s.Index
+	s.reader.Seek(x.Next)
+	step := func() error {
+		s.Mu.Lock()
+		defer s.Mu.Unlock()
+		if err := s.memory.Take(s.charge() + subjectindex.SubjectBytes - s.memory.Held()); err != nil { // the records of one read come on top
+			return err
+		}
+		next, err := s.reader.Next(func(rec *Record) {
+			if rec.Offset >= x.Next && rec.Offset < end { // a consumer for later ones may be newer than what learnInterest knows
+				s.add(r, rec)
+			}
+		})
+		if errors.Is(err, ErrLost) && next > x.Next {
+			x.PassLost(next)
+			err = nil
+		}
+		x.Pass(min(next, end))
+		x.Trim(x.Deleted)
+		return err
+	}
+	for x.Next < end {
+		if s.closed.Load() {
+			return ErrClosed
+		}
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// add adds a record, and drops what the rules drop then.
+func (s *Stream) add(r *Rules, rec *Record) {
+	x := s.Index
+	s.expire(r, min(s.log.StoredAt(rec.Offset, rec.Stored, s.expiry.now), s.expiry.now))
+	s.lastTime = rec.Stored
+	h := headersOf(rec)
+	if r.stream.KeepLatest > 0 && rec.HasKey() && !s.keyed {
+		s.keyed = true
+		x.NoteDropped(false)
+	}
+	if s.keyed && !r.set { // all keys may have one subject, and no NATS client has asked for a limit by subject
+		x.KeepAll()
+	}
+	if r.stream.KeepLatest > 0 && h.size > 0 && (rec.TTL() > 0 || h.deletes && len(rec.Value) == 0) {
+		s.Deleting.Store(true)
+	}
+	if s.heeds(r) && !s.interest.matches(string(rec.Subject)) {
+		x.Skip(rec.Offset)
+		s.due = true
+	} else {
+		had := x.Seen
+		s.expect(r, rec, x.Add(rec.Offset, rec.Subject, natssize.Message(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))), &h)
+		s.due = s.due || r.Trims() && x.Seen == had
+		s.limit(r)
+	}
+	switch {
+	case !r.Rollups:
+	case string(h.rollup) == "all":
+		for at := range x.In(0, rec.Offset) {
+			s.drop(at)
+		}
+	case string(h.rollup) == "sub":
+		for _, at := range x.Offsets(string(rec.Subject), rec.Offset) {
+			s.drop(at)
+		}
+	}
+}
+
+// headers are those of a record that the rules need. They are valid as long as the record.
+type headers struct {
+	size            int
+	rollup, ttl     []byte
+	marker, deletes bool
+	tombstone       bool // it deletes a key for NATS clients
+}
+
+func headersOf(rec *Record) (all headers) {
+	if rec.HeaderCount() == 0 {
+		return all
+	}
+	for h := range rec.Headers {
+		all.size += natssize.Header(len(h.Name), len(h.Value))
+		switch string(h.Name) {
+		case RollupHeader:
+			all.rollup = h.Value
+		case TTLHeader:
+			all.ttl = h.Value
+		case markerHeader:
+			all.marker, all.tombstone = true, true
+		case "KV-Operation":
+			all.marker = all.marker || string(h.Value) == "PURGE"
+			all.tombstone = all.marker || string(h.Value) == "DEL"
+		case wire.DeletedHeader:
+			all.deletes = true
+		}
+	}
+	return all
+}
+
+// drop drops a record that no other part of the node would remove.
+func (s *Stream) drop(offset uint64) {
+	s.Index.Drop(offset)
+	s.due = true
+}
+
+// limit drops the oldest records of a stream that is beyond its limits by size and number.
+func (s *Stream) limit(r *Rules) {
+	for x := s.Index; !r.KeepsWhenFull() && r.exceeds(x.Seen, x.Bytes); {
+		s.counted, s.due = x.Oldest()+1, s.due || r.Consumed()
+		x.NoteDeleted(0, s.counted)
+		x.Hide(s.counted - 1)
+	}
+}
+
+// thin does the same for a stream that keeps the newest records of each subject. The newest one stays in any case.
+func (s *Stream) thin(r *Rules) {
+	x := s.Index
+	beyond := func() bool { return r.exceeds(x.Seen, x.Bytes) && x.Seen > uint64(len(x.ByName)) }
+	if !r.thins() || !beyond() {
+		return
+	}
+	for at := range x.In(x.Oldest(), x.Next) {
+		if x.Names[x.At(at)].Last != at {
+			if x.Drop(at); !beyond() {
+				return
+			}
+		}
+	}
+}
+
+// forgetErased reads the log again if records were erased, and hides those that it lacks.
+func (s *Stream) forgetErased() error {
+	if s.log.Erasures() == s.erasures {
+		return nil
+	}
+	x, erasures := s.Index, s.log.Erasures()
+	s.Mu.Lock()
+	at := x.Oldest()
+	s.Mu.Unlock()
+	for s.reader.Seek(at); at < x.Next; {
+		s.Mu.Lock()
+		next, err := s.reader.Next(func(rec *Record) {
+			x.HideRange(at, rec.Offset)
+			at = rec.Offset + 1
+		})
+		if err == nil {
+			x.HideRange(at, next)
+		}
+		s.Mu.Unlock()
+		if at = next; err != nil && !errors.Is(err, ErrLost) {
+			return err
+		}
+	}
+	s.erasures = erasures
+	return nil
+}

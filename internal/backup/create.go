@@ -1,0 +1,616 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/backup/archive"
+	"github.com/tidewire/tidewire/internal/backup/keycopy"
+	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ChunkBytes is about the size of the largest objects with records.
+const ChunkBytes = 32 << 20
+
+const (
+	// mostSmall is how many small chunks may follow each other at the end of a partition. The next backup then writes them anew, as one.
+	mostSmall  = 16
+	smallChunk = 4 << 20
+	// thinsAfter is the age of a backup from which on a stream that keeps the newest records of each key is read as a whole. The cluster keeps the
+	// deletion of a key for a day. Without the deletion, an older chunk would bring the key back.
+	thinsAfter = 12 * time.Hour
+	// readPatience is how long a partition may give no records before the backup fails.
+	readPatience = 2 * time.Minute
+	// lagPause is the time between two reads from a replica that does not have the records yet.
+	lagPause = 50 * time.Millisecond
+)
+
+// Source is the cluster that is backed up.
+type Source interface {
+	// FetchRuns is that of client.Client.
+	FetchRuns(ctx context.Context, stream string, partition uint32, from uint64) (*client.Runs, error)
+}
+
+// Creation says what to back up.
+type Creation struct {
+	Source Source
+	// Cluster, Version, Streams, Rules, Quotas and Revocations go into the manifest. Partitions have Start and End: what the cluster had acknowledged
+	// when the backup began.
+	Cluster, Version string
+	Began            time.Time
+	Streams          []Stream
+	Rules            []Rule
+	Quotas           []Quota
+	Revocations      []Revocation
+
+	// Marks returns where the partitions end now, by the ID of their stream. It returns nothing if no Consumed stream has
+	// removed a record since the last marks. nil: the marks stay.
+	Marks func(context.Context) (map[uint64][]Partition, error)
+	// Compacted returns the IDs of the streams that are compacted now. nil: none becomes so during the backup.
+	Compacted func(context.Context) ([]uint64, error)
+
+	Full     bool // use no records of earlier backups
+	Parallel int  // partitions that are read at a time; default 4, each with about twice ChunkBytes of memory
+	Rate     int  // bytes a second that are read at most; 0: no limit
+	// Note is called with what the user should know, such as a stream that was deleted meanwhile. It may be called by several goroutines.
+	Note func(string)
+	// Progress counts the records. It may be nil.
+	Progress *Progress
+}
+
+// Progress counts records. Total is 0 until it is known.
+type Progress struct{ Done, Total, Bytes atomic.Int64 }
+
+// Result says what a backup has cost.
+type Result struct {
+	*Manifest
+	NewRecords uint64 // records that were read, and not used from an earlier backup
+	NewBytes   int64
+}
+
+// Create makes a backup. After an error there is none, but the next one continues where this one has ended.
+func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, error) {
+	if c.Parallel == 0 {
+		c.Parallel = 4
+	}
+	if c.Progress == nil {
+		c.Progress = new(Progress)
+	}
+	if c.Note == nil {
+		c.Note = func(string) {}
+	}
+	b := &creator{Creation: c, store: store, started: time.Now().Round(0), limit: rate.NewLimiter(rate.Inf, archive.MaxBlockBytes)}
+	if c.Rate > 0 {
+		b.limit.SetLimit(rate.Limit(c.Rate))
+	}
+	if err := b.earlier(ctx); err != nil {
+		return nil, err
+	}
+	var jobs []*job
+	for i := range c.Streams {
+		for n := range c.Streams[i].Partitions {
+			jobs = append(jobs, &job{creator: b, stream: &c.Streams[i], number: n, part: &c.Streams[i].Partitions[n]})
+		}
+	}
+	if err := each(ctx, 4*c.Parallel, jobs, (*job).reuse); err != nil {
+		return nil, err
+	}
+	for _, j := range jobs {
+		j.beginProgress()
+	}
+	if err := b.readConsumed(ctx, jobs); err != nil {
+		return nil, err
+	}
+	if err := b.readAll(ctx, jobs); err != nil {
+		return nil, err
+	}
+	if err := c.checkNotCompacted(ctx); err != nil {
+		return nil, err
+	}
+	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules, Quotas: c.Quotas,
+		Revocations: c.Revocations}
+	for i := range c.Streams {
+		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
+			m.Streams = append(m.Streams, c.Streams[i])
+		}
+	}
+	if slices.ContainsFunc(m.Streams, func(st Stream) bool { return len(st.Consumers()) > 0 }) {
+		m.Format = consumerFormat
+	}
+	if slices.ContainsFunc(m.parts(), func(p part) bool { return p.chunk.Large }) {
+		m.Format = largeFormat
+	}
+	faults, err := m.Verify(ctx, store, true, nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(faults) > 0 {
+		return nil, fmt.Errorf("the repository has lost a part while the backup ran: %w", &faults[0])
+	}
+	if err := m.write(ctx, store); err != nil {
+		return nil, err
+	}
+	return &Result{m, b.records.Load(), b.bytes.Load()}, nil
+}
+
+// readAll reads the partitions. A purge that overtakes the backup in one partition of a KV bucket leaves tombstones in
+// the others, after their marks. So those are then read to their ends.
+func (b *creator) readAll(ctx context.Context, jobs []*job) error {
+	for len(jobs) > 0 {
+		if err := each(ctx, b.Parallel, jobs, (*job).readChecked); err != nil {
+			return err
+		}
+		purged := make(map[*Stream]bool)
+		for _, j := range jobs {
+			purged[j.stream] = purged[j.stream] || j.overtaken
+			j.overtaken, j.toEnd = false, true
+		}
+		jobs = slices.DeleteFunc(jobs, func(j *job) bool { return !purged[j.stream] })
+	}
+	return nil
+}
+
+// each calls f for each item, parallel at a time, and returns the first error.
+func each[T any](ctx context.Context, parallel int, items []T, f func(T, context.Context) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallel)
+	for _, item := range items {
+		if ctx.Err() != nil {
+			break
+		}
+		g.Go(func() error { return f(item, ctx) })
+	}
+	return g.Wait()
+}
+
+type creator struct {
+	*Creation
+	store   objects.Store
+	started time.Time
+	limit   *rate.Limiter
+	before  map[uint64]*earlier // by stream
+	gone    sync.Map            // ids of streams that were deleted meanwhile
+	records atomic.Uint64
+	bytes   atomic.Int64
+}
+
+// earlier is a stream in the last backup that has it.
+type earlier struct {
+	stream *Stream
+	began  time.Time
+	id     string
+}
+
+// earlier finds each stream in the last backup that has it. Only a few backups are looked at, in case that each had other streams.
+func (b *creator) earlier(ctx context.Context) error {
+	b.before = map[uint64]*earlier{}
+	if b.Full {
+		return nil
+	}
+	ids, err := IDs(ctx, b.store)
+	if err != nil {
+		return err
+	}
+	slices.Reverse(ids)
+	for _, id := range ids[:min(len(ids), 8)] {
+		m, err := Load(ctx, b.store, id)
+		if errors.Is(err, ErrDamaged) || errors.Is(err, ErrNoBackup) {
+			b.Note(fmt.Sprintf("backup %s is not used: %v", id, err))
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if m.Cluster != b.Cluster {
+			continue
+		}
+		missing := false
+		for i := range b.Streams {
+			want := b.Streams[i].ID
+			if b.before[want] != nil {
+				continue
+			}
+			if at := slices.IndexFunc(m.Streams, func(s Stream) bool { return s.ID == want }); at >= 0 {
+				b.before[want] = &earlier{&m.Streams[at], m.Began, m.ID}
+			} else {
+				missing = true
+			}
+		}
+		if !missing {
+			break
+		}
+	}
+	return nil
+}
+
+// job is the backup of one partition.
+type job struct {
+	*creator
+	jobProgress
+	stream *Stream
+	number int
+	part   *Partition
+	prefix string
+	from   uint64 // the first offset to read
+
+	overtaken bool // a compacted partition has lost its oldest records before the job could read them
+	toEnd     bool // the mark moves to the end of the partition
+}
+
+func (j *job) where() string { return fmt.Sprintf("stream %s, partition %d", j.stream.Name, j.number) }
+
+// reuse finds the objects of earlier backups that the new one can use.
+func (j *job) reuse(ctx context.Context) error {
+	p := j.part
+	j.from = p.Start
+	j.prefix = partitionPrefix(j.Cluster, j.stream.ID, j.number)
+	if p.Start >= p.End || j.Full {
+		return nil
+	}
+	before := j.before[j.stream.ID]
+	if j.stream.KeepLatest > 0 && (before == nil || j.Began.Sub(before.began) > thinsAfter) {
+		return nil
+	}
+	if before == nil && j.stream.Removals > 0 || before != nil && before.stream.Removals != j.stream.Removals { // older objects have removed records
+		return nil
+	}
+	var was Partition
+	if before != nil && j.number < len(before.stream.Partitions) {
+		was = before.stream.Partitions[j.number]
+	}
+	if was.Removals != p.Removals || before != nil && before.stream.Created != j.stream.Created { // they may have erased records
+		return nil
+	}
+	p.Lost = slices.Clone(was.Lost)
+	chunks := slices.DeleteFunc(slices.Clone(was.Chunks), func(c Chunk) bool { return c.End <= p.Start })
+	sizes, err := sizesOf(ctx, j.store, j.prefix)
+	if err != nil {
+		return err
+	}
+	if n := slices.IndexFunc(chunks, func(c Chunk) bool { return sizes[c.name(j.prefix)] != c.Bytes }); n >= 0 {
+		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again", j.where(), chunks[n].name(j.prefix)))
+		chunks = chunks[:n]
+	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 { // an object does not say how many removals came before it
+		if chunks, err = j.leftOver(ctx, chunks, sizes, was.End); err != nil {
+			return err
+		}
+	}
+	chunks = slices.DeleteFunc(chunks, func(c Chunk) bool { return c.End > p.End })
+	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End <= p.Start })
+	if same, err := j.same(ctx, chunks); err != nil || !same {
+		p.Lost = nil
+		return err
+	}
+	small := len(chunks)
+	for small > 0 && chunks[small-1].Bytes < smallChunk {
+		small--
+	}
+	if len(chunks)-small >= mostSmall {
+		chunks = chunks[:small]
+	}
+	j.useChunks(chunks)
+	return j.reviewLosses(ctx)
+}
+
+// useChunks takes chunks of earlier backups, and has the job read what follows them.
+func (j *job) useChunks(chunks []Chunk) {
+	j.part.Chunks, j.from = chunks, j.part.Start
+	if n := len(chunks); n > 0 {
+		j.from = max(j.from, chunks[n-1].End)
+	}
+}
+
+// leftOver adds chunks that follow, and that a backup has left which did not end. It ignores those up to covered, where
+// the last backup ends: that one may have left them out because their records were erased.
+func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int64, covered uint64) ([]Chunk, error) {
+	end := j.part.Start
+	if n := len(chunks); n > 0 {
+		end = chunks[n-1].End
+	}
+	for _, object := range slices.Sorted(maps.Keys(sizes)) {
+		name := strings.Split(strings.TrimPrefix(object, j.prefix), "-")
+		if len(name) != 3 {
+			continue
+		}
+		first, err1 := strconv.ParseUint(name[0], 10, 64)
+		last, err2 := strconv.ParseUint(name[1], 10, 64)
+		if err1 != nil || err2 != nil || last <= covered || first != end && !(len(chunks) == 0 && first <= end && last > end) {
+			continue
+		}
+		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: object}, sizes[object])
+		if errors.Is(err, archive.ErrCorrupt) || errors.Is(err, archive.ErrVersion) || errors.Is(err, objects.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		s := a.Summary()
+		if s.First != first || s.End != last {
+			continue
+		}
+		chunks = append(chunks, chunkOf(&s, name[2]))
+		end = last
+	}
+	return chunks, nil
+}
+
+func chunkOf(s *archive.Summary, sum string) Chunk {
+	return Chunk{First: s.First, End: s.End, Records: s.Records, Bytes: s.Bytes, FirstTime: s.FirstTime, LastTime: s.LastTime, LastEpoch: s.LastEpoch,
+		Sum: sum, Large: s.Large}
+}
+
+// objectReader reads parts of an object.
+type objectReader struct {
+	ctx   context.Context
+	store objects.Store
+	name  string
+}
+
+func (r *objectReader) ReadAt(b []byte, at int64) (int, error) {
+	o, err := r.store.Get(r.ctx, r.name, at, int64(len(b)))
+	if err != nil {
+		return 0, err
+	}
+	defer o.Close()
+	return io.ReadFull(o, b)
+}
+
+// same reports whether the cluster still has the last record of the chunks as it was. If a node began again with an older copy of its data, other
+// records can have the same offsets.
+func (j *job) same(ctx context.Context, chunks []Chunk) (bool, error) {
+	for n := len(chunks) - 1; n >= 0; n-- {
+		last := &chunks[n]
+		if last.Records == 0 {
+			continue
+		}
+		got, err := j.fetch(ctx, max(last.End-1, j.part.Start))
+		if err != nil || got == nil {
+			return false, ignoreGone(err)
+		}
+		var differ bool
+		if len(got.Runs) > 0 && got.Runs[0].Base < last.End {
+			differ = got.Runs[0].Epoch != last.LastEpoch || got.Runs[0].Time != last.LastTime
+		} else if differ, err = j.hasNewer(ctx, last); err != nil { // the record was replaced or erased, or has expired
+			return false, ignoreGone(err)
+		}
+		if differ {
+			j.Note(fmt.Sprintf("%s: the records differ from those of the last backup: it is read in full", j.where()))
+		}
+		return !differ, nil
+	}
+	return true, nil
+}
+
+// ignoreGone returns nil for an error which says that records were deleted or are damaged.
+func ignoreGone(err error) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
+		return nil
+	}
+	return err
+}
+
+// hasNewer reports whether the cluster has a record below the end of a chunk that is newer than all records of the chunk. Times and epochs never
+// fall in a log, so it does a binary search for the last record below that end.
+func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
+	for low, high := j.part.Start, c.End; low < high; {
+		middle, found := low+(high-low)/2, false
+		for at := middle; at < high && !found; {
+			got, err := j.fetch(ctx, at)
+			if err != nil || got == nil {
+				return false, err
+			}
+			for _, run := range got.Runs {
+				if run.Base >= high {
+					break
+				}
+				if run.Time > c.LastTime || run.Epoch > c.LastEpoch {
+					return true, nil
+				}
+				found, low = true, got.Next
+			}
+			at = got.Next
+		}
+		if !found {
+			high = middle
+		}
+	}
+	return false, nil
+}
+
+// fetch reads from an offset on. It returns nil if the stream was deleted.
+func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
+	if _, gone := j.gone.Load(j.stream.ID); gone {
+		return nil, nil
+	}
+	reading, cancel := link.WithStallTimeout(ctx, readPatience, fmt.Errorf("no node has given the records from offset %d on for %s", from, readPatience))
+	defer cancel()
+	got, err := j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
+	for err == nil && got.Stream == j.stream.ID && got.Next <= from && from < j.part.End { // the replica lags
+		select {
+		case <-time.After(lagPause):
+			got, err = j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
+		case <-reading.Done():
+			err = reading.Err()
+		}
+	}
+	if errors.Is(err, client.ErrUnknownStream) || err == nil && got.Stream != j.stream.ID {
+		if _, before := j.gone.Swap(j.stream.ID, true); !before {
+			j.Note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", j.stream.Name))
+		}
+		return nil, nil
+	}
+	if err != nil {
+		if cause := context.Cause(reading); cause != nil && !errors.Is(err, cause) { // the client may have added why it has waited
+			err = cause
+		}
+		return nil, fmt.Errorf("%s: %w", j.where(), err)
+	}
+	for size := sizeOf(got.Runs); size > 0 && err == nil; size -= j.limit.Burst() { // a large record may exceed the burst
+		err = j.limit.WaitN(ctx, min(size, j.limit.Burst()))
+	}
+	return got, err
+}
+
+func sizeOf(runs []wire.Run) (bytes int) {
+	for _, r := range runs {
+		bytes += len(r.Batches)
+	}
+	return bytes
+}
+
+// read reads the records from j.from up to the mark, and stores them.
+//
+// A stream that keeps the newest records of each key may remove a record below the mark meanwhile, because one above it has replaced it. The
+// backup would then lack the key. So if records are missing from an answer, the mark moves to where the partition ended at that time.
+// check gets the records of such a stream, and is otherwise nil.
+func (j *job) read(ctx context.Context, check *keycopy.Check) error {
+	p, at := j.part, j.from
+	o := output{job: j}
+	for skipped, page := j.toEnd, link.FirstPage; at < p.End || skipped; {
+		asked := time.Now()
+		got, err := j.fetch(link.WithPage(ctx, page), at)
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
+			missing := Range{at, min(e.Value, p.End)}
+			switch e.Code {
+			case wire.CodeOffsetRange:
+				if skipped = j.stream.KeepLatest > 0; skipped {
+					p.Start, j.overtaken = e.Value, true // the values that were read may have lost their tombstones
+				} else {
+					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: the backup lacks them", j.where(), missing.First, missing.End-1))
+				}
+				at = e.Value
+				continue
+			case wire.CodeDataLoss:
+				if at < p.End {
+					j.addLoss(missing)
+					if err := o.leaveOut(ctx, missing); err != nil {
+						return err
+					}
+				}
+				at = e.Value
+				continue
+			}
+		}
+		if err != nil || got == nil {
+			return err
+		}
+		page = max(1, link.Flight(sizeOf(got.Runs), time.Since(asked))) // with the wait for Rate
+		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (skipped || !gapless(got, at)) {
+			p.End = got.HighWatermark
+		}
+		for i := range got.Runs {
+			if err := o.add(ctx, &got.Runs[i], at); err != nil {
+				return err
+			}
+		}
+		if check != nil {
+			if err := check.Copied(0, got.Runs, at, min(got.Next, p.End)); err != nil {
+				return fmt.Errorf("%s: %w", j.where(), err)
+			}
+		}
+		at, skipped = max(at, got.Next), false
+		j.estimate(at)
+	}
+	j.from = p.End
+	j.estimate(p.End)
+	return o.flush(ctx, p.End)
+}
+
+// gapless reports whether an answer has a record at each offset from the one that was asked for.
+func gapless(got *client.Runs, from uint64) bool {
+	for _, run := range got.Runs {
+		if run.Base > from {
+			return false
+		}
+		from = run.Base
+		for rest := run.Batches; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil || b.Count != b.Span {
+				return false
+			}
+			from, rest = from+uint64(b.Span), rest[len(b.Bytes):]
+		}
+	}
+	return from >= got.Next
+}
+
+// output collects the records of one chunk.
+type output struct {
+	*job
+	buffer bytes.Buffer
+	w      *archive.Writer
+	last   uint64 // where the next chunk begins
+}
+
+// add adds the batches of a run that have offsets in [from, End).
+func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
+	wanted := *run
+	offset, rest := run.Base, run.Batches
+	for len(rest) > 0 && offset < o.part.End {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return fmt.Errorf("%s, offset %d: %w", o.where(), offset, err)
+		}
+		rest = rest[len(b.Bytes):]
+		if offset += uint64(b.Span); offset <= from {
+			wanted.Base, wanted.Batches = offset, rest
+		} else {
+			o.copied += uint64(b.Count)
+		}
+	}
+	wanted.Batches = wanted.Batches[:len(wanted.Batches)-len(rest)]
+	if len(wanted.Batches) == 0 {
+		return nil
+	}
+	if o.w == nil {
+		first := min(wanted.Base, max(o.last, o.from)) // the log may start in the middle of a batch
+		o.buffer.Reset()
+		o.w = archive.NewWriter(&o.buffer, first)
+	}
+	if err := o.w.Add(&wanted); err != nil {
+		return fmt.Errorf("%s: %w", o.where(), err)
+	}
+	if o.w.Size() >= ChunkBytes {
+		return o.flush(ctx, o.w.End())
+	}
+	return nil
+}
+
+// flush stores the chunk, which covers the offsets up to end.
+func (o *output) flush(ctx context.Context, end uint64) error {
+	if o.w == nil {
+		return nil
+	}
+	s, err := o.w.Finish(end)
+	if err != nil {
+		return err
+	}
+	o.w, o.last = nil, end
+	sum := sha256.Sum256(o.buffer.Bytes())
+	c := chunkOf(&s, sumOf(sum[:]))
+	if err := o.store.Put(ctx, c.name(o.prefix), bytes.NewReader(o.buffer.Bytes()), s.Bytes); err != nil {
+		return err
+	}
+	o.part.Chunks = append(o.part.Chunks, c)
+	o.records.Add(c.Records)
+	o.bytes.Add(c.Bytes)
+	o.Progress.Bytes.Add(c.Bytes)
+	return nil
+}

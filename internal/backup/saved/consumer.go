@@ -1,0 +1,205 @@
+// Package saved has a consumer of one partition as a backup holds it. It does no I/O.
+//
+// The encoding is a snapshot of package consumers with exactly one consumer. A consumer with a Kafka commit has no
+// use for its mark, so the mark holds its Group as JSON.
+package saved
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/record/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Consumer has the fields of consumers.Consumer, but no ID.
+type Consumer struct {
+	Name        string
+	Config      wire.ConsumerConfig
+	Note        string // of a NATS consumer: its NATS name, a space, and its settings as JSON
+	Committed   bool
+	Group       Group // only if Committed
+	PausedUntil int64
+	Since       int64
+	Progress
+}
+
+// Group is what the coordinator knows of a Kafka group, and the partition does not.
+type Group struct {
+	Owner string  `json:",omitempty"` // the identity of the first member that committed
+	ID    *[]byte `json:",omitempty"` // the group.id, if that is not the consumer's name
+}
+
+// Progress says how far a consumer is.
+type Progress struct {
+	Floor          uint64
+	Done           []consumers.Range   // above Floor, ascending
+	Failures       []consumers.Failure // ascending
+	Lost           uint64
+	Untold         consumers.Range
+	Mark, Metadata string
+}
+
+// Of copies a consumer. It leaves out which member of a consumer group has the partition, and the roster of a queue.
+func Of(c *consumers.Consumer) *Consumer {
+	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since,
+		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Counters(), Metadata: c.Metadata}
+	if s.PausedUntil = c.PausedUntil; c.Config.Kind == wire.KindQueue {
+		s.Failures = c.Failures()
+	}
+	return s
+}
+
+// Decode undoes Encode. Error: consumers.ErrFormat.
+func Decode(b []byte) (*Consumer, error) {
+	var state consumers.State
+	if err := state.Restore(b); err != nil {
+		return nil, err
+	}
+	all := state.Consumers()
+	if len(all) != 1 {
+		return nil, fmt.Errorf("%w: %d consumers instead of one", consumers.ErrFormat, len(all))
+	}
+	c := Of(all[0])
+	if c.Committed && c.Note == "" && json.Unmarshal([]byte(c.Mark), &c.Group) == nil {
+		c.Mark = ""
+	}
+	return c, nil
+}
+
+// Encode returns the bytes that a backup stores.
+func (c *Consumer) Encode() []byte { return c.state().Snapshot() }
+
+// state returns a state that has only this consumer.
+func (c *Consumer) state() *consumers.State {
+	var commands consumers.Commands
+	c.Create(&commands)
+	c.Advance(&consumers.Consumer{ID: 1}, &commands)
+	if c.Group != (Group{}) {
+		mark, _ := json.Marshal(c.Group) // it has no type that can fail
+		commands.Mark(1, string(mark))
+	}
+	state := new(consumers.State)
+	apply(state, &commands, c.Name)
+	return state
+}
+
+func apply(state *consumers.State, commands *consumers.Commands, name string) {
+	for _, entry := range commands.Entries() {
+		if err := state.Apply(entry); err != nil {
+			panic(fmt.Sprintf("saved: consumer %q: %v", name, err))
+		}
+	}
+}
+
+// Create adds the commands that create the consumer at its floor.
+func (c *Consumer) Create(out *consumers.Commands) {
+	if c.Note == "" {
+		out.Configure(c.Name, c.Floor, &c.Config)
+	} else {
+		out.ConfigureNoted(c.Name, c.Floor, &c.Config, c.Note)
+	}
+	if c.Committed {
+		out.Commit(c.Name, c.Floor, c.Metadata)
+	}
+	if c.PausedUntil != 0 {
+		out.Pause(c.Name, c.PausedUntil)
+	}
+	if c.Since != 0 {
+		out.Since(c.Name, c.Since)
+	}
+}
+
+// Advance adds the commands that give the rest of the progress to the consumer that Create has made. It is idempotent.
+func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
+	for _, r := range p.Done {
+		if to.Next(r.Start) < r.End {
+			out.Done(to.ID, r)
+		}
+	}
+	known := to.Failures()
+	for i, f := range p.Failures {
+		at, found := slices.BinarySearchFunc(known, f.Offset, func(k consumers.Failure, o uint64) int { return cmp.Compare(k.Offset, o) })
+		if !found || known[at] != f {
+			out.Failed(to.ID, &p.Failures[i])
+		}
+	}
+	if p.Mark != "" {
+		out.Mark(to.ID, p.Mark)
+	}
+	switch {
+	case p.Lost <= to.Lost:
+	case p.Untold.Empty(): // the command needs a range
+		out.Lost(to.ID, consumers.Range{End: 1}, p.Lost-to.Lost)
+		out.Told(to.ID, 1)
+	default:
+		out.Lost(to.ID, p.Untold, p.Lost-to.Lost)
+	}
+}
+
+// A piece has at most so many ranges, of up to 20 bytes, or failures, of up to about 300 bytes.
+const (
+	pieceRanges   = 1 << 14
+	pieceFailures = 1 << 10
+)
+
+// Pieces encodes the consumer in pieces that each fit into a request. Each has the settings and a part of the progress.
+func (c *Consumer) Pieces() (all [][]byte) {
+	if len(c.Done) <= pieceRanges && len(c.Failures) <= pieceFailures {
+		return [][]byte{c.Encode()}
+	}
+	piece := *c
+	for done := range slices.Chunk(c.Done, pieceRanges) {
+		piece.Done, piece.Failures = done, nil
+		all = append(all, piece.Encode())
+	}
+	for failures := range slices.Chunk(c.Failures, pieceFailures) {
+		piece.Done, piece.Failures = nil, failures
+		all = append(all, piece.Encode())
+	}
+	return all
+}
+
+// Unacked returns how many offsets are not acked, up to the last one that was acked or delivered. It leaves out
+// those that recoveries have skipped.
+func (c *Consumer) Unacked(skipped ...offsets.Range) (count uint64) {
+	now := c.state().Consumer(c.Name)
+	end := now.End()
+	for _, f := range c.Failures {
+		end = max(end, f.Offset+f.Count)
+	}
+	for _, r := range now.Left(now.Floor, end) {
+		count += offsets.Skipped(skipped).Records(r.Start, r.End)
+	}
+	return count
+}
+
+// Truncate forgets the progress from an offset on, because new records will get these offsets. It does not change Mark.
+func (p *Progress) Truncate(end uint64) {
+	if p.Floor > end {
+		p.Floor, p.Metadata = end, ""
+	}
+	p.Done = slices.DeleteFunc(p.Done, func(r consumers.Range) bool { return r.Start >= end })
+	for i := range p.Done {
+		p.Done[i].End = min(p.Done[i].End, end)
+	}
+	p.Failures = slices.DeleteFunc(p.Failures, func(f consumers.Failure) bool { return f.Offset >= end })
+	for i, f := range p.Failures {
+		p.Failures[i].Count = min(f.Count, end-f.Offset)
+	}
+	p.Untold.End = min(p.Untold.End, end)
+}
+
+// Rewind gives the consumer the progress that it had earlier. It never acks a record: after a seek back, for example,
+// the earlier progress has acks that do not count any more.
+func (c *Consumer) Rewind(earlier Progress) {
+	now := c.state().Consumer(c.Name)
+	unacked := func(r consumers.Range) bool { return now.Next(r.Start) < r.End }
+	if earlier.Floor > c.Floor || slices.ContainsFunc(earlier.Done, unacked) {
+		earlier = Progress{Floor: min(earlier.Floor, c.Floor)}
+	}
+	c.Progress = earlier
+}

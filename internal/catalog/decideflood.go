@@ -1,0 +1,189 @@
+package catalog
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/text/prose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// floodWithin is how soon a disk must be full for a rate limit. Looking further ahead throttles peaks that would
+	// pass by themselves. From adviseWithin on, the autopilot names the limit.
+	floodWithin  = 10 * time.Minute
+	adviseWithin = time.Hour
+	// spendOver is the time in which a throttled stream would use up the free space, if its limit stayed.
+	spendOver = 24 * time.Hour
+	// reviewsPerLift is how often the autopilot adjusts a limit within Limits.LiftAfter.
+	reviewsPerLift = 3
+	// throttledFor is how long a stream counts as throttled after a publisher has had to wait.
+	throttledFor = time.Minute
+)
+
+// limitFloods gives a rate limit to a stream that is about to fill a disk, and adjusts or lifts the limits that streams
+// have. It moves nothing, so it works in a cluster of any size, and waits for no move.
+func (d *decider) limitFloods() {
+	for _, id := range slices.Sorted(maps.Keys(d.CurrentAutopilot().Throttles)) {
+		d.review(id)
+	}
+	named := make(map[uint64]bool) // streams
+	for _, id := range d.filling() {
+		n := d.seen.Nodes[id]
+		st := d.Streams[n.Filling]
+		if st == nil || named[st.ID] || st.Deleted != 0 || st.Restoring || d.Throttle(st.ID).Rate != 0 || d.bounded(st) {
+			continue
+		}
+		// The forecast may lag, or rest on other streams and files. So the stream must cause half of it now.
+		rate, _ := d.rateAt(st, id)
+		if 2*rate*max(n.FullAfter, floodWithin).Seconds() < float64(n.Capacity-n.Used) {
+			continue
+		}
+		named[st.ID] = true
+		d.limit(st, id, fmt.Sprintf("One stream writes %s/s to the disk of node %d, which will be full in about %s.",
+			prose.Size(int64(rate)), id, prose.Roughly(n.FullAfter)))
+	}
+}
+
+// filling returns the nodes whose disks will be full within adviseWithin, the first one first.
+func (d *decider) filling() []uint64 {
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(d.seen.Nodes)), func(id uint64) bool {
+		n := d.seen.Nodes[id]
+		return !n.answers() || n.Capacity == 0 || n.FullAfter <= 0 || n.FullAfter > adviseWithin
+	})
+	slices.SortStableFunc(ids, func(a, b uint64) int { return cmp.Compare(d.seen.Nodes[a].FullAfter, d.seen.Nodes[b].FullAfter) })
+	return ids
+}
+
+// limit adds the step that gives a stream its first limit, unless the operator's is as low.
+func (d *decider) limit(st *Stream, node uint64, reason string) {
+	_, free := d.freeFor(st)
+	a := Action{Kind: KindFlood, Node: node, Reason: reason, Stream: st.ID, Throttle: throttleOf(st, 0, free)}
+	if st.RateLimit != 0 && st.RateLimit <= a.Throttle.Rate {
+		return
+	}
+	rate, status := prose.Size(a.Throttle.Rate), StatusWould
+	switch {
+	case d.AllRead(FormatRateLimits) != nil:
+		a.Change, status = "The autopilot cannot throttle it before `tidewire cluster upgrade`. Stop its publishers, or shorten its retention.", StatusCannot
+	case d.seen.Nodes[node].FullAfter > floodWithin:
+		a.Change, status = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.", prose.Roughly(floodWithin)), StatusWaits
+	case d.mode == ModeOn && d.CurrentAutopilot().Throttling:
+		a.Change, status = fmt.Sprintf("The autopilot limits it to %s/s.", rate), StatusDue
+	default:
+		a.Change = fmt.Sprintf("The autopilot would limit it to %s/s.", rate)
+	}
+	d.steps = append(d.steps, Step{a, status})
+}
+
+// review lifts, adjusts or shows the limit of a stream.
+func (d *decider) review(id uint64) {
+	st, has := d.Streams[id], d.Throttle(id)
+	a := Action{Kind: KindFloodOver, Stream: id, Change: "The autopilot lifts its own limit."}
+	age := d.now.Sub(time.UnixMilli(has.Time)).Abs()
+	if st == nil || st.Deleted != 0 {
+		a.Reason = "A throttled stream was deleted."
+		d.steps = append(d.steps, Step{a, StatusDue})
+		return
+	}
+	node, free := d.freeFor(st)
+	switch a.Node = node; {
+	case st.RateLimit != 0 && st.RateLimit <= has.Rate:
+		a.Reason = "An operator has given a throttled stream a limit that is as low."
+	case node != 0 && d.bounded(st):
+		a.Reason = "The size limit of a throttled stream keeps it from filling a disk."
+	case min(d.seen.unthrottled(id), age) >= d.seen.LiftAfter:
+		a.Reason = fmt.Sprintf("A throttled stream has stayed below its limit for %s.", prose.Roughly(d.seen.LiftAfter))
+	default:
+		d.adjust(st, node, free, age)
+		return
+	}
+	d.steps = append(d.steps, Step{a, StatusDue})
+}
+
+// bounded reports whether retention by size stops a stream before it has used half of the free space of any known disk.
+func (d *decider) bounded(st *Stream) bool {
+	if st.Retention.MaxBytes == 0 {
+		return false
+	}
+	// Retention deletes whole segments, and the active one is allocated in advance.
+	most, growth := float64(st.Retention.MaxBytes)+2*float64(d.seen.SegmentBytes), make(map[uint64]float64)
+	for i := range st.Partitions {
+		p := &st.Partitions[i]
+		for _, id := range p.Nodes {
+			size := float64(d.seen.Nodes[id].Replicas[p.Group])
+			if size > most { // retention has not run yet, or may not delete
+				return false
+			}
+			growth[id] += most - size
+		}
+	}
+	for id, bytes := range growth {
+		if n := d.seen.Nodes[id]; n.answers() && n.Capacity > 0 && 2*bytes > float64(n.Capacity-n.Used) {
+			return false
+		}
+	}
+	return true
+}
+
+// adjust fits the limit of a stream to the free space: from time to time, and at once if half of that is gone. age is
+// that of the limit.
+func (d *decider) adjust(st *Stream, node uint64, free float64, age time.Duration) {
+	has := d.Throttle(st.ID)
+	a := Action{Kind: KindFlood, Node: node, Stream: st.ID, Throttle: has, Reason: "One stream would fill a disk without a rate limit."}
+	due := age >= d.seen.LiftAfter/reviewsPerLift || free < float64(has.Free)/2
+	if due && node != 0 && age > 0 && d.seen.Time.Sub(d.seen.Throttled[st.ID]) <= throttledFor {
+		// What has not made the disk fuller, retention or compaction has freed meanwhile. A move or a larger disk
+		// frees space only once, so this at most doubles the limit.
+		freed := float64(has.Rate) + (free-float64(has.Free))/age.Seconds()
+		a.Throttle = throttleOf(st, min(max(freed, 0), 2*float64(has.Rate)), free)
+	}
+	if rate := prose.Size(a.Throttle.Rate); a.Throttle.Rate != has.Rate {
+		a.Change = fmt.Sprintf("The autopilot changes its limit from %s/s to %s/s.", prose.Size(has.Rate), rate)
+		d.steps = append(d.steps, Step{a, StatusDue})
+	} else {
+		a.Change = fmt.Sprintf("The autopilot limits it to %s/s, until it has stayed below that for %s.", rate, prose.Roughly(d.seen.LiftAfter))
+		d.steps = append(d.steps, Step{a, StatusDoing})
+	}
+}
+
+// throttleOf returns the limit for a stream that can store free more bytes, and of which freed bytes a second leave the
+// disks.
+func throttleOf(st *Stream, freed, free float64) Throttle {
+	over := spendOver
+	if age := st.Retention.MaxAge; age > 0 {
+		over = min(over, age)
+	}
+	rate := uint64(freed+free/over.Seconds()) / wire.LeastRateLimit * wire.LeastRateLimit
+	return Throttle{Rate: max(rate, wire.LeastRateLimit), Free: int64(free)}
+}
+
+// freeFor returns the node whose disk a stream fills first, and after how many more published bytes. The node is 0 if
+// no disk of the stream is known.
+func (d *decider) freeFor(st *Stream) (node uint64, free float64) {
+	for _, id := range slices.Sorted(maps.Keys(d.seen.Nodes)) {
+		n := d.seen.Nodes[id]
+		if _, share := d.rateAt(st, id); share > 0 && n.answers() && n.Capacity > 0 {
+			if bytes := float64(max(n.Capacity-n.Used, 0)) / share; node == 0 || bytes < free {
+				node, free = id, bytes
+			}
+		}
+	}
+	return node, free
+}
+
+// rateAt returns how many bytes a second of a stream a node stores, and which share of the stream that is. The share is
+// at least that of its partitions, because those of a throttled stream take turns.
+func (d *decider) rateAt(st *Stream, node uint64) (rate, share float64) {
+	var all, held float64
+	for i := range st.Partitions {
+		p := &st.Partitions[i]
+		if all += d.seen.Rates[p.Group]; slices.Contains(p.Nodes, node) {
+			rate, held = rate+d.seen.Rates[p.Group], held+1
+		}
+	}
+	return rate, max(held/float64(len(st.Partitions)), rate/max(all, 1))
+}

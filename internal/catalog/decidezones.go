@@ -1,0 +1,66 @@
+package catalog
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/text/prose"
+)
+
+// separateZones moves replicas out of zones in which their partition has another one.
+func (d *decider) separateZones() {
+	if d.zones == nil {
+		return
+	}
+	targets := d.targets(func(id uint64) bool { return !d.gaining[id] && d.disks[id].pressure(0) <= 1 })
+	defer d.explainZones()
+	for _, part := range d.parts {
+		if d.room <= 0 {
+			return
+		}
+		if !d.rested(part) {
+			continue
+		}
+		from, to := d.otherZone(part, targets, func(from uint64, to *space) bool {
+			return to.pressure(part.size) <= 1 && !d.losing[from] && !d.gaining[to.node] && d.takes(to.node, part)
+		})
+		if from != 0 && d.sound(part) {
+			reason := fmt.Sprintf("A partition has %d of its %d replicas in zone %s, one of them on node %d.", d.zones.beside(from, part.want)+1, len(part.want), d.zones[from], from)
+			a := Action{Kind: KindZone, Node: from, Reason: reason, Shifts: []Shift{d.replace(part, from, to)}}
+			d.begin(a, "move that replica "+d.copying(part.size, []uint64{to}))
+		}
+	}
+}
+
+// explainZones says why partitions stay in fewer zones than they could have, unless the autopilot is at work on that.
+func (d *decider) explainZones() {
+	if slices.ContainsFunc(d.steps, func(s Step) bool { return s.Kind == KindZone }) {
+		return
+	}
+	all := d.byZone(func(id uint64) bool { return d.Nodes[id].stays() })
+	var first *planned
+	var node uint64
+	count := 0
+	for _, part := range d.parts {
+		i := slices.IndexFunc(part.want, func(from uint64) bool {
+			return d.zones.beside(from, part.want) > 0 && slices.ContainsFunc(all, func(zone []*space) bool {
+				return d.zones.gain(part.want, from, d.zones[zone[0].node]) > 0 && slices.ContainsFunc(zone, func(to *space) bool { return !slices.Contains(part.want, to.node) })
+			})
+		})
+		if i >= 0 && !part.moves {
+			if count++; first == nil {
+				first, node = part, part.want[i]
+			}
+		}
+	}
+	if first == nil {
+		return
+	}
+	reason := fmt.Sprintf("%s several replicas in one zone, such as that on node %d in zone %s.", prose.Numbered(count, "partition has", "partitions have"), node, d.zones[node])
+	from, _ := d.otherZone(first, d.targets(func(uint64) bool { return true }), func(_ uint64, to *space) bool { return to.pressure(first.size) <= 1 })
+	if from == 0 || !d.sound(first) {
+		d.say(StatusCannot, KindZone, node, reason, "The autopilot cannot spread them: nodes that it needs are down, drained, slow or too full. Fix these, or add a node to a zone that lacks one.")
+	} else {
+		d.wait(KindZone, node, reason, first, "The autopilot moves a partition at most once a day, so it waits. `tidewire cluster rebalance` spreads them now.")
+	}
+}

@@ -1,0 +1,107 @@
+package catalog
+
+import "time"
+
+// Observations are what the judge of health has found out about a cluster, and the limits by which the autopilot acts on that. Nobody changes them
+// after Continue.
+type Observations struct {
+	Time    time.Time
+	Nodes   map[uint64]Observed
+	Stopped map[uint64]bool // the groups that cannot commit
+	Mixed   bool            // the nodes run different versions
+	Limits
+
+	Rates map[uint64]float64 // bytes a second that clients publish, by group
+	// Throttled says when a rate limit has last had a publisher wait, by the id of the stream. Continue adds earlier times.
+	Throttled map[uint64]time.Time
+
+	began    time.Time // from when on the observations have no gap; see Continue
+	returned time.Time // when a node that was down has last begun to answer; see Continue
+}
+
+// Limits are the settings of the autopilot.
+type Limits struct {
+	DownAfter time.Duration // a node that is down for so long loses its replicas
+	SlowAfter time.Duration // a disk that is slow for so long loses its leaderships
+	LiftAfter time.Duration // a stream that stays below its rate limit for so long loses it
+	Fill      float64       // a disk is too full above this part of its capacity
+	MoveRate  int64         // bytes a second that a new replica gets; 0 or less: not known
+
+	SegmentBytes int64 // the size of the largest segment, by which a partition can exceed its retention
+}
+
+// Health is how a node is.
+type Health uint8
+
+// The values of Health.
+const (
+	Unknown Health = iota // for example, only some nodes reach it
+	Well
+	Slow // its disk is slow
+	Down
+)
+
+// Observed is what is known of one node.
+type Observed struct {
+	Health Health
+	Since  time.Time // from when on all observations have had this Health; Continue sets it
+	Hangs  bool      // it is Down because its disk hangs
+	Votes  bool      // in the catalog
+
+	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
+	Used, Capacity int64
+	Full           bool             // the node refuses publishes
+	FullAfter      time.Duration    // when it will; 0: not soon, or not known. It moves no replica
+	Filling        uint64           // the id of the stream that grows most until then, at the present rates; 0: not known
+	Replicas       map[uint64]int64 // bytes, by group
+}
+
+// answers reports whether all nodes reach the node.
+func (n Observed) answers() bool { return n.Health == Well || n.Health == Slow }
+
+// staleAfter is the age from which on observations count as unknown.
+const staleAfter = 2 * time.Minute
+
+// fresh reports whether the observations may guide a decision. o may be nil.
+func (o *Observations) fresh(now time.Time) bool {
+	return o != nil && now.Sub(o.Time).Abs() <= staleAfter
+}
+
+// Continue sets since when each node has its health, from the observations before. All times begin anew if before is nil or stale.
+func (o *Observations) Continue(before *Observations) {
+	if !before.fresh(o.Time) {
+		before = &Observations{began: o.Time}
+	}
+	o.returned, o.began = before.returned, before.began
+	for id, at := range before.Throttled {
+		if at.After(o.Throttled[id]) && o.Time.Sub(at) < o.LiftAfter {
+			if o.Throttled == nil {
+				o.Throttled = make(map[uint64]time.Time)
+			}
+			o.Throttled[id] = at
+		}
+	}
+	for id, n := range o.Nodes {
+		n.Since = o.Time
+		switch old, known := before.Nodes[id]; {
+		case known && old.Health == n.Health:
+			n.Since = old.Since
+		case old.Health == Down:
+			o.returned = o.Time
+		}
+		o.Nodes[id] = n
+	}
+}
+
+// unthrottled returns for how long no publisher of a stream is known to have waited for its rate limit.
+func (o *Observations) unthrottled(stream uint64) time.Duration {
+	return min(o.Time.Sub(o.Throttled[stream]), o.Time.Sub(o.began))
+}
+
+// lasted returns for how long a node has been seen with a health; below 0 if it has another one.
+func (o *Observations) lasted(node uint64, h Health) time.Duration {
+	if n := o.Nodes[node]; n.Health == h {
+		return o.Time.Sub(n.Since)
+	}
+	return -1
+}

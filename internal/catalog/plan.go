@@ -1,0 +1,252 @@
+package catalog
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Plan returns what has to be done next so that the replicas are where they shall be. The catalog's leader calls it again and again, and
+// carries out the result: MoveReplicas with moves, ForgetNode for each node in forget, and if balanced is true, Rebalance to end that.
+//
+// Replicas move away from nodes that are being removed, and if a stream asks for another number of replicas. While State.Rebalance is set,
+// they also move until they are spread over the zones, and all nodes have equally many replicas and leaders; balanced is true as soon as
+// that is so. At most most partitions move at a time, including those that already do.
+//
+// down are nodes that do not answer at the moment. They get no new replicas.
+//
+// The result depends only on the arguments.
+func (s *State) Plan(most int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
+	return s.PlanWith(nil, time.Time{}, most, down...)
+}
+
+// PlanWith is Plan with what is known of the disks. A replica then goes to an emptier disk first, and never to one that cannot hold it. o may be nil.
+func (s *State) PlanWith(o *Observations, now time.Time, most int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
+	if len(s.Nodes) == 0 { // a cluster of one node
+		return nil, nil, s.Rebalance
+	}
+	p := newPlanner(s, most, down)
+	if o.fresh(now) {
+		p.measure(o)
+	}
+	for _, part := range p.parts {
+		p.repair(part)
+	}
+	if s.Rebalance {
+		balanced = p.spreadZones() && p.spreadReplicas() && p.spreadLeaders()
+	}
+	for _, part := range p.parts {
+		if !slices.Equal(part.want, part.Wanted()) {
+			moves = append(moves, Move{part.Group, part.want})
+		}
+		balanced = balanced && part.Target == nil && s.fits(part.stream, part.want)
+	}
+	for _, id := range p.nodes {
+		if s.Nodes[id].Removing && s.unused(id) {
+			forget = append(forget, id)
+		}
+	}
+	return moves, forget, balanced && len(moves) == 0
+}
+
+// Settled reports whether all replicas are where they shall be, so that Plan has nothing to do until the catalog changes.
+func (s *State) Settled() bool {
+	if s.Rebalance || slices.ContainsFunc(slices.Collect(maps.Values(s.Nodes)), func(n *Node) bool { return n.Removing }) {
+		return false
+	}
+	for _, st := range s.living {
+		for i := range st.Partitions {
+			if p := &st.Partitions[i]; p.Target != nil || len(s.Nodes) > 0 && !s.fits(st, p.Nodes) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// planner looks for moves. It works on its own copy of where replicas shall be.
+type planner struct {
+	*State
+	room  int      // how many more partitions may begin to move
+	down  []uint64 // nodes that do not answer
+	nodes []uint64 // all nodes, by id
+	parts []*planned
+	held  map[uint64][]*planned // by node; does not follow changes of want
+	loads map[uint64]nodeLoad   // of parts
+
+	zones zones
+	seen  *Observations     // nil until measure
+	disks map[uint64]*space // of all nodes
+}
+
+// planned is a partition of a living stream.
+type planned struct {
+	*Partition
+	stream *Stream
+	want   []uint64 // where the planner wants the replicas, the preferred leader first
+	moves  bool     // the replicas already move, or will
+	size   float64  // bytes of one replica; 0: not known
+}
+
+func newPlanner(s *State, most int, down []uint64) *planner {
+	p := &planner{State: s, room: most, down: down, nodes: slices.Sorted(maps.Keys(s.Nodes)), zones: s.zones(),
+		held: make(map[uint64][]*planned, len(s.Nodes)), loads: maps.Clone(s.loads)}
+	for _, st := range s.Streams {
+		if st.Deleted != 0 {
+			addStream(p.loads, st, -1)
+		}
+	}
+	p.disks = make(map[uint64]*space, len(s.Nodes))
+	for id := range s.Nodes {
+		p.disks[id] = &space{node: id}
+	}
+	for id, load := range p.loads {
+		p.held[id] = make([]*planned, 0, load.replicas)
+	}
+	for _, st := range s.living {
+		parts := make([]planned, len(st.Partitions))
+		for i := range parts {
+			part, at := &parts[i], &st.Partitions[i]
+			*part = planned{Partition: at, stream: st, want: at.Wanted(), moves: at.Target != nil}
+			if part.moves {
+				p.room--
+			}
+			for _, id := range part.want {
+				p.held[id] = append(p.held[id], part)
+			}
+			p.parts = append(p.parts, part)
+		}
+	}
+	return p
+}
+
+// takes reports whether a node can get a new replica of a partition.
+func (p *planner) takes(id uint64, part *planned) bool {
+	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id) &&
+		p.disks[id].holds(part.size) && !p.longDown(id)
+}
+
+// longDown reports whether a node has been down for so long that moves give it up. It may answer again, but the observations do not have that yet.
+func (p *planner) longDown(id uint64) bool {
+	return p.seen != nil && p.seen.lasted(id, Down) >= p.seen.DownAfter
+}
+
+// repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of them.
+func (p *planner) repair(part *planned) {
+	if part.Recovery != nil || p.fits(part.stream, part.want) || !part.moves && p.room <= 0 {
+		return
+	}
+	if nodes := p.target(part); nodes != nil {
+		p.move(part, nodes)
+	}
+}
+
+// target returns the nodes for a partition that cannot stay where it is, or nil if there are not enough nodes at the moment. Replicas that can
+// stay do so.
+func (p *planner) target(part *planned) []uint64 {
+	count := int(part.stream.Replicas)
+	var keep, successors []uint64
+	for _, id := range part.want {
+		n := p.Nodes[id]
+		switch {
+		case n.stays():
+			keep = append(keep, id)
+		case n != nil && p.Nodes[n.Successor].stays():
+			successors = append(successors, n.Successor)
+		}
+	}
+	if len(keep) > count {
+		return p.fewer(keep, count)
+	}
+	for _, id := range successors {
+		switch {
+		case len(keep) == count || slices.Contains(keep, id):
+		case p.takes(id, part) || slices.Contains(part.old(), id) || slices.Contains(part.want, id):
+			keep = append(keep, id)
+		default: // the operator wants the replica there, so it waits until that node can take it
+			return nil
+		}
+	}
+	for len(keep) < count {
+		best := uint64(0)
+		for _, id := range p.nodes {
+			if slices.Contains(keep, id) || !p.takes(id, part) && !p.returns(id, part) {
+				continue
+			}
+			if best == 0 || p.better(id, best, part, keep) {
+				best = id
+			}
+		}
+		if best == 0 {
+			return nil
+		}
+		keep = append(keep, best)
+	}
+	return keep
+}
+
+// returns reports whether a replica that was about to leave a node can stay there after all.
+func (p *planner) returns(id uint64, part *planned) bool {
+	return p.Nodes[id].stays() && !slices.Contains(p.down, id) && slices.Contains(part.old(), id)
+}
+
+// better reports whether node a should get a replica rather than b, beside the replicas on others: because a still has the data, or else because
+// fewer of the others are in its zone, its disk is emptier, or it has fewer replicas.
+func (p *planner) better(a, b uint64, part *planned, others []uint64) bool {
+	has := func(id uint64) bool { return slices.Contains(part.Nodes, id) && !slices.Contains(part.Joining, id) }
+	if has(a) != has(b) {
+		return has(a)
+	}
+	x, y := p.loads[a], p.loads[b]
+	return cmp.Or(cmp.Compare(p.zones.beside(a, others), p.zones.beside(b, others)), cmp.Compare(p.disks[a].level(part.size), p.disks[b].level(part.size)),
+		cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a, b)) < 0
+}
+
+// fewer returns count of the nodes. Those that do not answer are left out first, then drained ones, then those that share a zone, then those
+// with the most replicas.
+func (p *planner) fewer(nodes []uint64, count int) []uint64 {
+	rank := func(id uint64) int {
+		switch {
+		case slices.Contains(p.down, id):
+			return 2
+		case p.Nodes[id].Drained:
+			return 1
+		}
+		return 0
+	}
+	sorted := slices.Clone(nodes)
+	slices.SortStableFunc(sorted, func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(p.loads[a].replicas, p.loads[b].replicas))
+	})
+	return p.zones.spread(sorted, count, func(a, b uint64) bool { return rank(a) == rank(b) })
+}
+
+// move plans to have a partition on these nodes. The preferred leader stays the same, unless another of the nodes should lead clearly fewer
+// partitions.
+func (p *planner) move(part *planned, nodes []uint64) {
+	if !part.moves {
+		part.moves = true
+		p.room--
+	}
+	p.shiftSpace(part, nodes)
+	addLoad(p.loads, part.want, -1)
+	leader := nodes[0]
+	for _, id := range nodes {
+		switch {
+		case p.mayLead(id) != p.mayLead(leader):
+			if p.mayLead(id) {
+				leader = id
+			}
+		case p.loads[id].leaders < p.loads[leader].leaders || id == part.want[0] && p.loads[id].leaders == p.loads[leader].leaders:
+			leader = id
+		}
+	}
+	part.want = slices.Concat([]uint64{leader}, without(nodes, leader))
+	addLoad(p.loads, part.want, 1)
+}
+
+// mayLead reports whether a node should become the preferred leader of a partition.
+func (p *planner) mayLead(id uint64) bool {
+	return p.Nodes[id].open() && p.MayLead(id) && !slices.Contains(p.down, id)
+}

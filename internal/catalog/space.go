@@ -1,0 +1,121 @@
+package catalog
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// space is the disk of a node, as the planner counts it. Sizes are bytes.
+//
+// Forecasts do not count here. Their false alarms move replicas without need, and each of these then has to stay where it is for a day.
+type space struct {
+	node     uint64
+	capacity float64 // 0: not known. Such a disk counts as empty
+	limit    float64 // Limits.Fill
+	settled  float64 // what is used when all moves have ended
+	peak     float64 // what is used if all new replicas arrive before an old one leaves
+	replicas float64 // the part of settled that can move
+}
+
+// measure sets the size of each partition and the space of each node. It counts a replica where the catalog wants it, whatever the node has of it
+// so far. So observations stay right if moves have begun or ended since.
+func (p *planner) measure(o *Observations) {
+	p.seen = o
+	parts := make(map[uint64]*planned, len(p.parts)) // by group
+	for _, part := range p.parts {
+		parts[part.Group] = part
+	}
+	for id, d := range p.disks {
+		n := o.Nodes[id]
+		d.capacity, d.limit, d.settled, d.peak = float64(n.Capacity), o.Fill, float64(n.Used), float64(n.Used)
+		if n.Full {
+			d.peak = max(d.peak, d.capacity)
+		}
+		for group, bytes := range n.Replicas {
+			part := parts[group]
+			if part == nil { // of a deleted stream, so it cannot move
+				continue
+			}
+			if part.size = max(part.size, float64(bytes)); !slices.Contains(part.want, id) {
+				d.settled -= float64(bytes) // whole numbers, so the order does not matter
+			}
+		}
+	}
+	for id, d := range p.disks {
+		replicas := o.Nodes[id].Replicas
+		for _, part := range p.held[id] {
+			has := float64(replicas[part.Group])
+			if d.replicas += has; has == 0 || slices.Contains(part.Joining, id) {
+				d.add(part.size - has)
+			}
+		}
+	}
+}
+
+// shiftSpace counts that the replicas of a partition shall be on other nodes.
+func (p *planner) shiftSpace(part *planned, nodes []uint64) {
+	for _, id := range without(nodes, part.want...) {
+		p.disks[id].add(part.size)
+	}
+	for _, id := range without(part.want, nodes...) {
+		if d := p.disks[id]; d != nil { // the node may have left while the stream was deleted
+			d.settled, d.replicas = d.settled-part.size, d.replicas-part.size
+		}
+	}
+}
+
+// add counts bytes that will arrive.
+func (d *space) add(bytes float64) {
+	d.settled, d.peak, d.replicas = d.settled+bytes, d.peak+bytes, d.replicas+bytes
+}
+
+// pressure says how full the disk is when all moves have ended, and it has got more bytes. Above 1 it is too full.
+func (d *space) pressure(more float64) float64 {
+	if d.capacity == 0 {
+		return 0
+	}
+	return (d.settled + more) / (d.limit * d.capacity)
+}
+
+// level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can decide between them.
+func (d *space) level(more float64) int { return int(8 * d.pressure(more)) }
+
+// holds reports whether the disk can take the copy of a replica without being full.
+func (d *space) holds(size float64) bool { return d.capacity == 0 || d.peak+size < d.capacity }
+
+// mayGive reports whether a replica that could stay may move to another disk. That disk must not be too full afterwards, or else be no fuller
+// than this one. So no replica has to come back.
+func (d *space) mayGive(size float64, to *space) bool {
+	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(-size))
+}
+
+// mayShare is mayGive for a rebalance. Its moves end when the numbers are even, so a disk that is too full already may get a little fuller than
+// this one. Otherwise nothing could move between disks that are all equally full.
+func (d *space) mayShare(size float64, to *space) bool {
+	const little = 0.05
+	return d.mayGive(size, to) || to.holds(size) && to.pressure(0) > 1 && to.pressure(size) <= d.pressure(-size)+little
+}
+
+// tooFull returns the nodes whose disks are too full, the fullest first.
+func (p *planner) tooFull() []uint64 {
+	full := slices.DeleteFunc(slices.Clone(p.nodes), func(id uint64) bool { return p.disks[id].pressure(0) <= 1 })
+	slices.SortStableFunc(full, func(a, b uint64) int { return cmp.Compare(p.disks[b].pressure(0), p.disks[a].pressure(0)) })
+	return full
+}
+
+// TooFull returns the nodes that should get no new partitions because of their disks, the fullest first. It leaves out those that are not clearly
+// fuller than the emptiest disk. o may be nil.
+func (s *State) TooFull(o *Observations, now time.Time) []uint64 {
+	if !o.fresh(now) {
+		return nil
+	}
+	p := newPlanner(s, 0, nil)
+	p.measure(o)
+	return slices.DeleteFunc(p.tooFull(), func(id uint64) bool {
+		return !slices.ContainsFunc(p.nodes, func(other uint64) bool {
+			d := p.disks[other]
+			return d.capacity > 0 && (d.pressure(0) <= 1 || d.level(0) < p.disks[id].level(0))
+		})
+	})
+}

@@ -1,0 +1,149 @@
+package catalog
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// State is the whole catalog. A published State never changes.
+type State struct {
+	Format       int                `json:"format"`
+	Index        storage.Index      `json:"index,omitempty"` // of the last command that changed the state; 0 if an older version applied it
+	MapVersion   uint64             `json:"map_version"`     // counts changes of streams
+	NextStream   uint64             `json:"next_stream"`
+	NextGroup    uint64             `json:"next_group"`
+	NextProducer uint64             `json:"next_producer"`
+	Streams      map[uint64]*Stream `json:"streams"`             // by id, including deleted ones
+	Purged       map[uint64]*Stream `json:"purged,omitempty"`    // by id, with the partitions whose data some nodes still have
+	Requests     []*request         `json:"requests,omitempty"`  // the remembered requests, oldest first
+	Nodes        map[uint64]*Node   `json:"nodes,omitempty"`     // by id; empty until the first node has announced itself
+	Access       *Access            `json:"access,omitempty"`    // nil: nobody has changed it, see CurrentAccess
+	LastNode     uint64             `json:"last_node,omitempty"` // the highest id of a node so far; ids are never used again
+	Rebalance    bool               `json:"rebalance,omitempty"` // replicas and leaders are being spread evenly
+
+	// LeastIncarnation is the lowest incarnation that a new data directory gets; 0 until the first recovery (Recover). Since format 9.
+	LeastIncarnation uint64 `json:"least_incarnation,omitempty"`
+
+	Autopilot *Autopilot `json:"autopilot,omitempty"` // nil: nobody has changed it, see CurrentAutopilot. Since format 12
+
+	// KafkaGroups has what the coordinator knows of Kafka's consumer groups, by name. The catalog does not read it. Since format 18.
+	KafkaGroups map[string][]byte `json:"kafka_groups,omitempty"`
+
+	// EarlierFormat is what Format would be without the commands of FormatUpgrade and later; see Uses. Since format 21.
+	EarlierFormat int `json:"earlier_format,omitempty"`
+
+	// Consumers defines the consumer groups and queues. It is nil before format 21, when each partition has its own copy.
+	Consumers *definitions.Table `json:"consumers,omitempty"`
+
+	Mirrors map[string]MirrorReport `json:"mirrors,omitempty"` // by the name of the stream. Since format 21
+
+	byName map[string]*Stream  // streams that are not deleted
+	living []*Stream           // the same streams, sorted by name
+	loads  map[uint64]nodeLoad // what each node shall hold of Streams
+
+	maxFormat int // CatalogConfig.MaxFormat of this node; it must not affect the result of a command
+}
+
+func newState() *State {
+	return &State{Format: clusterFormat, NextStream: 1, NextGroup: CatalogGroup + 1, NextProducer: 1,
+		Streams: map[uint64]*Stream{}, byName: map[string]*Stream{}, loads: map[uint64]nodeLoad{}}
+}
+
+// Stream returns the stream with that name that is not deleted, or nil.
+func (s *State) Stream(name string) *Stream { return s.byName[name] }
+
+// StreamOf returns the stream that captures subject and is not deleted, or nil. There is at most one.
+func (s *State) StreamOf(subject string) *Stream {
+	for _, st := range s.living {
+		if st.Captures(subject) {
+			return st
+		}
+	}
+	return nil
+}
+
+// Living returns the streams that are not deleted, sorted by name. The caller must not change the slice.
+func (s *State) Living() []*Stream { return s.living }
+
+// index rebuilds the fields that are derived from others.
+func (s *State) index() {
+	s.byName = make(map[string]*Stream, len(s.Streams))
+	s.loads = make(map[uint64]nodeLoad)
+	for _, st := range s.Streams {
+		st.fillServers()
+		addStream(s.loads, st, 1)
+		if st.Deleted == 0 {
+			s.byName[st.Name] = st
+		}
+	}
+	for id := range s.Nodes { // formats below 7 do not store LastNode
+		s.LastNode = max(s.LastNode, id)
+	}
+	s.living = slices.SortedFunc(maps.Values(s.byName), func(a, b *Stream) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// replaceLiving returns a copy of living with st in place of the stream called name. A nil st removes that stream.
+func (s *State) replaceLiving(name string, st *Stream) []*Stream {
+	at, found := slices.BinarySearchFunc(s.living, name, func(st *Stream, name string) int { return cmp.Compare(st.Name, name) })
+	end := at
+	if found {
+		end++
+	}
+	if st == nil {
+		return slices.Concat(s.living[:at], s.living[end:])
+	}
+	return slices.Concat(s.living[:at], []*Stream{st}, s.living[end:])
+}
+
+// DeletedStreams returns the deleted streams with that name, newest first.
+func (s *State) DeletedStreams(name string) (found []*Stream) {
+	for _, st := range s.Streams {
+		if st.Deleted != 0 && st.Name == name {
+			found = append(found, st)
+		}
+	}
+	slices.SortFunc(found, func(a, b *Stream) int { return cmp.Compare(b.ID, a.ID) })
+	return found
+}
+
+// with returns a copy of the state in which gone is removed and the streams of put are added or replaced. The copy has the next map version.
+func (s *State) with(gone *Stream, put ...*Stream) *State {
+	next := *s
+	next.MapVersion++
+	next.Streams, next.byName, next.loads = maps.Clone(s.Streams), maps.Clone(s.byName), maps.Clone(s.loads)
+	for _, st := range put {
+		if old := s.Streams[st.ID]; old != nil {
+			addStream(next.loads, old, -1)
+		}
+		addStream(next.loads, st, 1)
+		next.Streams[st.ID] = st
+		if st.Deleted == 0 {
+			next.byName[st.Name] = st
+			next.living = next.replaceLiving(st.Name, st)
+		} else if cur := next.byName[st.Name]; cur != nil && cur.ID == st.ID {
+			delete(next.byName, st.Name)
+			next.living = next.replaceLiving(st.Name, nil)
+		}
+	}
+	if gone != nil {
+		addStream(next.loads, s.Streams[gone.ID], -1)
+		delete(next.Streams, gone.ID)
+		if cur := next.byName[gone.Name]; cur != nil && cur.ID == gone.ID {
+			delete(next.byName, gone.Name)
+			next.living = next.replaceLiving(gone.Name, nil)
+		}
+	}
+	return &next
+}
+
+// PartitionOf returns the stream of a Raft group, and the number of the partition. The stream is nil if it was purged.
+func (s *State) PartitionOf(group uint64) (st *Stream, number int) {
+	if st, _ = s.partition(group); st == nil {
+		return nil, 0
+	}
+	return st, slices.IndexFunc(st.Partitions, func(p Partition) bool { return p.Group == group })
+}
