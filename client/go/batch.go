@@ -62,7 +62,8 @@ func (b *batch) counted() int {
 // refuse it, but the race detector notes that read only after the system call, and would report the write.
 func (b *batch) putHeader(corr uint32) {
 	var header [wire.HeaderBytes]byte
-	if wire.PutPublishHeader(header[:], corr, b.size()); header != [wire.HeaderBytes]byte(b.buf) {
+	wire.PutPublishHeader(header[:], corr, b.size())
+	if header != [wire.HeaderBytes]byte(b.buf) {
 		copy(b.buf, header[:])
 	}
 }
@@ -139,7 +140,8 @@ func (r *ring) push(b *batch) {
 		for i := range r.n {
 			slots[i] = r.at(i)
 		}
-		r.slots, r.head = slots, 0
+		r.slots = slots
+		r.head = 0
 	}
 	r.slots[(r.head+r.n)&(len(r.slots)-1)] = b
 	r.n++

@@ -70,7 +70,8 @@ func (b *budget) allows(p *producer, n, limit int64) bool {
 	if b.ample(n, limit) {
 		return true
 	}
-	own, little := p.share.used.Load(), limit/16/int64(len(*p.stream.producers.Load()))
+	own := p.share.used.Load()
+	little := limit / 16 / int64(len(*p.stream.producers.Load()))
 	return p.stall.Load() == nil && (own == 0 || own+n <= little)
 }
 
@@ -96,7 +97,8 @@ func (b *budget) tryAcquire(p *producer, n, limit int64) bool {
 
 // acquire takes n bytes for so many records of a partition. It waits for them until ctx ends.
 func (b *budget) acquire(ctx context.Context, p *producer, n, records int64) error {
-	limit, first := b.limitFor(n, records), p.share.queue.Load() == 0 && !b.full.Load()
+	limit := b.limitFor(n, records)
+	first := p.share.queue.Load() == 0 && !b.full.Load()
 	if first && b.allows(p, n, limit) && b.tryAcquire(p, n, limit) {
 		return nil
 	}
@@ -106,7 +108,8 @@ func (b *budget) acquire(ctx context.Context, p *producer, n, records int64) err
 		b.mu.Unlock()
 		return ErrClosed
 	}
-	if p.share.waiting = append(p.share.waiting, g); p.share.queue.Add(1) == 1 {
+	p.share.waiting = append(p.share.waiting, g)
+	if p.share.queue.Add(1) == 1 {
 		b.waiting = append(b.waiting, p)
 	}
 	b.queue.Add(1) // before the attempt: a release either comes first and makes room, or sees the queue
@@ -177,7 +180,8 @@ func (b *budget) answerLocked(p *producer, i int, err error) {
 	all[0], p.share.waiting = nil, all[1:]
 	b.queue.Add(-1)
 	at := slices.Index(b.waiting, p)
-	if b.waiting = slices.Delete(b.waiting, at, at+1); p.share.queue.Add(-1) > 0 {
+	b.waiting = slices.Delete(b.waiting, at, at+1)
+	if p.share.queue.Add(-1) > 0 {
 		b.waiting = append(b.waiting, p)
 	}
 }

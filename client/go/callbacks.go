@@ -161,6 +161,7 @@ func (f *failures) take() error {
 		return nil
 	}
 	err := fmt.Errorf("%d records were refused or left unacknowledged, the first error: %w", f.count, f.first)
-	f.first, f.count = nil, 0
+	f.first = nil
+	f.count = 0
 	return err
 }

@@ -171,8 +171,10 @@ func (b *backlog) confirm(ctx context.Context) error {
 	last := make([]uint64, len(keys)) // offset after the last record that is still to come; 0: there is none
 	losses := make([]map[uint64]*Error, len(keys))
 	err := inParallel(ctx, len(keys), func(ctx context.Context, i int) error {
-		key, c := keys[i], b.s.c
-		st, end := c.topology.byID(key.stream), b.ends[key]
+		key := keys[i]
+		c := b.s.c
+		st := c.topology.byID(key.stream)
+		end := b.ends[key]
 		if st == nil {
 			return nil // the stream was deleted meanwhile
 		}
@@ -191,7 +193,8 @@ func (b *backlog) confirm(ctx context.Context) error {
 		return err
 	}
 	for i, key := range keys {
-		if b.ends[key] = last[i]; last[i] == 0 {
+		b.ends[key] = last[i]
+		if last[i] == 0 {
 			delete(b.ends, key)
 		}
 		for _, end := range slices.Sorted(maps.Keys(losses[i])) {

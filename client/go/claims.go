@@ -105,7 +105,9 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 		refused.add(span{r.Offset, r.End()})
 	}
 	p.loseLocked(refused)
-	p.ticket, s.ticketed, s.generation = c.Ticket, c.Ticket != 0, c.Generation
+	p.ticket = c.Ticket
+	s.ticketed = c.Ticket != 0
+	s.generation = c.Generation
 	for _, a := range p.pending {
 		switch {
 		case a.failure != nil:
@@ -118,11 +120,14 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 	}
 	p.flushLocked()
 	for _, j := range p.jobs.all {
-		if p.held++; j.extended {
+		p.held++
+		if j.extended {
 			p.sendLocked(wire.Consumed{Offset: j.offset, Count: 1, Outcome: wire.OutcomeExtend, Delay: wholeMs(max(j.left(), 1))})
 		}
 	}
-	p.away, p.pending, p.unconfirmed = false, nil, p.doubts.end()
+	p.away = false
+	p.pending = nil
+	p.unconfirmed = p.doubts.end()
 	p.m.changedLocked()
 }
 

@@ -101,7 +101,8 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 		return nil, err
 	}
 	var err error
-	if c.proof, err = c.cfg.proof(); err != nil {
+	c.proof, err = c.cfg.proof()
+	if err != nil {
 		return nil, err
 	}
 	for a := range strings.SplitSeq(addresses, ",") {
@@ -233,8 +234,10 @@ func (c *Client) Close() error {
 
 	c.cancel()
 	c.mu.Lock()
-	producers, subs := c.producers, c.subs
-	c.producers, c.subs = nil, nil
+	producers := c.producers
+	subs := c.subs
+	c.producers = nil
+	c.subs = nil
 	c.mu.Unlock()
 	for s := range subs {
 		s.end(ErrClosed)

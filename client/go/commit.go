@@ -91,7 +91,10 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 	for _, g := range goals {
 		for {
 			m.mu.Lock()
-			changed, done, gone, err := m.changed, g.p.committed >= g.next, g.p.gone, m.err
+			changed := m.changed
+			done := g.p.committed >= g.next
+			gone := g.p.gone
+			err := m.err
 			lost := gone || g.p.turn != g.turn || tooLate && !g.p.owned
 			m.mu.Unlock()
 			switch {

@@ -42,7 +42,8 @@ func (t *terms) place(p *producer) (*producer, *terms) {
 		p = t.in
 	}
 	left := *t
-	if left.in = nil; left == (terms{}) {
+	left.in = nil
+	if left == (terms{}) {
 		return p, nil
 	}
 	return p, &left
@@ -229,10 +230,12 @@ func (p *producer) removeDuplicatesLocked(b *batch, d *wire.Duplicates, ack Ack)
 		if len(rest) == 0 || rest[0].Index != index {
 			return false
 		}
-		ack.Offset, rest = rest[0].Offset, rest[1:]
+		ack.Offset = rest[0].Offset
+		rest = rest[1:]
 		p.raiseKnownEnd(ack.Offset + 1)
 		if done.wait != nil {
-			done.wait.ack, done.wait.err = ack, nil
+			done.wait.ack = ack
+			done.wait.err = nil
 			done.wait.done <- struct{}{}
 		} else if done.call != nil {
 			done.index = 0
@@ -264,9 +267,11 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 		records = records[len(record):]
 		var done completion
 		if len(moreWaits) > 0 && moreWaits[0].index == i {
-			done, moreWaits = moreWaits[0], moreWaits[1:]
+			done = moreWaits[0]
+			moreWaits = moreWaits[1:]
 		} else if len(moreCalls) > 0 && moreCalls[0].index == i {
-			done, moreCalls = moreCalls[0], moreCalls[1:]
+			done = moreCalls[0]
+			moreCalls = moreCalls[1:]
 		}
 		if gone(i, done) {
 			removed++

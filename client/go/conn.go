@@ -408,11 +408,13 @@ func (cn *conn) keepAlive() {
 			if cn.awaitsAnswer() {
 				bound = min(bound, answer)
 			}
-			if limit = bound; cn.hasReaders() {
+			limit = bound
+			if cn.hasReaders() {
 				limit = min(bound, readerSilence+answer)
 			}
 			was := urgent
-			if urgent = limit < min(idle, silenceTimeout); urgent && !was {
+			urgent = limit < min(idle, silenceTimeout)
+			if urgent && !was {
 				silent = 0 // until now the node had nothing to say
 			}
 		}
@@ -420,7 +422,8 @@ func (cn *conn) keepAlive() {
 			cn.largest.Store(0)
 		}
 		if received := cn.received.Load(); received != seen {
-			seen, silent = received, 0
+			seen = received
+			silent = 0
 		} else if silent += tick; silent > limit {
 			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
@@ -430,7 +433,8 @@ func (cn *conn) keepAlive() {
 			cn.out.add(wire.Ping{Data: seen}.AppendTo(nil, wire.OpPong, 0))
 			cn.out.writeSoon()
 		}
-		if unasked += tick; unasked+tick > min(bound, cn.sessionTime(bound))/3 || limit < bound && silent >= readerSilence {
+		unasked += tick
+		if unasked+tick > min(bound, cn.sessionTime(bound))/3 || limit < bound && silent >= readerSilence {
 			unasked = 0
 			cn.out.add(wire.Ping{Data: uint64(time.Since(cn.began))}.AppendTo(nil, wire.OpPing, 0))
 			cn.out.writeSoon()

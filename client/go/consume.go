@@ -191,12 +191,14 @@ func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield f
 				r.Subject = c.subject.string(rec.Subject)
 			}
 			if rec.HeaderCount() > 0 {
-				if r.raw = rec; !s.lent {
+				r.raw = rec
+				if !s.lent {
 					own := *rec
 					r.raw = &own
 				}
 			}
-			if c.yielded++; !yield(r, nil) {
+			c.yielded++
+			if !yield(r, nil) {
 				return
 			}
 			if s.closed.Load() {
@@ -229,7 +231,8 @@ func (s *Subscription) Each(ctx context.Context, f func(Record) error) (failed e
 	c := &s.cursor
 	handle := func(r Record, err error) bool {
 		if failed = err; err == nil {
-			c.last, c.failed = r, true
+			c.last = r
+			c.failed = true
 			failed = f(r)
 			c.failed = failed != nil
 		}
@@ -273,13 +276,15 @@ func (c *cursor) advance(ctx context.Context, left *backlog) (final bool, err er
 				return false, nil
 			}
 		case len(c.runs) > 0:
-			if c.run, c.runs, err = wire.NextRun(c.runs); err != nil {
+			c.run, c.runs, err = wire.NextRun(c.runs)
+			if err != nil {
 				if err = c.damaged(err); err != nil {
 					return false, err
 				}
 				continue
 			}
-			c.base, c.batches = c.run.Base, c.run.Batches
+			c.base = c.run.Base
+			c.batches = c.run.Batches
 		default:
 			c.finishFrame()
 			if left != nil {
@@ -299,7 +304,8 @@ func (c *cursor) advance(ctx context.Context, left *backlog) (final bool, err er
 
 // nextBatch begins the next batch of the run. It skips a batch that was delivered completely.
 func (c *cursor) nextBatch() (err error) {
-	if c.batch, err = wire.ParseBatch(c.batches); err != nil {
+	c.batch, err = wire.ParseBatch(c.batches)
+	if err != nil {
 		return err
 	}
 	if err := c.batch.Verify(); err != nil {
@@ -362,7 +368,8 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 	if c.header.First > c.pos.next.Load() { // a batch may begin before First
 		c.pos.next.Store(c.header.First)
 	}
-	c.frame, c.runs = it, runs
+	c.frame = it
+	c.runs = runs
 	return false, nil
 }
 
@@ -393,9 +400,15 @@ func (c *cursor) dropFrame() {
 	}
 	c.s.consumed(c.frame)
 	c.frame = item{}
-	c.runs, c.batches, c.inBatch = nil, nil, false
+	c.runs = nil
+	c.batches = nil
+	c.inBatch = false
 	if c.s.held.Memory != nil { // an idle reader keeps no frame alive
-		c.run, c.batch, c.it, c.record, c.subject.seen = wire.Run{}, wire.Batch{}, wire.Iterator{}, wire.Record{}, nil
+		c.run = wire.Run{}
+		c.batch = wire.Batch{}
+		c.it = wire.Iterator{}
+		c.record = wire.Record{}
+		c.subject.seen = nil
 	}
 }
 
@@ -416,7 +429,9 @@ func (c *cursor) take(ctx context.Context) (item, error) {
 			continue
 		}
 		if s.held.Memory != nil {
-			c.taken, s.queue, c.at = nil, nil, 0
+			c.taken = nil
+			s.queue = nil
+			c.at = 0
 		}
 		err := s.err
 		s.mu.Unlock()
@@ -440,7 +455,8 @@ func (c *cursor) damaged(err error) error {
 	}
 	err = fmt.Errorf("tidewire: records of %s/%d from offset %d on arrived corrupt: %w", c.pos.stream, c.header.Partition, c.base, publicError(err))
 	again := c.damage.key == c.pos.key && c.damage.offset == c.base
-	c.damage.key, c.damage.offset = c.pos.key, c.base
+	c.damage.key = c.pos.key
+	c.damage.offset = c.base
 	c.s.c.cfg.logger.Warn("requesting corrupt records again", "error", err)
 	c.dropFrame()
 	c.dropTaken()

@@ -83,7 +83,8 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 		return nil, err
 	}
 	out := &Consumer{m: m, manual: cfg.manual}
-	out.rebalanceFuncs, out.reported = cfg.rebalance, make(map[*consumerPart]uint64)
+	out.rebalanceFuncs = cfg.rebalance
+	out.reported = make(map[*consumerPart]uint64)
 	if d := cfg.recordTime; d > 0 {
 		out.overtime = func() func() bool {
 			return time.AfterFunc(d, func() {
@@ -128,12 +129,14 @@ func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Recor
 		}
 	}()
 	for first := true; ctx.Err() == nil; first = false {
-		final, err := false, c.reportChanges(ctx)
+		final := false
+		err := c.reportChanges(ctx)
 		if err != nil {
 			yield(Record{}, err)
 			return
 		}
-		if processing = first && c.resume(&r); !processing {
+		processing = first && c.resume(&r)
+		if !processing {
 			processing, final, err = c.advance(ctx, &r)
 		}
 		if err != nil && (!yield(Record{}, err) || final) {
@@ -146,7 +149,8 @@ func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Recor
 			failed = stopFails
 			return
 		}
-		if processing = false; !c.manual {
+		processing = false
+		if !c.manual {
 			c.finished.Store(r.Offset + 1)
 		}
 	}
@@ -211,7 +215,9 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 		switch {
 		case c.changed.Load():
 		case len(m.queue) == 0:
-			final, wait, err = m.err != nil, m.err == nil, m.err
+			final = m.err != nil
+			wait = m.err == nil
+			err = m.err
 		case m.queue[0].err == nil:
 			c.beginFrameLocked(m.takeLocked())
 		case c.batch != nil && len(c.batch.records) > 0:
@@ -234,7 +240,9 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 
 func (c *Consumer) beginFrameLocked(d delivered) {
 	p := d.session.p.kind.(*consumerPart)
-	c.part, c.turn, p.dropped = p, p.turn, 0
+	c.part = p
+	c.turn = p.turn
+	p.dropped = 0
 	if p.unconfirmed > p.next && !c.m.closing { // the application gets those records again, and Close commits them then
 		p.unconfirmed = 0
 	}
@@ -259,7 +267,8 @@ func (c *Consumer) endFrameLocked() {
 		if !c.void.Load() {
 			next = max(next, d.header.Next) // the filter may have left out the last records
 		}
-		if p.next = max(p.next, next); !c.manual && !c.batch.has(p) {
+		p.next = max(p.next, next)
+		if !c.manual && !c.batch.has(p) {
 			p.finished = p.next
 		}
 	}

@@ -53,11 +53,14 @@ func (p *consumerPart) yieldedLocked() uint64 {
 // fenceLocked notes that the member has lost its place. The records that are not committed are redelivered.
 func (p *consumerPart) fenceLocked() {
 	if yielded := p.yieldedLocked(); yielded > p.committed {
-		if p.dropped = yielded; !p.c.manual { // otherwise the application's commit fails
+		p.dropped = yielded
+		if !p.c.manual { // otherwise the application's commit fails
 			p.unconfirmed = p.c.batch.limitLocked(p, yielded)
 		}
 	}
-	p.next, p.finished, p.yielded = p.committed, p.committed, p.committed
+	p.next = p.committed
+	p.finished = p.committed
+	p.yielded = p.committed
 	p.fenced = true
 	p.turn++
 	p.c.noteChangeLocked()
@@ -87,7 +90,9 @@ func (p *consumerPart) releaseLocked() {
 // returnLocked returns a partition that the node wants back.
 func (p *consumerPart) returnLocked() {
 	p.commitLocked()
-	p.owned, p.recalled, p.fenced = false, false, true
+	p.owned = false
+	p.recalled = false
+	p.fenced = true
 	p.session.cn.out.add(wire.Ownership{Change: wire.OwnershipReturned}.AppendTo(nil, p.session.corr))
 	p.session.cn.out.writeSoon()
 }
@@ -98,7 +103,8 @@ func (p *consumerPart) resends() bool { return p.unconfirmed > p.floor && !p.own
 
 func (p *consumerPart) joined(s *memberSession) {
 	s.tellPausedLocked(p.c.paused.has(p))
-	if p.answered = 0; !s.hasNotices() { // the node does not say whether another member has had the partition
+	p.answered = 0
+	if !s.hasNotices() { // the node does not say whether another member has had the partition
 		p.fenceLocked()
 	}
 }
@@ -112,15 +118,21 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 	switch {
 	case o.Change == wire.OwnershipGranted && !p.owned:
 		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the application continues where it was
-			p.next, p.finished, p.yielded = o.Offset, o.Offset, o.Offset
+			p.next = o.Offset
+			p.finished = o.Offset
+			p.yielded = o.Offset
 			if p.known {
 				p.turn++
 			}
 		}
 		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
-		p.known, p.owned, p.fenced = true, true, false
+		p.known = true
+		p.owned = true
+		p.fenced = false
 		p.received, _ = p.progressLocked()
-		p.asked, p.committed, p.floor = o.Offset, o.Offset, o.Offset
+		p.asked = o.Offset
+		p.committed = o.Offset
+		p.floor = o.Offset
 		p.expiry = nil
 		p.commitLocked()
 		p.m.changedLocked()
@@ -137,7 +149,8 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 		p.recalled = true
 		p.stopLocked()
 		s.dropLocked()
-		if p.c.noteChangeLocked(); p.c.revoked == nil && p.c.reported[p] == p.turn {
+		p.c.noteChangeLocked()
+		if p.c.revoked == nil && p.c.reported[p] == p.turn {
 			delete(p.c.reported, p)
 		}
 		p.releaseLocked()
@@ -156,7 +169,8 @@ func (p *consumerPart) stopLocked() {
 func (p *consumerPart) records(s *memberSession, f wire.Frame) (*delivered, error) {
 	d := new(delivered)
 	var err error
-	if d.runs, err = d.header.Decode(f.Body); err != nil {
+	d.runs, err = d.header.Decode(f.Body)
+	if err != nil {
 		return nil, err
 	}
 	if !p.owned || p.recalled {
@@ -177,7 +191,8 @@ func (p *consumerPart) settled(_ *memberSession, count uint64) {
 	n := count - p.answered
 	p.committed = max(p.committed, p.commits[n-1])
 	p.floor = p.committed
-	p.commits, p.answered = p.commits[n:], count
+	p.commits = p.commits[n:]
+	p.answered = count
 }
 
 // refused handles a position that the node did not accept. The member may have lost its place, so it begins again where the node says.
@@ -188,7 +203,9 @@ func (p *consumerPart) left(s *memberSession, fenced bool) {
 	if fenced || s.ready && !p.owned { // the node may have granted the partition, and would then take the member for its last holder
 		p.fenceLocked()
 	}
-	p.owned, p.recalled, p.commits = false, false, nil
+	p.owned = false
+	p.recalled = false
+	p.commits = nil
 	p.expireLocked()
 	p.c.noteChangeLocked()
 }
@@ -206,7 +223,8 @@ func (p *consumerPart) rewindLocked(offset, yielded uint64, frames []delivered) 
 		c.records.endLocked()
 	}
 	offset = max(offset, p.finished)
-	if p.next, p.yielded = offset, yielded; !c.manual {
+	p.next, p.yielded = offset, yielded
+	if !c.manual {
 		p.finished = offset
 		c.commitSoonLocked()
 	}

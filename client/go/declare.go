@@ -34,7 +34,8 @@ func (s *memberSession) awaitTurnLocked() {
 		if slices.ContainsFunc(m.declaring, func(other *memberSession) bool { return other.cn == s.cn }) {
 			wait = declarePatience
 		} else if len(m.declaring) == 0 || wait <= 0 {
-			m.declaring, m.declared = append(m.declaring, s), time.Now()
+			m.declaring = append(m.declaring, s)
+			m.declared = time.Now()
 			return
 		}
 		changed := m.changed
@@ -70,10 +71,13 @@ func (m *member) adoptLocked(stored *wire.Stored) {
 func (s *memberSession) storedLocked(stored *wire.Stored) {
 	m := s.p.m
 	m.adoptLocked(stored)
-	s.p.consumerID, s.p.floor, s.p.valid = stored.ID, stored.Committed, stored.Time
+	s.p.consumerID = stored.ID
+	s.p.floor = stored.Committed
+	s.p.valid = stored.Time
 	s.told, m.overruled = true, m.overruled || overrules(&stored.Config, &m.ask)
 	if !m.told {
-		m.told, m.declaring = true, nil
+		m.told = true
+		m.declaring = nil
 		m.changedLocked()
 	}
 }
@@ -81,25 +85,35 @@ func (s *memberSession) storedLocked(stored *wire.Stored) {
 // consumeLocked returns the CONSUME for a node with these features. A member declares its consumer only once, because an
 // operator or a newer application may have changed or removed it since.
 func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.Consume {
-	m, q := p.m, p.m.ask
-	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, credit
+	m := p.m
+	q := p.m.ask
+	q.Stream = p.stream.id
+	q.Partition = p.number
+	q.Start = p.start
+	q.Credit = credit
 	if creates := !m.joined && m.id == 0; creates && m.start != nil && features&wire.FeatureRejoin != 0 {
 		q.Start = *m.start // it holds for all streams, also if this one is newer than the call
 	}
 	if p.join != wire.JoinDeclare {
-		q.Config, q.Keep = m.stored, m.stored.Unset()
+		q.Config = m.stored
+		q.Keep = m.stored.Unset()
 		if features&wire.FeatureRejoin != 0 {
-			q.Join, q.Committed, q.Time = p.join, p.floor, p.valid
+			q.Join = p.join
+			q.Committed = p.floor
+			q.Time = p.valid
 			q.ID, q.Revision = cmp.Or(p.consumerID, m.id), m.revision
 		} else if p.join == wire.JoinAgain && m.stored.Expire == 0 { // an older node keeps the settings if it gets none
-			q.Config, q.Keep = wire.ConsumerConfig{}, new(wire.ConsumerConfig).Unset()
+			q.Config = wire.ConsumerConfig{}
+			q.Keep = new(wire.ConsumerConfig).Unset()
 		}
-		q.Config.Kind, q.Config.Filters = m.ask.Config.Kind, m.ask.Config.Filters
+		q.Config.Kind = m.ask.Config.Kind
+		q.Config.Filters = m.ask.Config.Filters
 	}
 	if features&wire.FeatureSettings == 0 || q.Join != wire.JoinDeclare {
 		q.Keep = 0
 	}
-	if q.Shared = features&wire.FeatureRejoin != 0; !q.Shared {
+	q.Shared = features&wire.FeatureRejoin != 0
+	if !q.Shared {
 		q.Rebalance = 0
 	}
 	p.afterWaiting = q.ID != 0 && !m.joined
@@ -124,7 +138,8 @@ func (p *memberPart) mayJoinLocked() bool {
 	current, expected := false, false
 	for _, other := range m.parts {
 		s := other.session
-		if current = s != nil && s.ready && (s.told || s.cn.welcome.Features&wire.FeatureRejoin == 0); current {
+		current = s != nil && s.ready && (s.told || s.cn.welcome.Features&wire.FeatureRejoin == 0)
+		if current {
 			break
 		}
 		expected = expected || other.join == wire.JoinAgain
@@ -137,7 +152,8 @@ func (p *memberPart) mayJoinLocked() bool {
 			return false
 		}
 	}
-	if p.waits = (time.Time{}); !current || m.overruled {
+	p.waits = time.Time{}
+	if !current || m.overruled {
 		p.join = wire.JoinAdded
 	}
 	return true

@@ -25,12 +25,14 @@ type deliveredRecords struct {
 // begin starts with the next frame.
 func (c *deliveredRecords) begin(d delivered, from uint64) {
 	c.d, c.from, c.runs = d, from, d.runs
-	c.batches, c.inBatch = nil, false
+	c.batches = nil
+	c.inBatch = false
 }
 
 // endLocked ends the frame. An idle member does not keep it alive.
 func (c *deliveredRecords) endLocked() {
-	if c.d.doneLocked(); c.d.cost > 0 {
+	c.d.doneLocked()
+	if c.d.cost > 0 {
 		c.subject.seen = nil
 	}
 	*c = deliveredRecords{subject: c.subject}
@@ -73,7 +75,8 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 				return false, c.unreadable(first, err)
 			}
 		case len(c.batches) > 0:
-			if c.batch, err = wire.ParseBatch(c.batches); err == nil {
+			c.batch, err = wire.ParseBatch(c.batches)
+			if err == nil {
 				err = c.batch.Verify()
 			}
 			if err != nil {
@@ -90,12 +93,15 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 				c.base += uint64(c.batch.Span)
 				return false, c.unreadable(first, err)
 			}
-			c.it, c.inBatch = c.batch.Iterate(raw), true
+			c.it = c.batch.Iterate(raw)
+			c.inBatch = true
 		case len(c.runs) > 0:
-			if c.run, c.runs, err = wire.NextRun(c.runs); err != nil {
+			c.run, c.runs, err = wire.NextRun(c.runs)
+			if err != nil {
 				return false, c.damaged(err)
 			}
-			c.base, c.batches = c.run.Base, c.run.Batches
+			c.base = c.run.Base
+			c.batches = c.run.Batches
 		default:
 			return false, nil
 		}
@@ -127,7 +133,8 @@ func (d *damage) check(c *deliveredRecords, err error) error {
 	}
 	p := c.d.session.p
 	again := d.p == p && d.offset == c.base
-	d.p, d.offset = p, c.base
+	d.p = p
+	d.offset = c.base
 	p.m.c.cfg.logger.Warn("requesting corrupt records again", "error", err)
 	p.m.mu.Lock()
 	c.d.session.restartLocked(false)

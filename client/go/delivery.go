@@ -95,7 +95,9 @@ func (d Delivery) answer(c wire.Consumed) {
 	if j != nil && *d.answered {
 		p.jobs.remove(d.slot)
 	} else if j != nil {
-		j.since, j.wait, j.extended = time.Now(), cmp.Or(c.Delay, p.q.ackWait), true
+		j.since = time.Now()
+		j.wait = cmp.Or(c.Delay, p.q.ackWait)
+		j.extended = true
 	}
 	a := answerOf(c)
 	if c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject {
@@ -113,7 +115,8 @@ func (d Delivery) answer(c wire.Consumed) {
 		p.held = max(0, p.held-1)
 		p.failLocked(a)
 	default:
-		if p.held = max(0, p.held-1); len(d.Key) > 0 {
+		p.held = max(0, p.held-1)
+		if len(d.Key) > 0 {
 			p.ackedLocked(d.Offset)
 		}
 		p.doneLocked(d.Offset)

@@ -42,7 +42,8 @@ func (q *Queue) stopWanting(n int) {
 	m := q.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if q.wanted -= n; q.wanted > 0 {
+	q.wanted -= n
+	if q.wanted > 0 {
 		return
 	}
 	for _, a := range m.allowances {
@@ -58,7 +59,8 @@ func (q *Queue) returnAllLocked() {
 	m := q.m
 	if q.open {
 		q.returnLocked(&q.records)
-		q.open, q.left = false, 0
+		q.open = false
+		q.left = 0
 	}
 	frames := m.queue
 	m.queue = nil
@@ -84,7 +86,8 @@ func (q *Queue) askLocked() {
 	if missing <= 0 || q.paused || len(nodes) == 0 {
 		return
 	}
-	if q.favorLocked(); q.favored != nil {
+	q.favorLocked()
+	if q.favored != nil {
 		nodes = []*allowance{q.favored}
 	}
 	share := (missing + len(nodes) - 1) / len(nodes)
@@ -113,7 +116,8 @@ func (q *Queue) favorLocked() {
 	if a.unused < mostUnused || !a.cn.sharesBudgets() {
 		return
 	}
-	q.favored, a.unused = a, 0
+	q.favored = a
+	a.unused = 0
 	time.AfterFunc(headStart+2*a.cn.roundTrip(), func() {
 		q.m.mu.Lock()
 		defer q.m.mu.Unlock()
@@ -130,7 +134,8 @@ func (q *Queue) restateDemandLocked(a *allowance) {
 		a.askForLocked(wire.NoDemandLimit)
 		return
 	}
-	if a.askForLocked(0); q.onDemand {
+	a.askForLocked(0)
+	if q.onDemand {
 		q.askLocked()
 	}
 }
@@ -139,7 +144,8 @@ func (q *Queue) restateDemandLocked(a *allowance) {
 func (a *allowance) askForLocked(n int) {
 	p := a.sessions[0].p.kind.(*queuePart)
 	a.sendLocked(wire.Credit{Bytes: p.owed, OnDemand: true, Records: uint32(n)})
-	if p.owed = 0; n == 0 {
+	p.owed = 0
+	if n == 0 {
 		a.asked = 0
 	}
 	a.asked += n
@@ -160,7 +166,8 @@ func (p *queuePart) demandedLocked(s *memberSession, d *delivered) (*delivered, 
 		}
 	}
 	a := s.allowance
-	if a.asked, a.unused = max(0, a.asked-d.count), a.unused+1; p.q.favored == a {
+	a.asked, a.unused = max(0, a.asked-d.count), a.unused+1
+	if p.q.favored == a {
 		p.q.favored = nil
 	}
 	if p.q.wanted > 0 && !p.q.paused {

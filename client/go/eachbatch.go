@@ -104,7 +104,8 @@ func (c *Consumer) addToBatch(r *Record) {
 		part = &batchPart{turn: c.turn, start: r.Offset, frames: []delivered{c.records.d}}
 		b.parts[c.part] = part
 	}
-	part.end, b.records = r.Offset+1, append(b.records, *r)
+	part.end = r.Offset + 1
+	b.records = append(b.records, *r)
 }
 
 // oneBatch collects a batch, and passes it to f unless it is empty.
@@ -121,7 +122,8 @@ func (c *Consumer) oneBatch(ctx context.Context, n int, wait time.Duration, f fu
 	}
 	c.m.c.stats.received.Add(uint64(len(c.batch.records)))
 	err := f(c.batch.records)
-	if processed = err == nil; err != nil && readErr != nil {
+	processed = err == nil
+	if err != nil && readErr != nil {
 		return errors.Join(err, readErr)
 	}
 	return cmp.Or(err, readErr)
@@ -161,7 +163,8 @@ func (c *Consumer) deliverBatch() bool {
 		if part.turn == p.turn && p.readsLocked() && !c.paused.has(p) {
 			continue
 		}
-		if delete(b.parts, p); part.turn == p.turn {
+		delete(b.parts, p)
+		if part.turn == p.turn {
 			c.batch.rewindLocked(p, part)
 		}
 		b.records = slices.DeleteFunc(b.records, func(r Record) bool { return r.streamID == p.stream.id && r.Partition == p.number })

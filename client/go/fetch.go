@@ -64,7 +64,8 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	if cfg.start.From == wire.FromLast {
 		// The batch with the last record may begin before that record, so
 		// the client needs the record's offset to leave out the others.
-		if m.Start, err = c.lastOf(ctx, stream, partition, cfg.filter, cfg.start.Value); err != nil {
+		m.Start, err = c.lastOf(ctx, stream, partition, cfg.filter, cfg.start.Value)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -106,7 +107,8 @@ type part struct {
 // limit drops the last frame of a page if the page exceeds maxBytes. That happens if the frame has a large record.
 func (p *part) limit(maxBytes int) {
 	if len(p.runs) > maxBytes && p.lastAt > 0 {
-		p.runs, p.Next = p.runs[:p.lastAt], p.lastFirst
+		p.runs = p.runs[:p.lastAt]
+		p.Next = p.lastFirst
 	}
 }
 
@@ -270,15 +272,19 @@ func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 			return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", p.Stream, p.Partition, m.Stream, m.Partition)
 		}
 		if len(some) > 0 {
-			runs, p.runs = append(runs, some), some
-			p.lastAt, p.lastFirst, size = size, p.First, size+len(some)
+			runs = append(runs, some)
+			p.runs = some
+			p.lastAt = size
+			p.lastFirst = p.First
+			size += len(some)
 		}
 	}
 	if len(runs) > 1 {
 		p.runs = bytes.Join(runs, nil)
 	}
 	if m.Latest > 0 && p.Next == wire.NextScattered {
-		p.scattered, p.Next = true, p.HighWatermark
+		p.scattered = true
+		p.Next = p.HighWatermark
 	}
 	return p, nil
 }

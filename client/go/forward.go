@@ -67,7 +67,8 @@ func (m *member) publishResults(ctx context.Context, r *Record, results []Messag
 	results = slices.Clone(results)
 	sent := make([]*waiter, 0, len(results))
 	for i := range results {
-		result, w := &results[i], waiters.Get().(*waiter)
+		result := &results[i]
+		w := waiters.Get().(*waiter)
 		if result.ID == "" { // after a restore from a backup, another record can have the offset, but not the time
 			result.ID = fmt.Sprintf("%s/%d/%d/%d/%d/%d", m.ask.Consumer, r.streamID, r.Partition, r.Offset, r.stored, i)
 		}

@@ -44,7 +44,8 @@ func (c *Consumer) resume(r *Record) bool {
 		return false
 	}
 	last := c.part.interruptedLocked()
-	if c.interrupted = nil; !c.repeats(last) {
+	c.interrupted = nil
+	if !c.repeats(last) {
 		return false
 	}
 	if !c.part.owned { // another member may be at later records by now, so the node decides where this one continues

@@ -35,7 +35,8 @@ func (t *jobTable) add(d *Delivery, since time.Time, wait time.Duration) {
 		t.makeRoom()
 	}
 	last := len(t.free) - 1
-	d.slot, t.free = t.free[last], t.free[:last]
+	d.slot = t.free[last]
+	t.free = t.free[:last]
 	t.slots[d.slot] = job{answered: d.answered, offset: d.Offset, key: wire.KeyHash(d.Key), since: since, wait: wait,
 		deliveries: uint32(d.Deliveries)}
 }
@@ -44,7 +45,8 @@ func (t *jobTable) add(d *Delivery, since time.Time, wait time.Duration) {
 func (t *jobTable) makeRoom() {
 	t.removeFunc(func(j *job) bool { return j.left() < -forgetAfter })
 	for 2*len(t.free) <= len(t.slots) {
-		t.free, t.slots = append(t.free, len(t.slots)), append(t.slots, job{})
+		t.free = append(t.free, len(t.slots))
+		t.slots = append(t.slots, job{})
 	}
 }
 

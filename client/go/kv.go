@@ -191,7 +191,8 @@ func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest
 		}
 		// The node has refused the value because of a record that has expired or is no longer the newest, or it was a leader that lacks the newest
 		// ones. If no other record came since, the value is right after the one that the node knows.
-		if t = (terms{key: wire.KeyFree}); refusal.Value > 0 {
+		t = terms{key: wire.KeyFree}
+		if refusal.Value > 0 {
 			t = terms{key: wire.KeyAt, offset: refusal.Value - 1}
 		}
 		if attempt > 0 {
@@ -278,7 +279,8 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 		if err != nil {
 			return nil, 0, err
 		}
-		if kv.checked.Store(st); got.scattered {
+		kv.checked.Store(st)
+		if got.scattered {
 			st.scattered.Store(true)
 		}
 		records, err := got.decode(st, 0)
@@ -295,7 +297,8 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 		if err := link.TakePage(ctx, size); err != nil {
 			return nil, 0, err
 		}
-		if all = append(page, all...); m.Below == 0 {
+		all = append(page, all...)
+		if m.Below == 0 {
 			end = got.HighWatermark
 		}
 		if got.First == 0 || len(page) == 0 || len(all) >= int(m.Latest) {

@@ -40,7 +40,8 @@ func newDoubts(stream uint64) *doubts {
 // note takes a notice. hasBelow reports whether the watch has a value below an offset of its partition.
 func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset uint64) bool) {
 	if r.Stream != d.stream { // the bucket was created again
-		d.stream, d.all = r.Stream, true
+		d.stream = r.Stream
+		d.all = true
 		clear(d.known)
 	}
 	was := d.known[r.Partition]
@@ -50,7 +51,8 @@ func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset ui
 		d.partitions[r.Partition] = true
 	}
 	if r.MaxAge != was.MaxAge && r.MaxAge != d.maxAge { // each partition reports the change
-		d.maxAge, d.all = r.MaxAge, true
+		d.maxAge = r.MaxAge
+		d.all = true
 	}
 	if d.blind {
 		d.blind, d.all = false, true

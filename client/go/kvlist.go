@@ -69,7 +69,8 @@ func (kv *KV) list(ctx context.Context, st *stream, chosen keyChoice, keysOnly b
 					visit(r, st.versionOf(r))
 				}
 			}
-			m.Start, more = wire.Start{From: wire.FromOffset, Value: got.Next}, got.Next < got.HighWatermark
+			m.Start = wire.Start{From: wire.FromOffset, Value: got.Next}
+			more = got.Next < got.HighWatermark
 		}
 	}
 	return oneSubject, nil

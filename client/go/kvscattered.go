@@ -82,7 +82,8 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 		asking.Go(func() {
 			for i := first; i < len(producers); i += lookupsAtOnce {
 				var failure error
-				if found[i], _, failure = kv.pages(ctx, st, uint32(i), key, n); failure != nil {
+				found[i], _, failure = kv.pages(ctx, st, uint32(i), key, n)
+				if failure != nil {
 					failed.Do(func() { next, err = producers[i], failure })
 					cancel()
 					return
@@ -91,7 +92,8 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 		})
 	}
 	asking.Wait()
-	if all = slices.Concat(found...); err != nil || len(all) == 0 {
+	all = slices.Concat(found...)
+	if err != nil || len(all) == 0 {
 		return nil, next, err
 	}
 	for i := 1; i < len(all); i++ {
@@ -135,10 +137,12 @@ func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may fun
 		if err != nil {
 			return 0, err
 		}
-		t, newest := free, (*KVEntry)(nil)
+		t := free
+		newest := (*KVEntry)(nil)
 		if len(all) > 0 {
 			e := &all[len(all)-1]
-			t, newest = terms{key: wire.KeyAt, offset: e.Offset, in: next}, &e.KVEntry
+			t = terms{key: wire.KeyAt, offset: e.Offset, in: next}
+			newest = &e.KVEntry
 		}
 		if err := may(newest); err != nil {
 			return 0, err
@@ -148,7 +152,8 @@ func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may fun
 		if !refused || refusal.Code != wire.CodeKeyChanged {
 			return revision, err
 		}
-		if free = (terms{key: wire.KeyFree}); newest == nil && refusal.Value > 0 { // an erased record may be in the way
+		free = terms{key: wire.KeyFree}
+		if newest == nil && refusal.Value > 0 { // an erased record may be in the way
 			free = terms{key: wire.KeyAt, offset: refusal.Value - 1}
 		}
 		if err := kv.c.sleep(ctx, attempt, 0); err != nil {
@@ -159,7 +164,8 @@ func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may fun
 
 func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revision uint64, err error) {
 	if t.in == nil {
-		if t.in, err = st.producer(kv.name, m.Key); err != nil {
+		t.in, err = st.producer(kv.name, m.Key)
+		if err != nil {
 			return 0, err
 		}
 	}

@@ -139,7 +139,8 @@ func (w *watcher) forget(key string) {
 
 // recheck is compare for a running watch, which continues if that fails.
 func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
-	began, doubted := time.Now(), w.doubts.scope()
+	began := time.Now()
+	doubted := w.doubts.scope()
 	more, err := w.compare(ctx, doubted, yield)
 	if err == nil {
 		w.doubts.succeeded(time.Since(began))

@@ -39,7 +39,8 @@ func (q *Queue) Lag(ctx context.Context) (Lag, error) { return q.m.lag(ctx, q.fl
 func (m *member) lag(ctx context.Context, flushLocked func()) (Lag, error) {
 	m.mu.Lock()
 	flushLocked()
-	parts, err := slices.Collect(maps.Values(m.parts)), m.err
+	parts := slices.Collect(maps.Values(m.parts))
+	err := m.err
 	m.mu.Unlock()
 	if err != nil {
 		return Lag{}, err
@@ -52,7 +53,8 @@ func (m *member) lag(ctx context.Context, flushLocked func()) (Lag, error) {
 	}
 	var lag Lag
 	for i, b := range backlogs {
-		lag.Records, lag.AtMost = lag.Records+b.Records, lag.AtMost || b.AtMost
+		lag.Records += b.Records
+		lag.AtMost = lag.AtMost || b.AtMost
 		if t := time.UnixMilli(int64(b.Oldest)); b.Oldest != 0 && (lag.Oldest.IsZero() || t.Before(lag.Oldest)) {
 			lag.Oldest = t
 		}
@@ -92,9 +94,13 @@ func (p *memberPart) settledSession(ctx context.Context) (*memberSession, error)
 	for m := p.m; ; {
 		m.mu.Lock()
 		if p.session != s && p.session != nil {
-			s, sent = p.session, p.session.sent
+			s = p.session
+			sent = p.session.sent
 		}
-		settled, gone, changed, err := s != nil && s.live && s.ready && s.answered >= sent, p.gone, m.changed, m.err
+		settled := s != nil && s.live && s.ready && s.answered >= sent
+		gone := p.gone
+		changed := m.changed
+		err := m.err
 		m.mu.Unlock()
 		switch {
 		case gone || err != nil:

@@ -55,7 +55,8 @@ func (s *backwardSearch) last(ctx context.Context, n uint64) (at, lacking uint64
 			at = found[uint64(len(found))-take]
 			n -= take
 		}
-		if high = low; len(found) == 0 && step == mostStep { // a recovery skips very many offsets
+		high = low
+		if len(found) == 0 && step == mostStep { // a recovery skips very many offsets
 			high = offsets.GapStart(s.start, high, mostStep, func(from, to uint64) bool { return s.noneMatch(ctx, from, to) })
 		}
 	}
@@ -68,9 +69,11 @@ func (s *backwardSearch) fetch(ctx context.Context, from uint64, maxBytes uint32
 		Start: wire.Start{From: wire.FromOffset, Value: from}, MaxBytes: maxBytes, Read: wire.ReadMinOffset, MinOffset: s.end - 1})
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
 		if s.losses == nil {
-			s.losses, s.lostAt = make(map[uint64]*Error), from
+			s.losses = make(map[uint64]*Error)
+			s.lostAt = from
 		}
-		s.losses[e.Value], s.lostAt = e, min(s.lostAt, from)
+		s.losses[e.Value] = e
+		s.lostAt = min(s.lostAt, from)
 	}
 	return got, err
 }

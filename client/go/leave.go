@@ -69,7 +69,8 @@ func (c *Client) replaceMain(cn, other *conn) bool {
 	if c.current == cn && !other.isRemoved {
 		c.cfg.logger.Info("the node reaches no leader: using another one", "address", cn.address, "other", other.address)
 		c.avoidLocked(cn.welcome.Node)
-		c.current, c.currentSet = nil, make(chan struct{})
+		c.current = nil
+		c.currentSet = make(chan struct{})
 		c.useLocked(other)
 		select {
 		case c.replaced <- struct{}{}:
@@ -83,7 +84,8 @@ func (c *Client) replaceMain(cn, other *conn) bool {
 func (c *Client) awaitLoss() *conn {
 	for c.ctx.Err() == nil {
 		c.mu.Lock()
-		cn, lost := c.lastMain, c.lastMain.isRemoved
+		cn := c.lastMain
+		lost := c.lastMain.isRemoved
 		c.mu.Unlock()
 		if lost {
 			return cn

@@ -91,7 +91,8 @@ func (p *queuePart) sendAgainLocked(r span) {
 
 // lateLocked notes answers that may not be stored, for Flush and Close.
 func (p *queuePart) lateLocked(a answer, count int) {
-	if p.q.late += count; a.final() {
+	p.q.late += count
+	if a.final() {
 		p.doubts.addBounded(a.span)
 		p.unconfirmed = p.doubts.end()
 	}

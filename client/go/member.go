@@ -79,7 +79,8 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 			return nil, publicError(err)
 		}
 	}
-	cfg.settings.Kind, cfg.settings.Filters = kind, filters
+	cfg.settings.Kind = kind
+	cfg.settings.Filters = filters
 	if err := cfg.validate(kind); err != nil {
 		return nil, err
 	}
@@ -138,7 +139,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	}
 	m.mu.Lock()
 	late := m.late
-	m.begun, m.late = true, nil
+	m.begun = true
+	m.late = nil
 	m.mu.Unlock()
 	for _, top := range late {
 		m.joinNew(top, wire.Start{From: wire.FromFirst})
@@ -148,7 +150,9 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	}
 	for attempt := 0; ; {
 		m.mu.Lock()
-		ready, changed, err := m.readyLocked(), m.changed, m.err
+		ready := m.readyLocked()
+		changed := m.changed
+		err := m.err
 		undeclared := ready && !m.joined && !waits // a node that is behind has named only deleted streams
 		if undeclared {
 			m.queue = nil // the notices of their deletion
@@ -161,7 +165,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 			if err = c.sleep(ctx, attempt, 0); err == nil {
 				waits, err = m.joinExisting(ctx, start)
 			}
-			if attempt++; err != nil {
+			attempt++
+			if err != nil {
 				m.end(err)
 			}
 			continue
@@ -197,7 +202,8 @@ func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool
 			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
 		}
 		m.mu.Lock()
-		if m.start = nil; found {
+		m.start = nil
+		if found {
 			m.start = &start
 		}
 		m.mu.Unlock()
@@ -269,7 +275,8 @@ func (c *Client) followStreams() {
 				return true
 			default:
 				for _, f := range m.ask.Config.Filters {
-					filters[f], watched[f] = append(filters[f], m), c.watches[f] != nil
+					filters[f] = append(filters[f], m)
+					watched[f] = c.watches[f] != nil
 				}
 				return false
 			}

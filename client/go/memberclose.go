@@ -29,7 +29,8 @@ func (c *Client) closeMembers(ctx context.Context) error {
 	for i, m := range members {
 		m.notePanic()
 		all.Go(func() {
-			if errs[i] = m.leave(ctx, ErrClosed); errs[i] != nil {
+			errs[i] = m.leave(ctx, ErrClosed)
+			if errs[i] != nil {
 				c.cfg.logger.Warn("leaving a consumer", "error", errs[i])
 			}
 		})

@@ -48,7 +48,8 @@ func (p *memberPart) openOn(cn *conn) error {
 	own := &allowance{m: m, cn: cn}
 	s := &memberSession{p: p, cn: cn, allowance: own, result: make(chan error, 1)}
 	m.mu.Lock()
-	if s.awaitTurnLocked(); m.err != nil {
+	s.awaitTurnLocked()
+	if m.err != nil {
 		m.mu.Unlock()
 		return m.err
 	}
@@ -107,7 +108,8 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		}
 		return s.errorLocked(&e)
 	case f.Op == wire.OpOK && !s.ready:
-		s.ready, s.p.join = true, wire.JoinAgain
+		s.ready = true
+		s.p.join = wire.JoinAgain
 		if s.live {
 			m.joined = true
 			_, at := s.p.stream.placeOf(s.p.number)
@@ -120,7 +122,8 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		return nil
 	case !s.ready:
 	case (f.Op == wire.OpRecords) == (m.ask.Config.Kind == wire.KindPositions) && (f.Op == wire.OpRecords || f.Op == wire.OpDeliver):
-		if s.frames++; m.polling > 0 {
+		s.frames++
+		if m.polling > 0 {
 			m.changedLocked()
 		}
 		return s.recordsLocked(f, own)
@@ -196,13 +199,18 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 		s.creditLocked(size)
 		return err
 	}
-	if d.cost, err = s.p.m.held.take(d.runs); err != nil {
+	d.cost, err = s.p.m.held.take(d.runs)
+	if err != nil {
 		own.free()
 		s.p.m.flushLocked()
 		s.p.m.endLocked(err)
 		return nil
 	}
-	d.session, d.buf, d.body, d.size, d.arrived = s, own, f.Body, size, time.Now()
+	d.session = s
+	d.buf = own
+	d.body = f.Body
+	d.size = size
+	d.arrived = time.Now()
 	s.p.m.addLocked(*d)
 	return nil
 }
@@ -214,7 +222,8 @@ func (s *memberSession) noteRunsLocked(d *delivered) {
 		if err != nil {
 			return
 		}
-		s.newest, rest = max(s.newest, int64(run.Time)), more
+		s.newest = max(s.newest, int64(run.Time))
+		rest = more
 	}
 	s.end, s.p.valid = max(s.end, d.header.Next), max(s.p.valid, uint64(s.newest))
 }
@@ -227,7 +236,8 @@ func (s *memberSession) consumedLocked(c wire.Consumed) {
 
 // addConsumedLocked does the same, but the caller has to write.
 func (s *memberSession) addConsumedLocked(c wire.Consumed) {
-	c.Stream, c.Partition = s.p.stream.id, s.p.number
+	c.Stream = s.p.stream.id
+	c.Partition = s.p.number
 	if s.sent == s.answered {
 		s.owes(1)
 	}
@@ -343,7 +353,9 @@ func (s *memberSession) requeueLocked(frames ...delivered) {
 	m.queue, s.parked = slices.Concat(frames, s.parked, m.queue), nil
 	for i := range frames { // their first reading has given the credit, and the application may have kept records
 		d := &m.queue[i]
-		d.buf, d.size, d.cost = nil, 0, 0
+		d.buf = nil
+		d.size = 0
+		d.cost = 0
 	}
 	m.signalLocked()
 }

@@ -156,7 +156,8 @@ func (r Record) Header(name string) (value []byte, ok bool) {
 	if r.raw != nil {
 		r.raw.Headers(func(h wire.Header) bool {
 			if string(h.Name) == name {
-				value, ok = h.Value, true
+				value = h.Value
+				ok = true
 			}
 			return !ok
 		})
@@ -199,7 +200,8 @@ func (r Record) Clone() Record {
 	for i := range own {
 		own[i].Value = bytes.Clone(own[i].Value)
 	}
-	r.own, r.raw = own, nil
+	r.own = own
+	r.raw = nil
 	return r
 }
 

@@ -161,7 +161,8 @@ func (p *producer) fail(done completion, cost int64, err error) {
 		c.stats.failed.Add(1)
 	}
 	if done.wait != nil {
-		done.wait.ack, done.wait.err = Ack{}, err
+		done.wait.ack = Ack{}
+		done.wait.err = err
 		done.wait.done <- struct{}{}
 		return
 	}
@@ -183,7 +184,8 @@ func (m *move) find(subject string, before *stream) (to destination) {
 	}
 	for ; ; m.attempts++ {
 		last := m.attempts >= remakeAttempts
-		if to = (destination{stream: c.topology.capturing(subject)}); to.stream == nil {
+		to = destination{stream: c.topology.capturing(subject)}
+		if to.stream == nil {
 			to.stream, to.err = c.askStreamOf(c.ctx, subject, last)
 		}
 		// If it is the deleted stream again, either the node does not know yet, or somebody has undeleted the stream.

@@ -40,7 +40,8 @@ func (c *Client) supervise() {
 		if time.Since(began) > c.cfg.backoffMax {
 			soon = 0
 		}
-		if cn = c.reconnect(cn.address, errors.Is(err, errGoaway), soon); cn == nil {
+		cn = c.reconnect(cn.address, errors.Is(err, errGoaway), soon)
+		if cn == nil {
 			return
 		}
 		soon++
@@ -53,9 +54,11 @@ func (c *Client) supervise() {
 // a connection already, it returns that one, and the caller closes cn.
 func (c *Client) serveLocked(cn *conn) *conn {
 	c.topology.firstNode.CompareAndSwap(0, cn.welcome.Node)
-	node, e := cn.welcome.Node, c.endpointLocked(cn.address)
+	node := cn.welcome.Node
+	e := c.endpointLocked(cn.address)
 	if e.node != 0 && e.node != node && !e.balanced {
-		e.balanced, e.probed = true, time.Time{}
+		e.balanced = true
+		e.probed = time.Time{}
 	}
 	e.node = node
 	if old := c.conns[node]; old != nil && !old.retired.Load() {
@@ -97,10 +100,12 @@ func (c *Client) useLocked(cn *conn) {
 	c.lastServer = Server{Address: cn.address, Cluster: w.Cluster, Node: w.Node, Software: w.Server, BatchLimit: batchLimit(w)}
 	c.limit.Store(int64(c.lastServer.BatchLimit))
 	c.takesLarge.Store(w.Features&wire.FeatureLarge != 0)
-	c.lastMain, c.goawayAddress = cn, ""
+	c.lastMain = cn
+	c.goawayAddress = ""
 	c.unaccepted.Store(nil)
 	if !cn.isRemoved && c.current == nil {
-		c.current, c.lockedOut = cn, nil
+		c.current = cn
+		c.lockedOut = nil
 		close(c.currentSet)
 	}
 }
@@ -162,7 +167,8 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 			if time.Now().Before(notBefore[a]) {
 				continue
 			}
-			ctx, cancel := c.ctx, context.CancelFunc(func() {})
+			ctx := c.ctx
+			cancel := context.CancelFunc(func() {})
 			if len(targets) > 1 {
 				ctx, cancel = context.WithTimeout(c.ctx, nodeTimeout)
 			}
@@ -245,7 +251,9 @@ func (c *Client) anyConnLocked() *conn {
 func (c *Client) main(ctx context.Context) (*conn, error) {
 	for {
 		c.mu.Lock()
-		cn, found, lockedOut := c.current, c.currentSet, c.lockedOut
+		cn := c.current
+		found := c.currentSet
+		lockedOut := c.lockedOut
 		c.mu.Unlock()
 		if c.ctx.Err() != nil {
 			return nil, ErrClosed

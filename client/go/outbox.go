@@ -56,9 +56,11 @@ func (o *outbox) init(nc net.Conn) {
 	var socket syscall.Conn
 	switch nc := nc.(type) { // no other types: one that embeds a socket may have its own Write, which raw would bypass
 	case *net.TCPConn:
-		socket, o.vector = nc, nc
+		socket = nc
+		o.vector = nc
 	case *net.UnixConn:
-		socket, o.vector = nc, nc
+		socket = nc
+		o.vector = nc
 	}
 	if socket != nil && canTryWrite {
 		if raw, err := socket.SyscallConn(); err == nil {
@@ -117,7 +119,9 @@ func (o *outbox) writeNow() {
 		}
 		from = o.scratch
 	}
-	o.tryFrom, o.tryN, o.tryErr = from, 0, nil
+	o.tryFrom = from
+	o.tryN = 0
+	o.tryErr = nil
 	err := o.raw.Write(o.try)
 	if err == nil && o.tryErr == nil {
 		o.unwritten = from[o.tryN:]
@@ -177,7 +181,8 @@ func (o *outbox) run(done <-chan struct{}) error {
 			}
 			o.mu.Lock()
 			written := o.written
-			if o.written = nil; len(o.queue) == 0 && written == nil {
+			o.written = nil
+			if len(o.queue) == 0 && written == nil {
 				o.writing = false
 				o.mu.Unlock()
 				break

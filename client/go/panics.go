@@ -43,7 +43,8 @@ func (m *member) notePanic() {
 	frames := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
 	for more := m.crashed != nil; more; {
 		var f runtime.Frame
-		if f, more = frames.Next(); f.Function == "runtime.gopanic" {
+		f, more = frames.Next()
+		if f.Function == "runtime.gopanic" {
 			m.crashed()
 			return
 		}

@@ -45,7 +45,8 @@ func (c *Consumer) changePauses(change func(*pauses)) {
 	change(&c.paused)
 	for _, s := range c.m.sessionsLocked() {
 		paused := c.paused.has(s.p.kind.(*consumerPart))
-		if s.tellPausedLocked(paused); !paused {
+		s.tellPausedLocked(paused)
+		if !paused {
 			s.requeueLocked()
 		}
 	}
@@ -102,7 +103,8 @@ func (q *Queue) Resume() {
 	for _, s := range q.m.sessionsLocked() {
 		s.tellPausedLocked(false)
 	}
-	if q.paused = false; q.onDemand {
+	q.paused = false
+	if q.onDemand {
 		q.askLocked()
 		return
 	}

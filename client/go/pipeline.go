@@ -34,7 +34,8 @@ func (pl *pipeline) network(cn *conn) time.Duration {
 }
 
 func (pl *pipeline) sent(cn *conn, b *batch) {
-	if b.sentAt = (time.Time{}); pl.network(cn) > 0 {
+	b.sentAt = time.Time{}
+	if pl.network(cn) > 0 {
 		b.sentAt = time.Now()
 		pl.lastSent = b.sentAt
 	}
@@ -64,7 +65,8 @@ func (p *producer) earlyLocked(cn *conn) bool {
 	if wait <= 0 {
 		return true
 	}
-	if pl.armed = true; pl.timer == nil {
+	pl.armed = true
+	if pl.timer == nil {
 		pl.timer = time.AfterFunc(wait, p.endGap)
 	} else {
 		pl.timer.Reset(wait)

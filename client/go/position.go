@@ -168,7 +168,8 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 			"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: "+
 				"continue at offset %d, from where on the application had none of the records", p.Stream, p.Partition, p.Offset, first)}
 	}
-	p.StreamID, p.StreamCreated = st.id, created
+	p.StreamID = st.id
+	p.StreamCreated = created
 	return nil
 }
 

@@ -49,12 +49,15 @@ func (a *allowance) restateLocked() {
 
 // joinAllowanceLocked adds a session that the node has accepted, with its first credit, to the allowance of that node.
 func (s *memberSession) joinAllowanceLocked() {
-	m, own, i := s.p.m, s.allowance, -1
+	m := s.p.m
+	own := s.allowance
+	i := -1
 	if s.cn.sharesBudgets() {
 		i = slices.IndexFunc(m.allowances, func(a *allowance) bool { return a.cn == s.cn })
 	}
 	if i < 0 {
-		if own.sessions, m.allowances = []*memberSession{s}, append(m.allowances, own); s.cn.sharesBudgets() {
+		own.sessions, m.allowances = []*memberSession{s}, append(m.allowances, own)
+		if s.cn.sharesBudgets() {
 			own.restateLocked()
 		}
 		return
@@ -62,11 +65,13 @@ func (s *memberSession) joinAllowanceLocked() {
 	a := m.allowances[i]
 	s.allowance, a.sessions = a, append(a.sessions, s)
 	before, step := a.granted, own.granted
-	if s.cn.releaseCredit(own.granted); a.far() && s.cn.hasMuchCredit() { // each step would take a round trip
+	s.cn.releaseCredit(own.granted)
+	if a.far() && s.cn.hasMuchCredit() { // each step would take a round trip
 		step = a.mostLocked()
 		a.gauge.Begin()
 	}
-	if a.growLocked(step); a.granted != before {
+	a.growLocked(step)
+	if a.granted != before {
 		a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
 	}
 }
@@ -120,7 +125,8 @@ func (s *memberSession) creditLocked(size int64) {
 	if !a.widenLocked(size) && a.uncredited < enough {
 		return
 	}
-	if a.growLocked(a.granted * int64(len(a.sessions))); !a.cn.sharesBudgets() {
+	a.growLocked(a.granted * int64(len(a.sessions)))
+	if !a.cn.sharesBudgets() {
 		s.uncredited += a.granted - before
 	} else if a.shrinkLocked(); a.granted != before {
 		a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
@@ -130,7 +136,8 @@ func (s *memberSession) creditLocked(size int64) {
 		s.uncredited = 0
 	}
 	clear(a.owing)
-	a.owing, a.uncredited = a.owing[:0], 0
+	a.owing = a.owing[:0]
+	a.uncredited = 0
 	a.cn.out.writeSoon()
 }
 

@@ -140,7 +140,8 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 	b.placed = b.placed || m.Placement != Placement{}
 	if w != nil {
 		w.producer.Store(p)
-		w.batch, w.cost = b, cost
+		w.batch = b
+		w.cost = cost
 		b.waits = append(b.waits, completion{index: index, wait: w})
 	} else if done != nil {
 		if b.calls == nil {
@@ -156,7 +157,8 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 	if s := p.session; s != nil {
 		before := s.cn.unacked.Load()
 		if p.sendLocked() {
-			out, alone = &s.cn.out, before == 0
+			out = &s.cn.out
+			alone = before == 0
 		}
 	}
 	p.mu.Unlock()
@@ -198,7 +200,8 @@ func (p *producer) headersOf(m *Message) []wire.Header {
 	if cap(p.names) < n {
 		p.names = make([]byte, 0, n)
 	}
-	p.names, p.headers = p.names[:0], p.headers[:0]
+	p.names = p.names[:0]
+	p.headers = p.headers[:0]
 	for i := range m.Headers {
 		at := len(p.names)
 		p.names = append(p.names, m.Headers[i].Name...)
@@ -214,7 +217,8 @@ func (p *producer) beginLocked(cost int) {
 		p.lastNumber++
 		p.open.number = p.lastNumber
 	}
-	if p.began = p.clock; p.c.cfg.acked != nil {
+	p.began = p.clock
+	if p.c.cfg.acked != nil {
 		p.open.began = time.Now()
 	}
 	limit := p.c.cfg.maxBatchBytes
@@ -366,7 +370,8 @@ func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	}
 	for _, done := range b.waits {
 		w := done.wait
-		w.ack, w.err = ack, err
+		w.ack = ack
+		w.err = err
 		if err == nil {
 			w.ack.Offset += uint64(done.index)
 		} else {

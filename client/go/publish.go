@@ -50,8 +50,10 @@ func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
 			return Ack{}, w.producer.Load().unknownOutcome(ctx)
 		}
 	}
-	ack, err := w.ack, w.err
-	w.err, w.batch = nil, nil
+	ack := w.ack
+	err := w.err
+	w.err = nil
+	w.batch = nil
 	waiters.Put(w)
 	return ack, err
 }
@@ -100,7 +102,8 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 		}
 	}
 	c.addContextHeaders(ctx, m)
-	cost, from := c.cost(m), c.publisherOf(ctx)
+	cost := c.cost(m)
+	from := c.publisherOf(ctx)
 	for {
 		if ctx.Err() != nil {
 			return c.notTaken(ctx, 1, context.Cause(ctx))

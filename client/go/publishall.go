@@ -46,7 +46,8 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		return &Error{Code: wire.CodeMalformed, Message: "PublishAll needs at least one message, and takes no condition on a key"}
 	}
 	messages = slices.Clone(messages) // addTimes changes them
-	cost, ids := int64(0), make(map[string]bool)
+	cost := int64(0)
+	ids := make(map[string]bool)
 	for i := range messages {
 		m := &messages[i]
 		if err := m.addTimes(); err != nil {
@@ -129,12 +130,14 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 		p.sealLocked()
 	}
 	now := p.nowLocked()
-	if p.beginLocked(wire.MaxBatch); len(messages) == 1 {
+	p.beginLocked(wire.MaxBatch)
+	if len(messages) == 1 {
 		p.builder.AllowLarge()
 	}
 	b := p.open
 	for i := range messages {
-		m, ms := &messages[i], int64(0)
+		m := &messages[i]
+		ms := int64(0)
 		headers := p.headersOf(m)
 		delayed, _, err := p.checkDelayLocked(headers)
 		if err == nil {
@@ -144,23 +147,28 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 			err = p.builder.Append(m.Subject, m.Key, m.Value, headers, ms)
 		}
 		if err != nil {
-			b.conditions, b.compress, b.delayed = nil, false, false
+			b.conditions = nil
+			b.compress = false
+			b.delayed = false
 			p.beginLocked(0) // the next record finds the batch empty
 			if _, large := errors.AsType[*wire.TooLargeError](err); err == wire.ErrFull || large && len(messages) > 1 {
 				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
 			}
 			return publicError(err)
 		}
-		if t.id = wire.IDOf(m.ID); conditional {
+		t.id = wire.IDOf(m.ID)
+		if conditional {
 			p.addTermsLocked(&t)
 		}
 		b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
 	}
-	b.whole, b.cost = true, cost
+	b.whole = true
+	b.cost = cost
 	b.addPublisher(from)
 	if w := done.wait; w != nil {
 		w.producer.Store(p)
-		w.batch, w.cost = b, cost
+		w.batch = b
+		w.cost = cost
 		b.waits = append(b.waits, done)
 	} else {
 		b.calls = append(p.c.callbacks.slice(), done)

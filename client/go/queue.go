@@ -101,7 +101,8 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 	}
 	q := &Queue{m: m, most: cfg.maxInFlight, ackWait: cmp.Or(cfg.settings.AckWait, defaultAckWait), limit: 1, onDemand: cfg.onDemand}
 	if q.onDemand {
-		q.limit, m.needs = q.most, wire.FeatureDemand
+		q.limit = q.most
+		m.needs = wire.FeatureDemand
 	}
 	m.newPart = func(p *memberPart) partKind { return &queuePart{memberPart: p, q: q} }
 	m.flushLocked, m.crashed = q.flushLocked, q.failFetched
@@ -127,7 +128,8 @@ func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
 			d, final, err := q.next(ctx)
 			current = d
 			more := yield(d, err)
-			if current = (Delivery{}); !more || final {
+			current = Delivery{}
+			if !more || final {
 				return
 			}
 		}
@@ -217,7 +219,8 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 			q.left--
 			switch {
 			case !got || !s.live: // what is left of a lost session is redelivered
-				q.open, q.left = false, 0
+				q.open = false
+				q.left = 0
 				q.records.endLocked()
 			case p.isDoneLocked(&d.Record):
 				p.held++
@@ -237,7 +240,8 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 				if len(q.flags) == 0 {
 					q.flags = make([]bool, 64)
 				}
-				d.answered, q.flags = &q.flags[0], q.flags[1:]
+				d.answered = &q.flags[0]
+				q.flags = q.flags[1:]
 				begun = atOnce && p.beginLocked(d, q.records.d.arrived)
 				m.mu.Unlock()
 				return true, begun, nil
@@ -271,11 +275,13 @@ func (q *Queue) growLocked() {
 	if more && q.limit < q.most {
 		q.setLimitLocked(min(2*q.limit, q.most))
 	}
-	q.taken, q.since = 0, time.Now()
+	q.taken = 0
+	q.since = time.Now()
 }
 
 func (q *Queue) setLimitLocked(n int) {
-	q.limit, q.idle = n, false
+	q.limit = n
+	q.idle = false
 	for _, s := range q.m.sessionsLocked() {
 		s.cn.out.add(wire.Credit{MaxInFlight: uint32(n)}.AppendTo(nil, s.corr))
 		s.cn.out.writeSoon()
@@ -359,7 +365,8 @@ func (q *Queue) Flush(ctx context.Context) error {
 		p.unconfirmed, p.kind.(*queuePart).doubts = 0, nil // the error below tells of them
 	}
 	late := q.late
-	if q.late = 0; late > 0 {
+	q.late = 0
+	if late > 0 {
 		return &Error{Code: wire.CodeNotHeld, Value: uint64(late), Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the records again", late)}
 	}
 	return nil
@@ -424,7 +431,8 @@ func (p *queuePart) addDoneLocked() {
 		p.unsettled = append(p.unsettled, ackOf(r))
 		p.session.addConsumedLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
 	}
-	p.done, p.gathered = p.done[:0], 0
+	p.done = p.done[:0]
+	p.gathered = 0
 }
 
 // sendLocked sends an answer. The partition must have a session.
@@ -443,7 +451,8 @@ func (p *queuePart) failLocked(a answer) {
 // caller has to write.
 func (p *queuePart) beginLocked(d *Delivery, since time.Time) (told bool) {
 	p.jobs.add(d, since, p.q.ackWait)
-	if p.m.c.stats.received.Add(1); d.Deliveries <= 1 && !p.limited {
+	p.m.c.stats.received.Add(1)
+	if d.Deliveries <= 1 && !p.limited {
 		return false
 	}
 	p.addDoneLocked() // if this record kills the application, those that it has acked must not count as failed
@@ -458,7 +467,8 @@ func (p *queuePart) ask(q *wire.Consume) {
 	}
 	q.MaxInFlight = uint32(p.q.limit)
 	if p.q.onDemand {
-		if p.owed, q.Credit = q.Credit, 0; q.Shared {
+		p.owed, q.Credit = q.Credit, 0
+		if q.Shared {
 			p.owed = 0
 		}
 	}
@@ -469,7 +479,8 @@ func (p *queuePart) joined(s *memberSession) {
 		p.dropClaimsLocked()
 	}
 	s.tellPausedLocked(p.q.paused)
-	p.answered, p.limited = 0, false
+	p.answered = 0
+	p.limited = false
 	if p.q.paused {
 		s.allowance.askForLocked(0)
 	} else if p.q.onDemand {
@@ -483,7 +494,8 @@ func (p *queuePart) adoptLocked(s wire.Settings) {
 	if s.AckWait < q.ackWait && q.timer != nil {
 		q.timer.Reset(s.AckWait / 4)
 	}
-	q.ackWait, p.limited = s.AckWait, s.MaxDeliveries > 0
+	q.ackWait = s.AckWait
+	p.limited = s.MaxDeliveries > 0
 }
 
 func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) {
@@ -516,7 +528,8 @@ func (p *queuePart) settled(_ *memberSession, count uint64) {
 	}
 	p.unconfirmed = p.doubts.end()
 	p.unsettled = p.unsettled[count-p.answered:]
-	if p.answered = count; len(p.unsettled) == 0 {
+	p.answered = count
+	if len(p.unsettled) == 0 {
 		p.unsettled = nil
 		p.flushLocked()
 	}
@@ -534,7 +547,9 @@ func (p *queuePart) refused(_ *memberSession, number uint64) {
 func (p *queuePart) resends() bool { return len(p.pending) > 0 }
 
 func (p *queuePart) left(s *memberSession, fenced bool) {
-	if p.away, p.newest = p.away || s.ticketed, max(p.newest, s.newest); !p.away {
+	p.away = p.away || s.ticketed
+	p.newest = max(p.newest, s.newest)
+	if !p.away {
 		p.dropClaimsLocked()
 	}
 	for _, a := range p.unsettled {
@@ -547,5 +562,8 @@ func (p *queuePart) left(s *memberSession, fenced bool) {
 		p.again = nil // an operator may have moved the queue back
 	}
 	p.acked = [2]spans{}
-	p.done, p.unsettled, p.gathered, p.held = nil, nil, 0, 0
+	p.done = nil
+	p.unsettled = nil
+	p.gathered = 0
+	p.held = 0
 }

@@ -87,14 +87,17 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 	for {
 		var active []*memberSession
 		m.mu.Lock()
-		ended, changed, open := m.err, m.changed, false
+		ended := m.err
+		changed := m.changed
+		open := false
 		for _, p := range m.parts {
 			s := p.session
 			switch before, asked := frames[s]; {
 			case s == nil || !s.ready:
 				open = open || time.Since(p.since) < pollTime // a partition that is down does not slow every call
 			case !asked || before != s.frames:
-				frames[s], active = s.frames, append(active, s)
+				frames[s] = s.frames
+				active = append(active, s)
 			default:
 				open = open || s.polled < s.polls && !b.q.paused
 			}
@@ -147,15 +150,18 @@ func (b *jobBatch) takeArrived() error {
 }
 
 func (b *jobBatch) add(d Delivery) {
-	q, key := b.q, jobKey{d.session, d.Offset}
+	q := b.q
+	key := jobKey{d.session, d.Offset}
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
 	taken := len(b.jobs) + 1
 	if i, has := b.index[key]; has { // the process has stood still for longer than AckWait
 		p := d.session.p.kind.(*queuePart)
-		b.jobs[i], p.held = d, max(0, p.held-1)
+		b.jobs[i] = d
+		p.held = max(0, p.held-1)
 	} else {
-		b.index[key], b.jobs = len(b.jobs), append(b.jobs, d)
+		b.index[key] = len(b.jobs)
+		b.jobs = append(b.jobs, d)
 	}
 	if b.full() {
 		b.dropLostLocked()
@@ -171,7 +177,8 @@ func (b *jobBatch) add(d Delivery) {
 // dropLostLocked removes the records of sessions that have ended. The queue delivers them again.
 func (b *jobBatch) dropLostLocked() {
 	before := len(b.jobs)
-	if b.jobs = slices.DeleteFunc(b.jobs, func(d Delivery) bool { return !d.session.live }); len(b.jobs) < before {
+	b.jobs = slices.DeleteFunc(b.jobs, func(d Delivery) bool { return !d.session.live })
+	if len(b.jobs) < before {
 		clear(b.index)
 		for i, d := range b.jobs {
 			b.index[jobKey{d.session, d.Offset}] = i
@@ -204,7 +211,8 @@ func (b *jobBatch) extend() {
 
 // finish returns the records for the application. The nodes learn of that first, because a record may crash it.
 func (b *jobBatch) finish(ctx context.Context) []Delivery {
-	q, told := b.q, make(map[*conn]bool)
+	q := b.q
+	told := make(map[*conn]bool)
 	q.m.mu.Lock()
 	if b.timer != nil {
 		b.timer.Stop()

@@ -64,7 +64,8 @@ func (c *Client) dialLocked(addr string) *dialing {
 	c.wg.Go(func() {
 		cn, err := c.dial(c.ctx, addr)
 		c.mu.Lock()
-		if d.err = err; err == nil {
+		d.err = err
+		if err == nil {
 			d.cn = c.serveLocked(cn)
 		}
 		close(d.done)
@@ -110,7 +111,8 @@ func (c *Client) probe(first *dialing, burst bool) (running bool) {
 
 // takeProbe reports whether a search that began at a time may probe the address now, and counts the probe.
 func (e *endpoint) takeProbe(began time.Time, burst bool) bool {
-	now, d := time.Now(), e.last
+	now := time.Now()
+	d := e.last
 	if e.probed.Before(now) {
 		e.probed = now
 	}
@@ -141,7 +143,9 @@ func awaitDial(ctx context.Context, dialed <-chan struct{}) error {
 func (c *Client) connToAny(ctx context.Context, addr string) (*conn, error) {
 	for d := c.attempt(addr); ; {
 		c.mu.Lock()
-		cn, running, dialed := c.anyConnLocked(), d.running(), c.dialed
+		cn := c.anyConnLocked()
+		running := d.running()
+		dialed := c.dialed
 		c.mu.Unlock()
 		switch {
 		case cn != nil:
@@ -186,7 +190,9 @@ func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, e
 	defer cancel()
 	for d := c.attempt(addr); ; {
 		c.mu.Lock()
-		cn, result, dialed := c.conns[node], *d, c.dialed
+		cn := c.conns[node]
+		result := *d
+		dialed := c.dialed
 		burst := !c.endpointLocked(addr).leadsTo(node) // otherwise the node is probably down
 		c.mu.Unlock()
 		err := result.err

@@ -99,7 +99,8 @@ func (c *Consumer) reportChanges(ctx context.Context) (err error) {
 	if !c.changed.Load() {
 		return nil
 	}
-	if c.changed.Store(false); c.assigned == nil && c.revoked == nil && c.lost == nil {
+	c.changed.Store(false)
+	if c.assigned == nil && c.revoked == nil && c.lost == nil {
 		return nil
 	}
 	if !c.manual {
@@ -163,7 +164,8 @@ func (c *Consumer) reportRevoked(ctx context.Context, all bool) error {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
 	for _, p := range parts {
-		if delete(c.reported, p); !all {
+		delete(c.reported, p)
+		if !all {
 			p.handOverLocked()
 		}
 	}

@@ -67,24 +67,31 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 			break // the node may be a deposed leader that lacks the records before this one
 		}
 		// The node looks at the sequence first, so no earlier attempt has stored the batch.
-		b.resend, p.gaps, p.rounds = false, true, 0
+		b.resend = false
+		p.gaps = true
+		p.rounds = 0
 		p.finishLocked(b, Ack{}, fromWire(e))
 		p.removeFinishedLocked()
 	case wire.CodeKeyChanged:
 		// As above. KV decides whether to try again.
-		b.resend, p.gaps, p.rounds = false, true, 0
+		b.resend = false
+		p.gaps = true
+		p.rounds = 0
 		p.finishLocked(b, Ack{}, fromWire(e))
 		p.removeFinishedLocked()
 	case wire.CodeProducerExpired, wire.CodeProducerFenced:
 		p.expired = true
 	case wire.CodeNotLeader, wire.CodeStaleMap, wire.CodeShutdown, wire.CodeUnknownStream: // the stream may be back by now
-		p.reopen, p.hint = true, cmp.Or(e.Leader, p.hint)
+		p.reopen = true
+		p.hint = cmp.Or(e.Leader, p.hint)
 	case wire.CodeInFlight:
 	case wire.CodeOverloaded:
 		r := &refusal{e.Message, e.Detail, time.Now()}
-		if p.refusal.Store(r); e.Detail == wire.DetailRateLimit {
+		p.refusal.Store(r)
+		if e.Detail == wire.DetailRateLimit {
 			p.c.throttle.Store(r)
-			p.throttled, p.limited = throttledAcks, true
+			p.throttled = throttledAcks
+			p.limited = true
 		}
 		fallthrough
 	default:
@@ -139,7 +146,8 @@ func (p *producer) resendLocked(s *session) {
 	case t.reopen:
 		p.reopenLocked(s, t.hint, t.delay)
 	case t.delay > 0:
-		if p.paused = true; t.limited {
+		p.paused = true
+		if t.limited {
 			p.endStallLocked()
 		} else if p.queue.len() > 0 {
 			p.beginStallLocked()
@@ -174,7 +182,10 @@ func (p *producer) resumeLocked() {
 // compactLocked removes the finished batches from the queue, and counts all others as not sent.
 func (p *producer) compactLocked() {
 	p.queue.compact(p.c.batches.put)
-	p.sent, p.inFlight, p.bytes, p.announced = 0, 0, 0, announcement{}
+	p.sent = 0
+	p.inFlight = 0
+	p.bytes = 0
+	p.announced = announcement{}
 	p.follows = p.expected
 	p.flushedLocked()
 }
@@ -201,7 +212,8 @@ func (p *producer) renumberLocked() {
 // restartSequenceLocked numbers all queued records from first on, for a partition that knows none of them.
 func (p *producer) restartSequenceLocked(first uint64) {
 	p.expected, p.next = first, first
-	p.follows, p.gaps = first, false
+	p.follows = first
+	p.gaps = false
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
 		b.renumber(p.next)
@@ -262,6 +274,7 @@ func (p *producer) failLocked(err error) {
 		b.buf = nil
 		p.finishLocked(b, Ack{}, err)
 	}
-	p.next, p.gaps = p.expected, false
+	p.next = p.expected
+	p.gaps = false
 	p.flushedLocked()
 }

@@ -24,7 +24,8 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if b.count == 1 || b.whole || b.maybeStored || !aboutRecords {
 		return false
 	}
-	if b.drops++; b.drops > mostDrops && len(b.waits) == 0 && p.c.shared == nil {
+	b.drops++
+	if b.drops > mostDrops && len(b.waits) == 0 && p.c.shared == nil {
 		return false
 	}
 	b.buf = bytes.Clone(b.buf) // see putHeader
@@ -55,7 +56,8 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if p.c.cfg.idempotent {
 		p.shiftSequencesLocked(i+1, removed)
 	}
-	if b.resend = b.count > 0; !b.resend {
+	b.resend = b.count > 0
+	if !b.resend {
 		p.resolveLocked(b, Ack{}, nil)
 	}
 	if removed > 0 {

@@ -59,12 +59,14 @@ func (c *config) proof() (p proof, err error) {
 	}
 	p.tls = c.tls
 	if c.certificates != nil {
-		if p.certs, err = creds.Open(*c.certificates, creds.Client); err != nil {
+		p.certs, err = creds.Open(*c.certificates, creds.Client)
+		if err != nil {
 			return p, fmt.Errorf("tidewire: WithCertificates: %w", err)
 		}
 	}
 	if c.ca != nil {
-		if p.ca, err = creds.OpenCA(*c.ca); err != nil {
+		p.ca, err = creds.OpenCA(*c.ca)
+		if err != nil {
 			return p, fmt.Errorf("tidewire: WithCA: %w", err)
 		}
 	}

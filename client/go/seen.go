@@ -14,7 +14,9 @@ import (
 func (p *position) see(run *wire.Run) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.seen, p.seenTime, p.edited = run.Base, int64(run.Time), false
+	p.seen = run.Base
+	p.seenTime = int64(run.Time)
+	p.edited = false
 }
 
 // noteEnd gives a position its time before the first frame, from what the partition has now.
@@ -43,7 +45,8 @@ func (p *position) public(filter string) Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.seen < out.Offset { // the iteration may be about to deliver the next record
-		out.Seen, out.SeenTime = p.seen, p.seenTime
+		out.Seen = p.seen
+		out.SeenTime = p.seenTime
 	}
 	if p.seenTime == 0 && out.checkable() {
 		out.PassedTime = p.passed.Load()
@@ -92,7 +95,8 @@ func (s *Subscription) noteConnection() {
 // deleted or created again, or a standalone node may have restarted with other files. If ctx ends, the check continues
 // for the next iteration.
 func (c *cursor) checkRestored(ctx context.Context, it *item) error {
-	pos, client := c.pos, c.s.c
+	pos := c.pos
+	client := c.s.c
 	if pos.via != it.from.cn {
 		standalone := it.created != 0 && !client.topology.hasSeveralNodes()
 		pos.unchecked = pos.unchecked || standalone && pos.via != nil
@@ -107,7 +111,8 @@ func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 	}
 	select {
 	case err := <-pos.checked:
-		pos.checked, pos.unchecked = nil, err != nil
+		pos.checked = nil
+		pos.unchecked = err != nil
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -116,7 +121,9 @@ func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 
 // startCheck checks a position in the background, until the subscription ends.
 func (s *Subscription) startCheck(pos *position) chan error {
-	c, p, result := s.c, pos.public(s.filter), make(chan error, 1)
+	c := s.c
+	p := pos.public(s.filter)
+	result := make(chan error, 1)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
 		select {
@@ -196,7 +203,8 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		if errors.Is(err, ErrUnknownStream) || errors.Is(err, ErrUnknownPartition) {
 			return nil
 		}
-		in[i], errs[i] = st, err
+		in[i] = st
+		errs[i] = err
 		return err
 	})
 	if named := cmp.Or(errs...); named != nil && ctx.Err() != nil { // it names a partition that does not answer

@@ -140,7 +140,8 @@ func (p *producer) openSessionLocked(hint string, delay time.Duration) bool {
 	if p.opening {
 		return true
 	}
-	if p.opening = p.c.spawn(func() { p.openSession(hint, delay) }); p.opening {
+	p.opening = p.c.spawn(func() { p.openSession(hint, delay) })
+	if p.opening {
 		p.beginStallLocked()
 	}
 	return p.opening
@@ -242,7 +243,8 @@ func (p *producer) openSession(hint string, delay time.Duration) {
 		p.c.cfg.logger.Debug("no session with the partition's leader", "stream", p.stream.name, "partition", p.partition, "error", err)
 		p.mu.Lock()
 		again := false
-		if delay, hint, again = p.openFailedLocked(err); !again {
+		delay, hint, again = p.openFailedLocked(err)
+		if !again {
 			p.opening = false
 			p.endStallLocked()
 			p.mu.Unlock()
@@ -301,7 +303,8 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		return errStreamGone
 	}
 	if created := p.stream.created.Load(); created != p.created { // a restored stream has the same id, and counts its epochs anew
-		p.created, p.epoch = created, 0
+		p.created = created
+		p.epoch = 0
 	}
 	if _, at := p.stream.placeOf(p.partition); o.LeaderEpoch < p.epoch && len(at.replicas) > 1 {
 		s.cn.sendClose(wire.OpClose, s.corr)

@@ -195,7 +195,9 @@ func (l leftMember) frame(cn *conn, f wire.Frame, own *buffer) error {
 // watchSilence runs until the connection ends. If this is the client's only one and an answer is late, it connects to
 // another node. A reader always does, because it cannot tell whether records are late.
 func (cn *conn) watchSilence() {
-	c, seen, failures := cn.c, uint64(0), 0
+	c := cn.c
+	seen := uint64(0)
+	failures := 0
 	for {
 		c.mu.Lock()
 		alone := len(c.conns) == 1

@@ -154,7 +154,8 @@ func (p *producer) dropOverdue() {
 	wanted := func(from *link.Publisher) bool { return !from.Left.Load() && from.HasRoom() }
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
-		if b.held += holdStep; b.finished || b.held <= link.HoldTime || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
+		b.held += holdStep
+		if b.finished || b.held <= link.HoldTime || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
 			continue
 		}
 		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s", p.partition, p.stream.name, link.HoldTime)

@@ -57,7 +57,8 @@ func WithAckFunc(f func(AckedBatch)) Option { return func(c *config) { c.acked =
 
 // countAckedLocked counts a batch that is stored.
 func (p *producer) countAckedLocked(b *batch) {
-	c, size := p.c, b.size()
+	c := p.c
+	size := b.size()
 	c.stats.published.Add(uint64(b.count))
 	c.stats.batches.Add(1)
 	c.stats.bytes.Add(uint64(size))

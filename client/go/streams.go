@@ -37,15 +37,18 @@ func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology,
 	for i := range top.Streams {
 		for _, p := range top.Streams[i].Partitions {
 			if !seen[p.Leader] {
-				seen[p.Leader], leaders = true, append(leaders, p.Leader)
+				seen[p.Leader] = true
+				leaders = append(leaders, p.Leader)
 			}
 		}
 	}
-	said, errs := make([]*wire.Topology, len(leaders)), make([]error, len(leaders))
+	said := make([]*wire.Topology, len(leaders))
+	errs := make([]error, len(leaders))
 	var asking sync.WaitGroup
 	for i, leader := range leaders {
 		asking.Go(func() {
-			if said[i], errs[i] = c.metadataOf(ctx, leader, m); errs[i] != nil {
+			said[i], errs[i] = c.metadataOf(ctx, leader, m)
+			if errs[i] != nil {
 				said[i] = new(wire.Topology)
 			}
 		})

@@ -231,7 +231,9 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 		}
 		return err
 	}
-	sub.live, sub.reserved, sub.granted = true, granted, granted
+	sub.live = true
+	sub.reserved = granted
+	sub.granted = granted
 	m := wire.Subscribe{Filter: s.filter, Start: s.start}
 	s.askForRemovalsLocked(cn, &m)
 	if parts == nil {
@@ -450,7 +452,8 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	if own != nil {
 		b.cn.bufferKept = true
-		it.buf, it.body = own, f.Body
+		it.buf = own
+		it.body = f.Body
 	} else {
 		it.buf = getBuffer(len(f.Body))
 		copy(it.buf.b, f.Body)
@@ -479,7 +482,8 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		s.consumed(it)
 		return nil
 	}
-	if it.cost, err = s.held.take(runs); err != nil {
+	it.cost, err = s.held.take(runs)
+	if err != nil {
 		s.lacks, s.received[key] = it.cost, max(s.received[key], h.First) // so it learns if retention passes it
 		s.unsubscribeLocked()
 		s.reopenLocked(0)
@@ -529,7 +533,8 @@ func (s *Subscription) addLocked(it item) {
 func (s *Subscription) consumed(it item) {
 	s.mu.Lock()
 	s.unconsumed -= it.size
-	if s.held.release(it.cost); s.lacks > 0 {
+	s.held.release(it.cost)
+	if s.lacks > 0 {
 		s.reopenLocked(0)
 	}
 	sub := it.from

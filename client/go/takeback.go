@@ -21,10 +21,12 @@ func (p *producer) takeBackLocked(w *waiter) bool {
 	if len(w.done) > 0 {
 		return false
 	}
-	if w.reported = 1; b.whole {
+	w.reported = 1
+	if b.whole {
 		w.reported = int(b.count)
 	}
-	if p.c.stats.failed.Add(uint64(w.reported)); b.wasSent {
+	p.c.stats.failed.Add(uint64(w.reported))
+	if b.wasSent {
 		return false
 	}
 	w.takenBack = true

@@ -74,9 +74,11 @@ func (p *proof) token(ctx context.Context) (bearer.Token, error) {
 func authenticate(h *wire.Hello, token bearer.Token) {
 	switch {
 	case token.Own != nil:
-		h.Mechanism, h.Credentials = wire.MechanismToken, []byte(token.Own.Credentials())
+		h.Mechanism = wire.MechanismToken
+		h.Credentials = []byte(token.Own.Credentials())
 	case token.IsJWT():
-		h.Mechanism, h.Credentials = wire.MechanismJWT, []byte(token.Text)
+		h.Mechanism = wire.MechanismJWT
+		h.Credentials = []byte(token.Text)
 		h.Features |= wire.FeatureRenew
 	}
 }
@@ -105,7 +107,8 @@ func (cn *conn) renews() bool {
 // renew sends each new token to the node, until ctx or the connection ends. If the node refuses one, the old token
 // stays in force there, and renew tries again with the newest.
 func (cn *conn) renew(ctx context.Context) {
-	c, tokens := cn.c, cn.c.proof.tokens
+	c := cn.c
+	tokens := cn.c.proof.tokens
 	for last, attempt := cn.token, 0; ; {
 		next, err := tokens.Next(ctx, last)
 		if err != nil {
@@ -121,7 +124,9 @@ func (cn *conn) renew(ctx context.Context) {
 			err = expect(frames, wire.OpOK)
 		}
 		if err == nil {
-			cn.token, last, attempt = next, next, 0
+			cn.token = next
+			last = next
+			attempt = 0
 			continue
 		}
 		e, refused := errors.AsType[*Error](err)

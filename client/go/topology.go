@@ -139,7 +139,8 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 		// can set the catalog back.
 		unlistedLeader := p.Leader != 0 && p.Epoch > at.epoch && !slices.Contains(at.replicas, p.Leader)
 		if replicas := p.Replicas.IDs(); len(replicas) > 0 && (catalog >= at.placed || unlistedLeader) {
-			at.replicas, at.placed = replicas, catalog
+			at.replicas = replicas
+			at.placed = catalog
 		}
 		// Nodes do not all know the same. A deposed leader, or a node that is behind, reports
 		// an older epoch. A node that knows no leader cannot tell that there is none.
@@ -429,7 +430,8 @@ func (c *Client) learn(frames []wire.Frame) (*wire.Topology, error) {
 		if err := t.Decode(f.Body); err != nil {
 			return nil, publicError(err)
 		}
-		all.Version, all.MapVersion = t.Version, t.MapVersion
+		all.Version = t.Version
+		all.MapVersion = t.MapVersion
 		all.Nodes = append(all.Nodes, t.Nodes...)
 		all.Streams = append(all.Streams, t.Streams...)
 	}

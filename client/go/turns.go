@@ -20,7 +20,8 @@ func (p *producer) withinRate(n int64) bool {
 	if shared == nil || shared.RateLimit == nil {
 		return true
 	}
-	own, limit := p.share.used.Load(), shared.RateLimit(p.stream.id)
+	own := p.share.used.Load()
+	limit := shared.RateLimit(p.stream.id)
 	if own == 0 || limit == 0 {
 		return true
 	}

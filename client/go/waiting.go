@@ -18,7 +18,8 @@ func (m *member) declareWaiting(ctx context.Context) error {
 	}
 	m.mu.Lock()
 	p := &memberPart{m: m, stream: new(stream), join: m.firstJoin}
-	if p.kind = m.newPart(p); m.id != 0 {
+	p.kind = m.newPart(p)
+	if m.id != 0 {
 		p.join = wire.JoinAdded
 	}
 	q := p.consumeLocked(cn.welcome.Features, 0)
@@ -53,7 +54,9 @@ func (m *member) declareAgainLocked() {
 	if m.joined {
 		return
 	}
-	m.stored, m.id, m.revision = m.ask.Config, 0, 0
+	m.stored = m.ask.Config
+	m.id = 0
+	m.revision = 0
 	for _, p := range m.parts {
 		p.join = m.firstJoin
 	}

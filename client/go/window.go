@@ -53,7 +53,8 @@ func (h held) take(runs []byte) (cost int64, err error) {
 	raw := uint32(0)
 	for run, rest, err := wire.NextRun(runs); err == nil; run, rest, err = wire.NextRun(rest) {
 		for b, err := wire.ParseBatch(run.Batches); err == nil; b, err = wire.ParseBatch(run.Batches) {
-			raw, run.Batches = max(raw, b.DecompressedBytes()), run.Batches[len(b.Bytes):]
+			raw = max(raw, b.DecompressedBytes())
+			run.Batches = run.Batches[len(b.Bytes):]
 		}
 		if len(rest) == 0 {
 			break

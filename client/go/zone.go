@@ -52,7 +52,8 @@ func (b *readSession) outsideZone() bool {
 
 // returnToZoneLocked subscribes again if a node in the client's zone can serve a partition of the session.
 func (b *readSession) returnToZoneLocked() {
-	s, c := b.s, b.s.c
+	s := b.s
+	c := b.s.c
 	if time.Since(s.askedZone) < zonePause {
 		return // a later record calls this again
 	}

@@ -62,7 +62,8 @@ func (c *Consumer) settings() (s *adminv1.ConsumerSettings, paths []string, _ er
 // client.ErrNoDeadLetters.
 func (a *Admin) CreateConsumer(ctx context.Context, c Consumer) (err error) {
 	r := &adminv1.CreateConsumerRequest{Consumer: c.Name, Kind: "positions", FromNext: c.FromNext}
-	if r.Settings, _, err = c.settings(); err != nil {
+	r.Settings, _, err = c.settings()
+	if err != nil {
 		return err
 	}
 	if c.Queue {
@@ -83,7 +84,8 @@ func (a *Admin) CreateConsumer(ctx context.Context, c Consumer) (err error) {
 // Errors: ErrUnknownConsumer; client.ErrConsumerExists if members use other filters; client.ErrNoDeadLetters.
 func (a *Admin) UpdateConsumer(ctx context.Context, c Consumer) (err error) {
 	r := &adminv1.UpdateConsumerRequest{Consumer: c.Name, UpdateMask: new(fieldmaskpb.FieldMask)}
-	if r.Settings, r.UpdateMask.Paths, err = c.settings(); err != nil {
+	r.Settings, r.UpdateMask.Paths, err = c.settings()
+	if err != nil {
 		return err
 	}
 	if len(r.UpdateMask.Paths) == 0 {

@@ -26,7 +26,8 @@ func (a *Admin) ListConsumers(ctx context.Context) ([]ConsumerInfo, error) {
 			if len(page.Unanswered) > 0 {
 				incomplete = fmt.Errorf("%w: partitions of stream %s do not answer", ErrIncomplete, page.Unanswered[0].Stream)
 			}
-			if r.PageToken = page.NextPageToken; r.PageToken == "" {
+			r.PageToken = page.NextPageToken
+			if r.PageToken == "" {
 				return all, incomplete
 			}
 		}
@@ -67,7 +68,8 @@ func complete[T any](ctx context.Context, a *Admin, read func() (T, error)) (T, 
 			return result, fmt.Errorf("%w (%w); `tidewire why` names the cause", err, ended)
 		}
 		if next, failed := read(); failed == nil || ctx.Err() == nil {
-			result, err = next, failed
+			result = next
+			err = failed
 		}
 	}
 	return result, err

@@ -60,8 +60,10 @@ func (a *Admin) SeekConsumer(ctx context.Context, name string, to Target) error 
 			"in at most one stream")
 	}
 	r := proto.CloneOf(to.request)
-	if r.Consumer = name; to.stream != nil {
-		if r.Stream = *to.stream; r.Stream == "" { // it would move the consumer in all streams
+	r.Consumer = name
+	if to.stream != nil {
+		r.Stream = *to.stream
+		if r.Stream == "" { // it would move the consumer in all streams
 			return invalid("the target of SeekConsumer has an empty stream name")
 		}
 	}

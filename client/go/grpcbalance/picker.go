@@ -81,8 +81,10 @@ func (t *topology) add(address string, said *logv1.WatchNodeResponse) {
 				continue
 			}
 			p := &st.partitions[r.Partition]
-			if p.at = append(p.at, address); r.Epoch > p.epoch {
-				p.leader, p.epoch = address, r.Epoch
+			p.at = append(p.at, address)
+			if r.Epoch > p.epoch {
+				p.leader = address
+				p.epoch = r.Epoch
 			}
 		}
 	}

@@ -41,7 +41,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolv
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for a := range strings.SplitSeq(target.Endpoint(), ",") {
-		if a = strings.TrimSpace(a); a == "" {
+		a = strings.TrimSpace(a)
+		if a == "" {
 			r.cancel()
 			return nil, errors.New("grpcbalance: an address is empty: use tidewire:///host1,host2")
 		}
@@ -95,7 +96,8 @@ func (r *discovery) watch(ctx context.Context, address string, w *watched) {
 	for pause := firstRetry; ctx.Err() == nil; pause = min(2*pause, lastRetry) {
 		accepted := false
 		err := r.follow(ctx, address, func(said *logv1.WatchNodeResponse) {
-			pause, accepted = firstRetry, true
+			pause = firstRetry
+			accepted = true
 			r.heard(w, said, nil)
 		})
 		if !accepted || status.Code(err) != codes.Unauthenticated { // otherwise the token has expired, and the node is still there
@@ -133,10 +135,12 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 		return
 	}
 	if said != nil && !w.seed && !sameCluster(r.home, said) {
-		said, err = nil, errOtherCluster
+		said = nil
+		err = errOtherCluster
 	}
 	changed := said != nil || w.said != nil
-	w.said, w.err = said, err
+	w.said = said
+	w.err = err
 	if said != nil {
 		r.home = said
 		r.followNodesLocked(said.Nodes)
