@@ -201,7 +201,9 @@ func (c *GroupConfig) raftConfig(notify chan<- bool, single bool) *hraft.Config 
 	conf.CommitTimeout = c.CommitTimeout
 	conf.LeaderLeaseTimeout = c.LeaderLease
 	if single && !c.noPeers() {
-		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = singleTimeout, singleTimeout, singleTimeout
+		conf.HeartbeatTimeout = singleTimeout
+		conf.ElectionTimeout = singleTimeout
+		conf.LeaderLeaseTimeout = singleTimeout
 	}
 	conf.MaxAppendEntries = c.MaxAppendEntries
 	conf.BatchApplyCh = true           // a buffered queue, which submit needs

@@ -20,7 +20,8 @@ import (
 
 // copyLog copies the entries [from, to] of a server whose log ends in a term. Both logs are the same before from.
 func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.Index) error {
-	g, log := s.group, s.group.cfg.Log
+	g := s.group
+	log := s.group.cfg.Log
 	same := from - 1 // the logs are the same up to here
 	for from <= to {
 		a := s.ask(server, rpc.SurveyRequest{From: from, To: to + 1})

@@ -95,7 +95,9 @@ type foundMembers struct {
 
 // readMembers reads the newest snapshot and the entries after it.
 func (g *Group) readMembers() (found foundMembers, err error) {
-	log, next, configuration := g.cfg.Log, newestSnapshot(g.cfg.Log)+1, []byte(nil)
+	log := g.cfg.Log
+	next := newestSnapshot(g.cfg.Log) + 1
+	configuration := []byte(nil)
 	if next > 1 {
 		blob, err := g.snaps.load(next - 1)
 		if err != nil {
@@ -107,7 +109,8 @@ func (g *Group) readMembers() (found foundMembers, err error) {
 		e, err := log.Header(next)
 		if err == nil && hraft.LogType(e.Type) == hraft.LogConfiguration {
 			if e, err = log.Entry(next); err == nil {
-				configuration, found.hidden = e.Payload, false
+				configuration = e.Payload
+				found.hidden = false
 			}
 		}
 		switch {

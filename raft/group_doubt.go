@@ -132,7 +132,9 @@ func (g *Group) compareEnds(r *run) {
 	if !complete || !s.speaksForGroup() {
 		return
 	}
-	best, end, canLead := g.cfg.Server, endOf(g.cfg.Log), true
+	best := g.cfg.Server
+	end := endOf(g.cfg.Log)
+	canLead := true
 	for _, id := range s.answered() {
 		if a := s.answers[id]; end.Below(a.End) || end == a.End && !canLead {
 			best, end, canLead = id, a.End, hasVote(a.Members, id) && hasVote(g.Members(), id)
@@ -163,7 +165,8 @@ func (s *survey) speaksForGroup() bool {
 	voters, gone := 0, 0
 	for _, m := range s.newestMembers() {
 		if m.Voter {
-			if voters++; m.Server != g.cfg.Server && s.answers[m.Server] == nil {
+			voters++
+			if m.Server != g.cfg.Server && s.answers[m.Server] == nil {
 				gone++
 			}
 		}
@@ -193,11 +196,18 @@ func (d *doubts) hear(request any) {
 	leads := false
 	switch r := request.(type) {
 	case *hraft.RequestVoteRequest:
-		from, term, index = r.ID, r.LastLogTerm, r.LastLogIndex
+		from = r.ID
+		term = r.LastLogTerm
+		index = r.LastLogIndex
 	case *hraft.RequestPreVoteRequest:
-		from, term, index = r.ID, r.LastLogTerm, r.LastLogIndex
+		from = r.ID
+		term = r.LastLogTerm
+		index = r.LastLogIndex
 	case *hraft.AppendEntriesRequest:
-		from, term, index, leads = r.ID, r.Term, rpc.UnknownIndex, true
+		from = r.ID
+		term = r.Term
+		index = rpc.UnknownIndex
+		leads = true
 	default:
 		return
 	}

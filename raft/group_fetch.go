@@ -28,7 +28,8 @@ func (f *fetcher) repair(damage *storage.CorruptError, pause func(int64) error) 
 
 // fill is storage.Repairing.Fill.
 func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) error) error {
-	h, end := describeHole(f.group.cfg.Log, damage), min(damage.EndIndex, f.limit)
+	h := describeHole(f.group.cfg.Log, damage)
+	end := min(damage.EndIndex, f.limit)
 	f.unsure = f.unsure || end < damage.EndIndex
 	for at := damage.FirstIndex; at < end; {
 		var entries []storage.Entry
@@ -47,7 +48,8 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	next = end
 	var knownLost, ambiguous, settled bool
 	complete := f.askAll(rpc.SurveyRequest{From: from, To: end}, func(_ ServerID, a *rpc.SurveyResponse) bool {
-		list, agreed := a.List(), h.agreed(f.group.committed(), a)
+		list := a.List()
+		agreed := h.agreed(f.group.committed(), a)
 		switch {
 		case len(list) == 0:
 			if from < a.First {
@@ -64,7 +66,8 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 		case f.group.cfg.Log.Remains(from).Resembles(list[0]):
 			entries = list[:1]
 		default: // nobody needs a no-op or a barrier
-			ambiguous, next = ambiguous || h.mayHold(list[0]) && len(list[0].Payload) > 0, from+1
+			ambiguous = ambiguous || h.mayHold(list[0]) && len(list[0].Payload) > 0
+			next = from + 1
 		}
 		return len(entries) > 0
 	})
@@ -76,7 +79,8 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	} else if left {
 		next = from + 1 // the next entry may have remains too
 	}
-	if f.confirmed = f.confirmed || knownLost; !knownLost {
+	f.confirmed = f.confirmed || knownLost
+	if !knownLost {
 		f.unsure, f.settled = f.unsure || !complete || ambiguous, f.settled || settled
 	}
 	return nil, next

@@ -67,7 +67,8 @@ func (s *followers) get(run context.Context, id hraft.ServerID, term uint64) (*f
 	}
 	if term > s.term {
 		s.endLocked()
-		s.term, s.byServer = term, make(map[hraft.ServerID]*follower)
+		s.term = term
+		s.byServer = make(map[hraft.ServerID]*follower)
 		s.ctx, s.end = context.WithCancel(run)
 	}
 	f := s.byServer[id]
@@ -93,7 +94,8 @@ func (s *followers) forget(id hraft.ServerID) {
 func (s *followers) lost(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.endedTerm = max(s.endedTerm, term); s.endedTerm >= s.term {
+	s.endedTerm = max(s.endedTerm, term)
+	if s.endedTerm >= s.term {
 		s.endLocked()
 	}
 }
@@ -101,7 +103,8 @@ func (s *followers) lost(term uint64) {
 func (s *followers) endLocked() {
 	if s.end != nil {
 		s.end()
-		s.end, s.byServer = nil, nil
+		s.end = nil
+		s.byServer = nil
 	}
 }
 
@@ -126,7 +129,8 @@ func (s *followers) shortenAfterBreak(f *follower, req *hraft.AppendEntriesReque
 func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (continues bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.appending, f.firstAsked = true, cmp.Or(f.firstAsked, req.PrevLogEntry)
+	f.appending = true
+	f.firstAsked = cmp.Or(f.firstAsked, req.PrevLogEntry)
 	if len(req.Entries) > 0 {
 		f.heartbeats = 0
 	}

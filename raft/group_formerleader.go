@@ -57,7 +57,8 @@ func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 // askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so. A build that
 // does not know the request refuses it.
 func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
-	g, term := s.group, s.group.cfg.Stable.ballot.Missing().Term
+	g := s.group
+	term := s.group.cfg.Stable.ballot.Missing().Term
 	onlyTorn := g.torn() && !g.cfg.Joining() // a new replica has forgotten its terms too
 	if !onlyTorn || a.End.Term != term || r.vouched.Load() != nil {
 		return

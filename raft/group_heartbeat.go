@@ -33,14 +33,17 @@ func (t *transport) sendHeartbeat(ctx context.Context, f *follower, req *hraft.A
 // in raft's place, so that the leader keeps its lease. The answer changes no state, and is true: raft raises its term
 // before it grants a vote.
 func (r *run) deliverHeartbeat(request any) (any, error) {
-	t, g, req := r.trans, r.trans.group, request.(*hraft.AppendEntriesRequest)
+	t := r.trans
+	g := r.trans.group
+	req := request.(*hraft.AppendEntriesRequest)
 	if t.rests() {
 		t.wake()
 	}
 	for !g.stalled() {
 		ctx, cancel := context.WithTimeout(t.ctx, g.cfg.LeaderLease/4)
 		response, err := t.handOverUntil(ctx, req)
-		if cancel(); !errors.Is(err, ErrDiskStalled) {
+		cancel()
+		if !errors.Is(err, ErrDiskStalled) {
 			return response, err
 		}
 		if g.cfg.Log.WriteAge() > 0 && !g.stalled() && g.Leader() == ServerID(req.ID) && r.raft.CurrentTerm() == req.Term {

@@ -23,7 +23,8 @@ type hole struct {
 func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	after := readableFrom(log, damage.EndIndex)
 	h := hole{CorruptError: damage, lowest: readableBefore(log, damage.FirstIndex).Term, highest: after.Term}
-	h.last, h.known = h.lowest, []rpc.Position{{Term: after.Term, Index: after.Index}, endOf(log)}
+	h.last = h.lowest
+	h.known = []rpc.Position{{Term: after.Term, Index: after.Index}, endOf(log)}
 	switch {
 	case hraft.LogType(after.Type) == hraft.LogNoop:
 		h.highest = max(h.lowest, after.Term-1)
@@ -42,7 +43,8 @@ func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 // agreed returns up to which index the log is certainly the same as that of an answer. Committed entries are the same
 // (§5.4.3). Two logs with entries of one term are both, up to there, a prefix of the log of that term's leader (§5.3).
 func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.Index {
-	upTo, theirs := min(committed, a.Committed), []rpc.Position{a.After, a.End}
+	upTo := min(committed, a.Committed)
+	theirs := []rpc.Position{a.After, a.End}
 	for _, e := range a.List() {
 		if !isLost(e) {
 			theirs = append(theirs, rpc.Position{Term: e.Term, Index: e.Index})

@@ -69,7 +69,8 @@ func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, s
 		return resp, nil
 	}
 	g.halt(r)
-	if resp.Term = g.cfg.Stable.Term(); req.Term < resp.Term || g.holds(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
+	resp.Term = g.cfg.Stable.Term()
+	if req.Term < resp.Term || g.holds(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
 		resp.Success = req.Term >= resp.Term
 		if err := g.start(); err != nil {
 			g.fail(err)
@@ -90,7 +91,8 @@ func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, s
 		g.fail(err)
 		return nil, err
 	}
-	resp.Term, resp.Success = req.Term, true
+	resp.Term = req.Term
+	resp.Success = true
 	return resp, nil
 }
 

@@ -24,7 +24,8 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 		if l.Type == hraft.LogCommand && l.Data == nil {
 			l.Data, err = t.payload(l)
 		}
-		if size += len(l.Data); err == nil && (i == 0 || size <= rpc.MaxAppendBytes || len(l.Data) <= smallEntryBytes) {
+		size += len(l.Data)
+		if err == nil && (i == 0 || size <= rpc.MaxAppendBytes || len(l.Data) <= smallEntryBytes) {
 			continue
 		}
 		if i == 0 {
@@ -53,7 +54,8 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 	from := storage.Index(req.PrevLogEntry) + 1
 	inMemory := g.nearEnd(from, last) // probably
 	add := func(e storage.Entry) error {
-		if size -= len(e.Payload); size < 0 && len(req.Entries) > 0 {
+		size -= len(e.Payload)
+		if size < 0 && len(req.Entries) > 0 {
 			return errEnough
 		}
 		if !inMemory {
@@ -65,7 +67,8 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 		}
 		return nil
 	}
-	if last = min(last, from+rpc.MaxAppendEntries-1); !inMemory {
+	last = min(last, from+rpc.MaxAppendEntries-1)
+	if !inMemory {
 		err = g.cfg.Log.Scan(from, last, add)
 	}
 	for i := from; inMemory && i <= last && err == nil; i++ {

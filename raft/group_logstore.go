@@ -190,7 +190,8 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	lost := describeHole(s.log, damage)
 	h = storage.Entry{Index: i, Term: lost.lowest, Type: uint8(hraft.LogCommand), Base: damage.End}
 	if i == max(damage.FirstIndex, 2) {
-		h.Base, h.Records = damage.Start, uint32(damage.End-damage.Start)
+		h.Base = damage.Start
+		h.Records = uint32(damage.End - damage.Start)
 	}
 	if i+1 == damage.EndIndex {
 		h.Term = lost.last
@@ -217,7 +218,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	if err := s.failed(); err != nil {
 		return err
 	}
-	c, end := s.chain, s.log.Bounds().End
+	c := s.chain
+	end := s.log.Bounds().End
 	s.scratch = s.scratch[:0]
 	for _, l := range logs {
 		if len(l.Extensions) > 0 {
@@ -234,7 +236,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 				return s.refuse(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown", l.Index, l.Term))
 			}
 			var err error
-			if e.Records, e.Time, c, err = s.rule.evaluate(c, end, e.Term, l.Data); err != nil {
+			e.Records, e.Time, c, err = s.rule.evaluate(c, end, e.Term, l.Data)
+			if err != nil {
 				return s.refuse(fmt.Errorf("raft: index %d: %w", l.Index, err))
 			}
 			end += storage.Offset(e.Records)

@@ -30,7 +30,8 @@ func (g *Group) Members() []Member {
 		switch {
 		case !leads:
 		case m.Server == g.cfg.Server:
-			m.Matched, m.Contact = g.cfg.Log.Bounds().Last, time.Now()
+			m.Matched = g.cfg.Log.Bounds().Last
+			m.Contact = time.Now()
 		default:
 			m.Matched, m.Contact = r.trans.followers.progress(hraft.ServerID(m.Server))
 		}
@@ -261,7 +262,8 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 	for _, m := range now {
 		switch {
 		case m.Voter:
-			if has++; g.answers(m) {
+			has++
+			if g.answers(m) {
 				answering++
 			}
 			if !wantsVote(m.Server) {
@@ -269,7 +271,8 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 			}
 		case wantsVote(m.Server):
 			caughtUp := g.nearEnd(m.Matched, last) || r.trans.followers.isCurrent(m.Server)
-			if missing++; g.answers(m) && caughtUp && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
+			missing++
+			if g.answers(m) && caughtUp && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
 				ready = append(ready, m)
 			}
 		case !slices.Contains(learners, m.Server):
@@ -384,7 +387,8 @@ func (g *Group) configured(c hraft.Configuration) {
 
 // onlyVoter reports whether me is the only server with a vote.
 func onlyVoter(c hraft.Configuration, me ServerID) bool {
-	voters, mine := 0, false
+	voters := 0
+	mine := false
 	for _, s := range c.Servers {
 		if s.Suffrage == hraft.Voter {
 			voters++

@@ -62,7 +62,8 @@ func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume 
 	if err := Recover(log, stable, server); err != nil {
 		return err
 	}
-	b, ms := log.Bounds(), lastTime(log)
+	b := log.Bounds()
+	ms := lastTime(log)
 	var entries []storage.Entry
 	for at := b.End; at < resume; at += maxRecords {
 		free := uint32(min(resume-at, maxRecords))

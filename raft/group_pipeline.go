@@ -74,8 +74,10 @@ func (p *pipeline) hasRoom() bool {
 // noteSent records the entries of the newest append.
 func (p *pipeline) noteSent(a *sentAppend, entries []*hraft.Log) {
 	last := entries[len(entries)-1]
-	a.last, a.bytes = hraft.Log{Index: last.Index, Term: last.Term}, rpc.PayloadBytes(entries)
-	p.end, p.bytes = rpc.Position{Term: storage.Term(last.Term), Index: storage.Index(last.Index)}, p.bytes+a.bytes
+	a.last = hraft.Log{Index: last.Index, Term: last.Term}
+	a.bytes = rpc.PayloadBytes(entries)
+	p.end = rpc.Position{Term: storage.Term(last.Term), Index: storage.Index(last.Index)}
+	p.bytes += a.bytes
 }
 
 // openPipeline starts a pipeline after the last entry that f has accepted, unless f has one.
@@ -182,7 +184,9 @@ func (t *transport) fill(writing []*hraft.Log, last uint64) (far bool) {
 
 // fillLocked sends f the next append, if there are entries for it and its pipeline has room. It does not block.
 func (t *transport) fillLocked(f *follower) {
-	g, s, p := t.group, &t.followers, f.pipeline
+	g := t.group
+	s := &t.followers
+	p := f.pipeline
 	if !p.hasRoom() || p.ctx.Err() != nil || g.Failed() != nil {
 		return
 	}
@@ -194,15 +198,19 @@ func (t *transport) fillLocked(f *follower) {
 	req := t.appendAfter(f, s.term, uint64(g.commitIndex()))
 	req.PrevLogEntry, req.PrevLogTerm = uint64(p.end.Index), uint64(p.end.Term)
 	a := &sentAppend{prev: req.PrevLogEntry, commit: req.LeaderCommitIndex}
-	p.sent, f.sentCommit = append(p.sent, a), max(f.sentCommit, min(a.commit, f.matched))
+	p.sent = append(p.sent, a)
+	f.sentCommit = max(f.sentCommit, min(a.commit, f.matched))
 	if early {
-		req.Entries, a.current = s.writing, time.Now()
-		if a.await = p.lane.TrySend(&req); a.await != nil {
+		req.Entries = s.writing
+		a.current = time.Now()
+		a.await = p.lane.TrySend(&req)
+		if a.await != nil {
 			p.noteSent(a, req.Entries)
 			return
 		}
 	}
-	size, sent := p.size, make(chan rpc.AwaitAnswer, 1)
+	size := p.size
+	sent := make(chan rpc.AwaitAnswer, 1)
 	p.loading = true
 	a.await = func(ctx context.Context, resp *hraft.AppendEntriesResponse) error { return (<-sent)(ctx, resp) }
 	s.calls.Go(func() { sent <- t.loadAndSend(f, p, a, &req, size) })
@@ -213,7 +221,8 @@ func (t *transport) fillLocked(f *follower) {
 func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hraft.AppendEntriesRequest, size int) rpc.AwaitAnswer {
 	g := t.group
 	if len(req.Entries) == 0 {
-		now, end := time.Now(), g.cfg.Log.Bounds().Last
+		now := time.Now()
+		end := g.cfg.Log.Bounds().Last
 		if err := g.loadNext(req, end, size); err != nil {
 			return rpc.AnswerWith(nil, err)
 		}
@@ -260,16 +269,20 @@ func (t *transport) answerFromPipeline(f *follower, req *hraft.AppendEntriesRequ
 		return false
 	}
 	a := p.sent[0]
-	p.awaited, f.appending, f.heartbeats = true, true, 0
+	p.awaited = true
+	f.appending = true
+	f.heartbeats = 0
 	s.mu.Unlock()
 	err := a.await(p.ctx, resp)
 	s.mu.Lock()
-	if p.awaited = false; err != nil || !resp.Success {
+	p.awaited = false
+	if err != nil || !resp.Success {
 		f.closePipelineLocked()
 		f.appending, f.broke = false, rpc.ConnectionBroke(err)
 		return false
 	}
-	req.Entries, req.LeaderCommitIndex = append(req.Entries[:0], &a.last), a.commit
+	req.Entries = append(req.Entries[:0], &a.last)
+	req.LeaderCommitIndex = a.commit
 	p.sent, p.bytes, p.size = slices.Delete(p.sent, 0, 1), p.bytes-a.bytes, min(p.size+a.bytes, rpc.MaxAppendBytes)
 	if !a.current.IsZero() {
 		f.current = a.current

@@ -66,7 +66,8 @@ func (t *transport) pushLocked(unhurried rpc.SendMode) {
 				t.pushAtLocked(f.pauseEnd)
 				continue
 			}
-			mode, f.pauseEnd = unhurried, now.Add(pushEvery)
+			mode = unhurried
+			f.pauseEnd = now.Add(pushEvery)
 		}
 		if req := t.appendAfter(f, s.term, covered); t.tell(f.id, &req, mode) {
 			f.sentCommit = covered
@@ -111,7 +112,8 @@ func (t *transport) pushWithAnswerLocked(f *follower) {
 		return
 	}
 	f.pushing = true
-	req, ctx := t.appendAfter(f, s.term, min(uint64(t.group.commitIndex()), f.matched)), s.ctx
+	req := t.appendAfter(f, s.term, min(uint64(t.group.commitIndex()), f.matched))
+	ctx := s.ctx
 	s.calls.Go(func() { t.awaitPush(ctx, f, &req) })
 }
 
@@ -125,7 +127,8 @@ func (t *transport) awaitPush(ctx context.Context, f *follower, req *hraft.Appen
 	switch {
 	case err != nil:
 	case resp.Success:
-		f.knownCommit, f.contact = max(f.knownCommit, req.LeaderCommitIndex), time.Now()
+		f.knownCommit = max(f.knownCommit, req.LeaderCommitIndex)
+		f.contact = time.Now()
 		t.pushLocked(rpc.SendGathered)
 	default:
 		f.matched = 0 // the follower has lost that entry; raft will notice it with its next append
@@ -147,7 +150,9 @@ func (s *followers) forgetCommit(id hraft.ServerID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := s.byServer[id]; f != nil {
-		f.knownCommit, f.sentCommit, f.resumeOutlines = 0, 0, 0
+		f.knownCommit = 0
+		f.sentCommit = 0
+		f.resumeOutlines = 0
 	}
 }
 

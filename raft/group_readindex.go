@@ -24,12 +24,15 @@ func (g *Group) readIndex(ctx context.Context) (storage.Index, error) {
 	case <-time.After(leaderRetry):
 	}
 	g.mu.Lock()
-	r, leads, barrier := g.run, g.leads, g.ledFrom
+	r := g.run
+	leads := g.leads
+	barrier := g.ledFrom
 	g.mu.Unlock()
 	if r == nil {
 		return 0, ErrClosed
 	}
-	commit, term := storage.Index(r.raft.CommitIndex()), uint64(barrier.Term)
+	commit := storage.Index(r.raft.CommitIndex())
+	term := uint64(barrier.Term)
 	if !leads || r.raft.State() != hraft.Leader || r.raft.CurrentTerm() != term {
 		return 0, g.notLeader()
 	}
@@ -46,10 +49,12 @@ func (g *Group) readIndex(ctx context.Context) (storage.Index, error) {
 
 // awaitMajority waits until a majority of the voters has answered, in term, a probe that was sent after the call.
 func (r *run) awaitMajority(ctx context.Context, term uint64) error {
-	t, g := r.trans, r.trans.group
+	t := r.trans
+	g := r.trans.group
 	read := t.followers.reads.Add(1)
 	for {
-		probeEnded, leadership := t.followers.nextProbeEnd(), t.ctx
+		probeEnded := t.followers.nextProbeEnd()
+		leadership := t.ctx
 		voters, confirmed := 0, 0
 		for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 			if s.Suffrage != hraft.Voter {
@@ -61,7 +66,8 @@ func (r *run) awaitMajority(ctx context.Context, term uint64) error {
 				continue
 			}
 			var f *follower
-			if f, leadership = t.followers.get(t.ctx, s.ID, term); f == nil {
+			f, leadership = t.followers.get(t.ctx, s.ID, term)
+			if f == nil {
 				return g.notLeader()
 			}
 			if r.confirms(f, read) {
@@ -93,14 +99,17 @@ func (s *followers) nextProbeEnd() <-chan struct{} {
 
 // confirms reports whether f has confirmed a read. If not, it sends f a probe, unless one is outstanding.
 func (r *run) confirms(f *follower, read uint64) bool {
-	t, s := r.trans, &r.trans.followers
+	t := r.trans
+	s := &r.trans.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f.confirmed >= read || f.probing || s.byServer[f.id] != f {
 		return f.confirmed >= read
 	}
 	f.probing, f.heartbeats = true, 0 // a group that is being read does not rest
-	req, ctx, covered := t.appendAfter(f, s.term, min(uint64(t.group.commitIndex()), f.matched)), s.ctx, s.reads.Load()
+	req := t.appendAfter(f, s.term, min(uint64(t.group.commitIndex()), f.matched))
+	ctx := s.ctx
+	covered := s.reads.Load()
 	s.calls.Go(func() {
 		ok := r.probe(ctx, f, &req)
 		if !ok {
@@ -108,7 +117,8 @@ func (r *run) confirms(f *follower, read uint64) bool {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if f.probing = false; ok {
+		f.probing = false
+		if ok {
 			f.confirmed = covered
 		}
 		if s.probeEnded != nil {

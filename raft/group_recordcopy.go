@@ -49,16 +49,19 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 		if err := add(a.Entries); err != nil {
 			return err
 		}
-		c.at, leased = a.Next, asked
+		c.at = a.Next
+		leased = asked
 	}
 	return nil
 }
 
 func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
-	req, began := RecordsRequest{From: c.at, To: c.end}, time.Now()
+	req := RecordsRequest{From: c.at, To: c.end}
+	began := time.Now()
 	if c.bytes > 0 {
 		err = c.group.call(ctx, c.server, &rpc.SizedRecordsRequest{RecordsRequest: req, Bytes: c.bytes}, &a, nil)
-		if c.resize(time.Since(began), err); !errors.Is(err, ErrRefused) {
+		c.resize(time.Since(began), err)
+		if !errors.Is(err, ErrRefused) {
 			return a, err
 		}
 	}

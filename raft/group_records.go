@@ -54,7 +54,8 @@ func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, err
 		for _, e := range entries {
 			a.Entries = rpc.AppendEntry(a.Entries, e)
 		}
-		if a.Next = reader.Position(); len(a.Entries) >= bytes*3/4 {
+		a.Next = reader.Position()
+		if len(a.Entries) >= bytes*3/4 {
 			break
 		}
 		entries, err = reader.Next(r.To, min(bytes-len(a.Entries), recordsBytes))
@@ -98,7 +99,8 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 		}
 	}
 	defer g.importing.Unlock()
-	index, term := storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)
+	index := storage.Index(req.LastLogIndex)
+	term := storage.Term(req.LastLogTerm)
 	if req.Term < uint64(g.Term()) || g.holds(index, term) {
 		return g.Install(req.InstallSnapshotRequest, body) // which changes nothing
 	}
@@ -129,10 +131,12 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 // fetch adds the leader's records below end to im. It waits for a lost connection until the leader's term or
 // copyPatience is over.
 func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, im *storage.Import, end storage.Offset) error {
-	reserved, refusals := int64(0), 0
+	reserved := int64(0)
+	refusals := 0
 	add := func(entries []byte) error {
 		bytes := int64(len(entries))
-		if refusals = 0; g.Term() > term { // install would refuse the snapshot
+		refusals = 0
+		if g.Term() > term { // install would refuse the snapshot
 			return g.notLeader()
 		}
 		if g.cfg.Full() {
@@ -163,7 +167,8 @@ func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, i
 // request differs if the follower has to fetch records before the snapshot. Its kind and its log start belong to the
 // snapshot, so later retention does not change them.
 func (g *Group) snapshotRequests(req *hraft.InstallSnapshotRequest) func() any {
-	infos, b := g.cfg.Log.Snapshots(), g.cfg.Log.Bounds()
+	infos := g.cfg.Log.Snapshots()
+	b := g.cfg.Log.Bounds()
 	if b.Settled <= b.Start && (len(infos) == 0 || uint64(infos[0].Index) >= req.LastLogIndex) {
 		return func() any { return req }
 	}

@@ -63,7 +63,8 @@ func (g *Group) closeHoles() {
 			g.changeOffline(func(s *survey) (err error) {
 				if damage == nil || g.shrunk(damage) {
 					damage, err = g.firstHole()
-					if done = damage == nil && err == nil; damage == nil {
+					done = damage == nil && err == nil
+					if damage == nil {
 						return err
 					}
 					g.cfg.Damaged(damage)
@@ -124,7 +125,8 @@ func (g *Group) firstHole() (*storage.CorruptError, error) {
 
 // closeHole tries the five ways, and reports whether one has changed something.
 func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err error) {
-	g, f := s.group, &fetcher{survey: s, limit: rpc.UnknownIndex}
+	g := s.group
+	f := &fetcher{survey: s, limit: rpc.UnknownIndex}
 	log := g.logger.With(zap.String("entries", fmt.Sprintf("[%d, %d)", damage.FirstIndex, damage.EndIndex)),
 		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
 	if g.cfg.Full() { // there is no room to rewrite the segment
@@ -260,13 +262,16 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 	// The only replica of a partition cuts a torn write off (storage.Config.KeepTorn), so its holes were synced.
 	_, partition := g.cfg.Machine.(recordMachine)
 	onlyReplica := partition && len(s.servers) == 0
-	synced, voters, mayHave := !g.torn() || onlyReplica, 0, 0
+	synced := !g.torn() || onlyReplica
+	voters := 0
+	mayHave := 0
 	for _, m := range s.newestMembers() {
 		a := s.answers[m.Server] // nil for this server, and for one whose disk is lost
 		corrupt := a != nil && a.Next > i && (len(a.Entries) == 0 || isLost(a.List()[0]))
 		synced = synced || corrupt && !a.Torn
 		if m.Voter {
-			if voters++; a == nil || a.Doubt || corrupt {
+			voters++
+			if a == nil || a.Doubt || corrupt {
 				mayHave++
 			}
 		}

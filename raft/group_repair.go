@@ -25,7 +25,8 @@ func (g *Group) entriesHere(r *EntriesRequest, last storage.Index) (*EntriesResp
 		if len(a.Entries) > 0 && len(a.Entries)+len(e.Payload) > recordsBytes {
 			return errEnough
 		}
-		a.Entries, a.Next = rpc.AppendEntry(a.Entries, e), e.Index+1
+		a.Entries = rpc.AppendEntry(a.Entries, e)
+		a.Next = e.Index + 1
 		return nil
 	})
 	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
@@ -69,14 +70,17 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	defer g.repairing.Unlock()
 	// closeHoles may have fetched some or all of the entries meanwhile, or the leader may have sent them again.
 	if left, ok := g.stillCorrupt(damage); ok {
-		if gone.Filled, gone.Left = between(damage, left), left; len(gone.Filled) > 0 || len(left) == 0 {
+		gone.Filled = between(damage, left)
+		gone.Left = left
+		if len(gone.Filled) > 0 || len(left) == 0 {
 			return Repaired{Repaired: gone}, nil
 		}
 	}
 	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
 	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 {
 		// closeHoles may be waiting at an earlier hole. Only it decides that these entries are lost.
-		f.limit, f.unsure = rpc.UnknownIndex, true
+		f.limit = rpc.UnknownIndex
+		f.unsure = true
 	}
 	var done Repaired
 	var err error
@@ -87,7 +91,8 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 			g.fail(err)
 		}
 	}
-	done.Lost, done.Settled = err == nil && len(done.Left) > 0 && !f.unsure, f.settled && f.limit != rpc.UnknownIndex
+	done.Lost = err == nil && len(done.Left) > 0 && !f.unsure
+	done.Settled = f.settled && f.limit != rpc.UnknownIndex
 	if done.Lost {
 		for _, c := range done.Left {
 			g.logs.lost.add(c.FirstIndex, c.EndIndex)
@@ -104,19 +109,22 @@ func (g *Group) stillCorrupt(damage *storage.CorruptError) (left []*storage.Corr
 		if !corrupt {
 			return left, err == nil
 		}
-		left, from = append(left, c), c.EndIndex
+		left = append(left, c)
+		from = c.EndIndex
 	}
 	return left, true
 }
 
 // between returns the parts of whole that none of the ascending parts covers.
 func between(whole *storage.CorruptError, parts []*storage.CorruptError) (rest []storage.Range) {
-	index, offset := whole.FirstIndex, whole.Start
+	index := whole.FirstIndex
+	offset := whole.Start
 	for _, c := range append(slices.Clip(parts), &storage.CorruptError{FirstIndex: whole.EndIndex, Start: whole.End}) {
 		if index < c.FirstIndex {
 			rest = append(rest, storage.Range{FirstIndex: index, EndIndex: c.FirstIndex, Start: offset, End: c.Start})
 		}
-		index, offset = c.EndIndex, c.End
+		index = c.EndIndex
+		offset = c.End
 	}
 	return rest
 }

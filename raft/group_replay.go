@@ -29,18 +29,21 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 	if err := g.fsm.begin(state); err != nil {
 		return nil, nil, err
 	}
-	from, b := state.index, g.cfg.Log.Bounds()
+	from := state.index
+	b := g.cfg.Log.Bounds()
 	err := g.cfg.Log.Scan(from+1, min(b.CommitHint, b.Last), func(e storage.Entry) error {
 		switch hraft.LogType(e.Type) {
 		case hraft.LogConfiguration:
 			if _, err := decodeConfiguration(e.Payload); err != nil {
 				return err
 			}
-			state.configIndex, state.configuration = uint64(e.Index), slices.Clone(e.Payload)
+			state.configIndex = uint64(e.Index)
+			state.configuration = slices.Clone(e.Payload)
 		case hraft.LogCommand:
 			g.fsm.command(e)
 		}
-		state.index, state.term = e.Index, e.Term
+		state.index = e.Index
+		state.term = e.Term
 		return g.Failed()
 	})
 	damage, corrupt := errors.AsType[*storage.CorruptError](err)
@@ -53,7 +56,8 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 	g.fsm.applied.reach(uint64(state.index))
 	if state.index > from {
 		state.mark = g.fsm.mark
-		if state.state, err = g.cfg.Machine.Snapshot(); err != nil {
+		state.state, err = g.cfg.Machine.Snapshot()
+		if err != nil {
 			return nil, nil, err
 		}
 		g.logger.Debug("replayed", zap.Uint64("from", uint64(from)+1), zap.Uint64("to", uint64(state.index)), zap.Duration("took", time.Since(began)))

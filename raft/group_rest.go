@@ -107,7 +107,9 @@ func (f *follower) endRestLocked() {
 	if f.rest.release() {
 		f.rest.wake()
 	}
-	f.rest, f.heartbeats, f.knownCommit = nil, 0, 0
+	f.rest = nil
+	f.heartbeats = 0
+	f.knownCommit = 0
 }
 
 // followerRest is the rest of this replica, while it follows.

@@ -57,7 +57,8 @@ func (g *Group) start() error {
 	}
 	r.resolver = newResolver(&transferWatch{run: r})
 	r.trans = newTransport(g, func() { g.snaps.boot.Store(nil) })
-	if r.raft, err = g.newRaft(r); err != nil {
+	r.raft, err = g.newRaft(r)
+	if err != nil {
 		return err
 	}
 	if err := g.Failed(); err != nil {
@@ -263,7 +264,9 @@ func (g *Group) termAt(index uint64) storage.Term {
 func (g *Group) setLeading(leads bool, from rpc.Position) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.leads, g.ledFrom, g.changed = leads, from, time.Now()
+	g.leads = leads
+	g.ledFrom = from
+	g.changed = time.Now()
 	if leads {
 		close(g.leading)
 	} else {

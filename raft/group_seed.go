@@ -59,7 +59,8 @@ func (p *Partition) UseSeed(s Seed) { p.group.seeding.Store(&seeding{seed: s}) }
 
 // mayHaveSeed reports whether f may be able to take the batches of req from a Seed.
 func (t *transport) mayHaveSeed(f *follower, req *hraft.AppendEntriesRequest) bool {
-	g, id := t.group, ServerID(f.id)
+	g := t.group
+	id := ServerID(f.id)
 	if _, partition := g.cfg.Machine.(recordMachine); !partition || !g.isLearner(id) {
 		return false
 	}
@@ -118,7 +119,8 @@ func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *
 		if o.To == 0 {
 			o.From = e.Base
 		}
-		o.To, o.Cuts[i] = e.Base+storage.Offset(e.Records), h.Region
+		o.To = e.Base + storage.Offset(e.Records)
+		o.Cuts[i] = h.Region
 		end := entryfmt.HeaderBytes + int(h.Region)
 		hash.Write(l.Data[entryfmt.HeaderBytes:end])
 		rest.Entries[i] = &hraft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: slices.Concat(l.Data[:entryfmt.HeaderBytes], l.Data[end:])}

@@ -92,14 +92,16 @@ func (g *Group) Deliver(request any) (any, error) {
 			deliver = run.deliverHeartbeat
 		}
 	case *hraft.RequestVoteRequest:
-		vote, end := *r, rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
+		vote := *r
+		end := rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
 		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
 		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
 		deliver = run.trans.deliverVote
 	case *hraft.RequestPreVoteRequest:
-		vote, end := *r, rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
+		vote := *r
+		end := rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
 		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}

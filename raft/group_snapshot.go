@@ -91,7 +91,8 @@ func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	rest := body[29:]
 	var content []byte
 	var ok bool
-	if s.configuration, rest, ok = cut(rest); !ok {
+	s.configuration, rest, ok = cut(rest)
+	if !ok {
 		return nil, rpc.Malformed("snapshot", "the configuration extends past the end")
 	}
 	if content, rest, ok = cut(rest); !ok || len(rest) != 0 {

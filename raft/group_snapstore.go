@@ -128,7 +128,8 @@ func (k *snapshotSink) Close() error {
 	}
 	k.done = true
 	var err error
-	if k.blob.mark, k.blob.state, err = splitBody(k.body); err != nil {
+	k.blob.mark, k.blob.state, err = splitBody(k.body)
+	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(k.store.log.Snapshots(), func(i storage.SnapshotInfo) bool { return i.Index == k.blob.index }) {

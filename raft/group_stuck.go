@@ -20,11 +20,13 @@ func (w *transferWatch) resolved(_ hraft.Future, err error) {
 		w.last = time.Time{}
 		return
 	}
-	g, now := w.run.trans.group, time.Now()
+	g := w.run.trans.group
+	now := time.Now()
 	if now.Sub(w.last) > g.cfg.ElectionTimeout { // this may be another transfer
 		w.since = now
 	}
-	if w.last = now; now.Sub(w.since) > 3*g.cfg.ElectionTimeout {
+	w.last = now
+	if now.Sub(w.since) > 3*g.cfg.ElectionTimeout {
 		w.since = now
 		g.logger.Warn("a leadership transfer does not end: raft is restarted")
 		g.goBackground(func() { g.restart(w.run) })

@@ -26,12 +26,15 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	}
 	var err error
 	if req.Snapshot && a.Applied+1 >= req.To {
-		if a.Snapshot, err = g.snapshotCovering(req.To - 1); err != nil {
+		a.Snapshot, err = g.snapshotCovering(req.To - 1)
+		if err != nil {
 			return nil, err
 		}
 	}
 	b := g.cfg.Log.Bounds()
-	a.End, a.First, a.Fresh = rpc.Position{Term: b.LastTerm, Index: b.Last}, b.First, b.Last == 0 || g.cfg.Joining()
+	a.End = rpc.Position{Term: b.LastTerm, Index: b.Last}
+	a.First = b.First
+	a.Fresh = b.Last == 0 || g.cfg.Joining()
 	a.Start, a.Settled = b.Start, b.Settled
 	after := readableFrom(g.cfg.Log, req.To)
 	a.After = rpc.Position{Term: after.Term, Index: after.Index}
@@ -39,14 +42,16 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	if err != nil {
 		return nil, err
 	}
-	if a.EntriesResponse = *entries; len(a.Entries) == 0 && req.From >= b.First {
+	a.EntriesResponse = *entries
+	if len(a.Entries) == 0 && req.From >= b.First {
 		a.Remains = g.cfg.Log.Remains(req.From)
 		for i := req.From; i < a.Next && g.logs.lost.has(i); i++ {
 			e, err := g.logs.header(i)
 			if err != nil {
 				return nil, err
 			}
-			if a.Entries = rpc.AppendEntry(a.Entries, e); !isLost(e) { // the first entry, from the configuration
+			a.Entries = rpc.AppendEntry(a.Entries, e)
+			if !isLost(e) { // the first entry, from the configuration
 				a.Next = i + 1
 			}
 		}
@@ -101,7 +106,8 @@ func (g *Group) newSurvey(ctx context.Context) *survey {
 func (s *survey) include(servers ...ServerID) (added bool) {
 	for _, id := range servers {
 		if id != s.group.cfg.Server && !slices.Contains(s.servers, id) {
-			s.servers, added = append(s.servers, id), true
+			s.servers = append(s.servers, id)
+			added = true
 		}
 	}
 	return added
@@ -151,7 +157,10 @@ func (s *survey) askOlder(ctx context.Context, server ServerID, req rpc.SurveyRe
 		}
 	}
 	said, heard := s.group.doubts.lastHeard(server)
-	a.End, a.Leads, a.Doubt, a.Members = said.end, said.leads, true, s.group.Members()
+	a.End = said.end
+	a.Leads = said.leads
+	a.Doubt = true
+	a.Members = s.group.Members()
 	switch {
 	case len(a.Entries) > 0:
 		a.Committed = a.Next - 1
@@ -177,7 +186,8 @@ func (s *survey) askAll(req rpc.SurveyRequest, enough func(ServerID, *rpc.Survey
 		members := s.newestMembers()
 		ctx, cancel := context.WithTimeout(s.ctx, g.cfg.HeartbeatTimeout)
 		holders, err := g.cfg.Holders(ctx, members)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			holders, _ = allMembers(ctx, members)
 		}
 		if !s.include(holders...) {
@@ -198,10 +208,12 @@ func (s *survey) some(meets func(*rpc.SurveyResponse) bool) bool {
 
 // newestMembers returns the configuration of the log that reaches furthest.
 func (s *survey) newestMembers() []Member {
-	members, end := s.group.Members(), endOf(s.group.cfg.Log)
+	members := s.group.Members()
+	end := endOf(s.group.cfg.Log)
 	for _, id := range s.answered() {
 		if a := s.answers[id]; len(a.Members) > 0 && (end.Below(a.End) || len(members) == 0) {
-			members, end = a.Members, a.End
+			members = a.Members
+			end = a.End
 		}
 	}
 	return members

@@ -39,12 +39,14 @@ func (t *Throttle) SetRate(rate int64) {
 
 func (t *Throttle) fillLocked(now time.Time) {
 	if t.rate <= 0 {
-		t.budget, t.filled = 0, now
+		t.budget = 0
+		t.filled = now
 		return
 	}
 	earned := float64(t.rate) * now.Sub(t.filled).Seconds()
 	most := float64(t.rate) * throttleBurst.Seconds()
-	t.budget, t.filled = int64(min(float64(t.budget)+earned, most)), now
+	t.budget = int64(min(float64(t.budget)+earned, most))
+	t.filled = now
 }
 
 // take takes bytes from the budget. If there is none left, it returns how long to wait before the next attempt.
@@ -94,7 +96,9 @@ const creditFor = 10 * time.Second
 // slowDown waits before bytes go to a learner, if new replicas have got enough for the moment. Only the goroutines that
 // serve this learner wait.
 func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error {
-	g, mu, c := t.group, &t.followers.mu, &f.credit
+	g := t.group
+	mu := &t.followers.mu
+	c := &f.credit
 	if g.cfg.Learners == nil || !g.isLearner(ServerID(f.id)) {
 		return nil
 	}
@@ -105,11 +109,14 @@ func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error 
 		c.spent = written
 	}
 	free := min(written-c.spent, int64(bytes))
-	c.spent, c.waiting = c.spent+free, c.waiting+1
+	c.spent += free
+	c.waiting++
 	mu.Unlock()
 	err := g.cfg.Learners.Wait(ctx, int64(bytes)-free)
 	mu.Lock()
-	if c.sent, c.waiting = time.Now(), c.waiting-1; err != nil {
+	c.sent = time.Now()
+	c.waiting--
+	if err != nil {
 		c.spent -= free
 	}
 	return err

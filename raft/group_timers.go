@@ -63,7 +63,8 @@ func (s *timers) votesDue(after time.Duration) bool {
 
 // setTimers makes a change, and gives raft the timeouts that follow from it. It does not block.
 func (r *run) setTimers(change func(*timers)) {
-	t, s := r.trans, &r.trans.timers
+	t := r.trans
+	s := &r.trans.timers
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(s)

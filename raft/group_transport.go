@@ -84,7 +84,8 @@ func (t *transport) handOverBriefly(request any) (any, error) {
 	for began := time.Now(); time.Since(began) < t.electionTimeout(); {
 		ctx, cancel := context.WithDeadline(t.ctx, began.Add(t.electionTimeout()))
 		response, err := t.handOverUntil(ctx, request)
-		if cancel(); !errors.Is(err, ErrDiskStalled) {
+		cancel()
+		if !errors.Is(err, ErrDiskStalled) {
 			return response, err
 		}
 	}
@@ -178,7 +179,8 @@ func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.App
 		} else {
 			err = t.call(ctx, f.id, req, resp, nil)
 		}
-		if t.followers.answered(f, req, resp, err); err == nil && resp.Success {
+		t.followers.answered(f, req, resp, err)
+		if err == nil && resp.Success {
 			t.openPipeline(f)
 		}
 		t.push()

@@ -134,7 +134,8 @@ func (g *Group) undecided(term uint64) bool {
 
 // outranks reports whether this replica's log reaches further than that of a rival. Of equal logs, the server with the lower id has the rank.
 func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
-	mine, theirs := endOf(g.cfg.Log), rpc.Position{Term: storage.Term(rival.LastLogTerm), Index: storage.Index(rival.LastLogIndex)}
+	mine := endOf(g.cfg.Log)
+	theirs := rpc.Position{Term: storage.Term(rival.LastLogTerm), Index: storage.Index(rival.LastLogIndex)}
 	return theirs.Below(mine) || theirs == mine && g.cfg.Server < ServerID(rival.ID)
 }
 

@@ -256,7 +256,8 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		CommitTimeout: cfg.CommitTimeout, LeaderLease: cfg.LeaderLease,
 		rule: partitionRule{},
 		ready: func(g *Group) {
-			p.group, p.to = g, g
+			p.group = g
+			p.to = g
 			g.grace.Store(int64(cfg.Grace))
 		},
 		wrote: p.wrote,
@@ -428,7 +429,9 @@ func (p *Partition) leadership(leading bool, term storage.Term) {
 			// Raft resolves the barrier's future after the futures of all earlier entries, so none can be left.
 			panic(fmt.Sprintf("raft: group %d leads in term %d with %d entries of an older term", p.cfg.ID, term, len(p.inFlight)))
 		}
-		p.term, p.number, p.tail = term, 0, p.state.end
+		p.term = term
+		p.number = 0
+		p.tail = p.state.end
 		p.stamp = max(p.stamp, p.state.time)
 		clear(p.flights)
 		p.forgetKeysLocked()

@@ -86,7 +86,8 @@ func (p *Partition) AgedBelow(age time.Duration) storage.Offset {
 // agedSegments returns the end of the segments below AgedBelow; 0 if age is 0. As rollBefore does, it first seals the
 // active segment if that begins with such a record.
 func (p *Partition) agedSegments(age time.Duration) (storage.Offset, error) {
-	aged, log := p.AgedBelow(age), p.cfg.Log
+	aged := p.AgedBelow(age)
+	log := p.cfg.Log
 	if age <= 0 || aged <= p.LocalStart() {
 		return 0, nil
 	}
@@ -128,7 +129,8 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	ahead := func() bool { return p.state.time > now.Add(aheadAfter).UnixMilli() }
 	p.mu.Lock()
 	needsNone := p.term == 0 || !ahead() && p.state.ages.last().End == 0
-	if p.mu.Unlock(); needsNone { // nearly all partitions, and LogStart costs more than the rest
+	p.mu.Unlock()
+	if needsNone { // nearly all partitions, and LogStart costs more than the rest
 		return nil
 	}
 	start := p.LogStart()
@@ -139,7 +141,8 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	if p.term == 0 || !unmarked && last.End <= start {
 		return nil
 	}
-	m, w := &proposedMark{entryfmt.AgeMark{End: last.End}, time.Now()}, p.aging.watch.Load()
+	m := &proposedMark{entryfmt.AgeMark{End: last.End}, time.Now()}
+	w := p.aging.watch.Load()
 	if w != nil {
 		m.At = w.readingAt(m.read)
 	}

@@ -56,7 +56,8 @@ func (a *ageMarks) age(offset storage.Offset, reading int64) (ms int64, marked b
 func (a *ageMarks) cover(end storage.Offset) {
 	kept := make([]entryfmt.AgeMark, 0, len(a.marks)+1)
 	add := func(m entryfmt.AgeMark) {
-		if m.At, _ = coarsen(m.At, a.reading); len(kept) > 0 && kept[len(kept)-1].At == m.At {
+		m.At, _ = coarsen(m.At, a.reading)
+		if len(kept) > 0 && kept[len(kept)-1].At == m.At {
 			kept = kept[:len(kept)-1]
 		}
 		kept = append(kept, m)
@@ -75,7 +76,8 @@ func (s *partitionState) frozen() bool { return len(s.ages.marks) > 0 && s.ages.
 func (s *partitionState) mark(m entryfmt.AgeMark) {
 	a := &s.ages
 	a.reading = max(a.reading, m.At)
-	if m.End = min(m.End, s.end); m.End <= a.last().End {
+	m.End = min(m.End, s.end)
+	if m.End <= a.last().End {
 		return
 	}
 	if gap := a.reading - a.last().At; s.frozen() {

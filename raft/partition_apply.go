@@ -85,8 +85,11 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 			times = p.timesOf(o, e)
 		}
 	}
-	p.sequences, p.sums = p.sequences[:0], p.sums[:0]
-	offset, rest, summed := e.Base, e.Payload[entryfmt.HeaderBytes:entryfmt.HeaderBytes+int(h.Region)], true
+	p.sequences = p.sequences[:0]
+	p.sums = p.sums[:0]
+	offset := e.Base
+	rest := e.Payload[entryfmt.HeaderBytes : entryfmt.HeaderBytes+int(h.Region)]
+	summed := true
 	for i := range int(h.Batches) {
 		d := entryfmt.DescriptorAt(e.Payload, h, i)
 		size, sum, ok := firstBatch(rest)
@@ -96,7 +99,10 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 		summed = summed && ok
 		if o != nil {
 			pend := o.pendings[i]
-			pend.Offset, pend.Term, pend.Quorum, pend.Voters = offset, e.Term, quorum, voters
+			pend.Offset = offset
+			pend.Term = e.Term
+			pend.Quorum = quorum
+			pend.Voters = voters
 			if pend.Times != nil {
 				*pend.Times = times
 			}
@@ -113,7 +119,8 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	sums := p.sums
 	for _, r := range p.sequences {
 		var of []batchSum
-		if of, sums = sums[:r.batches], sums[r.batches:]; !summed {
+		of, sums = sums[:r.batches], sums[r.batches:]
+		if !summed {
 			of = nil
 		}
 		p.state.table.record(r.producer, r.epoch, r.seqRange, p.state.elapsed, of...)
@@ -121,7 +128,8 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 			continue
 		}
 		if f := p.flights[r.producer]; f != nil {
-			if f.remove(o); len(f.ranges) == 0 {
+			f.remove(o)
+			if len(f.ranges) == 0 {
 				p.forgetFlightLocked(r.producer, f)
 			}
 		}
@@ -135,8 +143,11 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	if answer {
 		p.done = append(p.done[:0], o.pendings...)
 		for _, d := range o.waiters { // the entry is no longer in flight, so no more duplicates can join it
-			if d.pending.Err = d.refusal; d.refusal == nil {
-				d.pending.Offset, d.pending.Term, d.pending.Duplicate = e.Base+storage.Offset(d.at), e.Term, true
+			d.pending.Err = d.refusal
+			if d.refusal == nil {
+				d.pending.Offset = e.Base + storage.Offset(d.at)
+				d.pending.Term = e.Term
+				d.pending.Duplicate = true
 				d.pending.Quorum, d.pending.Voters = quorum, voters
 			}
 			p.done = append(p.done, d.pending)

@@ -32,7 +32,8 @@ func (p *Partition) SettleBookkeeping(allowed int64) (bool, error) {
 	if len(snapshots) == 0 {
 		return false, nil
 	}
-	last, bytes := snapshots[len(snapshots)-1].Index, int64(0)
+	last := snapshots[len(snapshots)-1].Index
+	bytes := int64(0)
 	for _, u := range p.cfg.Log.Usage() {
 		if u.Last <= last {
 			bytes += u.Bookkeeping

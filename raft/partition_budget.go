@@ -88,7 +88,8 @@ func (b *Budget) give(n int64, shares ...share) {
 	}
 	for _, s := range shares {
 		sums := *b.shares
-		if sums[s.client] -= s.bytes; sums[s.client] == 0 {
+		sums[s.client] -= s.bytes
+		if sums[s.client] == 0 {
 			delete(sums, s.client)
 		}
 	}

@@ -101,7 +101,8 @@ func (p *Partition) nextLocked() *outgoing {
 	if len(p.full) > 0 {
 		o = p.full[0]
 		p.full[0] = nil
-		if p.full = p.full[1:]; len(p.full) == 0 {
+		p.full = p.full[1:]
+		if len(p.full) == 0 {
 			p.full = nil
 		}
 	} else {
@@ -117,7 +118,9 @@ func (p *Partition) nextLocked() *outgoing {
 func (p *Partition) sealLocked(o *outgoing) {
 	p.number++
 	p.stamp = max(p.stamp, p.cfg.Clock().UnixMilli())
-	o.term, o.number, o.sealed = p.term, p.number, time.Now()
+	o.term = p.term
+	o.number = p.number
+	o.sealed = time.Now()
 	h := entryfmt.Header{
 		Kind: entryfmt.KindData, Term: p.term, Number: p.number, Follows: p.number - 1,
 		Batches: uint32(len(o.pendings)), Records: uint32(o.records),
@@ -131,8 +134,10 @@ func (p *Partition) sealLocked(o *outgoing) {
 		for _, id := range o.ids {
 			o.buf = entryfmt.AppendID(o.buf, id)
 		}
-		if o.ids = nil; o.window > 0 {
-			h.Kind, o.buf = entryfmt.KindWindow, binary.LittleEndian.AppendUint64(o.buf, uint64(o.window))
+		o.ids = nil
+		if o.window > 0 {
+			h.Kind = entryfmt.KindWindow
+			o.buf = binary.LittleEndian.AppendUint64(o.buf, uint64(o.window))
 		}
 	}
 	h.Put(o.buf)
@@ -325,7 +330,8 @@ func (p *Partition) failLocked(o *outgoing, err error) {
 func (p *Partition) finishLocked(o *outgoing) {
 	o.finished = true
 	p.cfg.Budget.give(o.charged, o.shares...)
-	o.charged, o.shares = 0, nil
+	o.charged = 0
+	o.shares = nil
 	p.recycleLocked(o)
 }
 

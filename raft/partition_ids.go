@@ -110,7 +110,8 @@ func (w *idWindow) advance(ms int64, age func(*storedID) int64) {
 	}
 	w.clock += min(ms, maxIDGap.Milliseconds())
 	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() && (w.keep == 0 || age(w.at(w.first)) >= w.keep) {
-		if w.dropOldest(); w.len() == 0 {
+		w.dropOldest()
+		if w.len() == 0 {
 			*w = idWindow{} // a map never shrinks
 			return
 		}
@@ -145,7 +146,8 @@ func (w *idWindow) append(b []byte) []byte {
 // decode decodes what append has written. timed says that it has Keep. now is the time of the last entry.
 func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 	if timed {
-		if w.keep = int64(d.unsigned()); w.keep <= 0 {
+		w.keep = int64(d.unsigned())
+		if w.keep <= 0 {
 			return rpc.Malformed("partition state", "ids are kept for %d ms", w.keep)
 		}
 	}
@@ -161,7 +163,8 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 			return rpc.Malformed("partition state", "an impossible id")
 		}
 		s = storedID{id: wire.ID(d.b), offset: offset, clock: clock, time: s.time}
-		if d.b = d.b[wire.IDBytes:]; timed {
+		d.b = d.b[wire.IDBytes:]
+		if timed {
 			s.time += d.signed()
 		}
 		w.add(s)
@@ -194,7 +197,8 @@ func (p *Partition) applyIDsLocked(e storage.Entry, h entryfmt.Header) {
 
 // warnOfFullWindowLocked logs, once an hour, that the next id displaces one that the stream's window should keep.
 func (p *Partition) warnOfFullWindowLocked() {
-	w, now := &p.state.ids, p.state.time
+	w := &p.state.ids
+	now := p.state.time
 	if w.len() < MaxIDs || now < p.nextIDWarning || p.group == nil {
 		return
 	}

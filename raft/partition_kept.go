@@ -47,7 +47,11 @@ type Thinning struct {
 func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint32) error) error {
 	o := thinPool.Get().(*thinBuffers)
 	defer thinPool.Put(o)
-	out, batches, records, base, offset := newPart(o.out), 0, uint32(0), e.Base, e.Base
+	out := newPart(o.out)
+	batches := 0
+	records := uint32(0)
+	base := e.Base
+	offset := e.Base
 	defer func() { o.out = out[:0] }()
 	end := func() error {
 		if batches == 0 {
@@ -55,7 +59,9 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 		}
 		binary.LittleEndian.PutUint32(out[2:], uint32(batches))
 		p := e
-		p.Base, p.Records, p.Payload = base, uint32(offset-base), out
+		p.Base = base
+		p.Records = uint32(offset - base)
+		p.Payload = out
 		return part(p, records)
 	}
 	for rest := Batches(e); len(rest) > 0; {
@@ -68,7 +74,8 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 		if err != nil {
 			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
-		before, all := len(out), t.All
+		before := len(out)
+		all := t.All
 		keep := func(r *wire.Record) bool { return t.Keep(offset+storage.Offset(r.OffsetDelta), r) }
 		out, err = wire.AppendStripping(out, &b, raw, keep, func(r *wire.Record) bool {
 			strip := t.Strip != nil && t.Strip(offset+storage.Offset(r.OffsetDelta))
@@ -82,7 +89,10 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			if err := end(); err != nil {
 				return err
 			}
-			out, batches, records, base = newPart(out), 0, 0, offset+storage.Offset(b.Span)
+			out = newPart(out)
+			batches = 0
+			records = 0
+			base = offset + storage.Offset(b.Span)
 		default:
 			if kept := binary.LittleEndian.Uint16(out[before+batchCount:]); kept < uint16(b.Count) && len(out)-before >= len(b.Bytes) && !all {
 				out = append(out[:before], b.Bytes...)
@@ -98,7 +108,10 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			if err := end(); err != nil {
 				return err
 			}
-			out, batches, records, base = newPart(out), 0, 0, offset
+			out = newPart(out)
+			batches = 0
+			records = 0
+			base = offset
 		}
 	}
 	return end()

@@ -44,7 +44,8 @@ func (p *Partition) wrote(logs []*hraft.Log, roundTrip time.Duration) {
 		}
 		took := time.Since(o.sealed)
 		write := min(took, c.lastWrite) // one slow write must not delay the next entry too
-		o.written, c.lastWrite = true, took
+		o.written = true
+		c.lastWrite = took
 		c.far.Store(roundTrip > write)
 		// raft commits nothing while it writes, so it gets as much time without a write.
 		c.next = o.sealed.Add(max(roundTrip/entriesPerRoundTrip, 2*write))

@@ -101,7 +101,10 @@ func (t *producerTable) record(id uint64, epoch uint16, r seqRange, ms int64, su
 		t.producers[id] = p
 	case epoch > p.epoch:
 		t.ranges -= len(p.kept())
-		p.epoch, p.ranges, p.dropped, p.sums = epoch, nil, 0, nil
+		p.epoch = epoch
+		p.ranges = nil
+		p.dropped = 0
+		p.sums = nil
 		t.unlink(p)
 	default:
 		t.unlink(p)
@@ -111,7 +114,8 @@ func (t *producerTable) record(id uint64, epoch uint16, r seqRange, ms int64, su
 		p.sums = nil // the remembered checksums would not reach up to next
 	}
 	p.sums.add(sums...)
-	p.next, p.last = r.end(), ms
+	p.next = r.end()
+	p.last = ms
 	t.link(p)
 }
 
@@ -161,12 +165,14 @@ func (t *producerTable) link(p *producer) {
 	}
 	t.newest = p
 	p.summed = true
-	if t.sums++; t.summed == nil {
+	t.sums++
+	if t.summed == nil {
 		t.summed = p
 	}
 	if t.sums > t.limits.summed {
 		last := t.summed
-		last.sums, last.summed = nil, false
+		last.sums = nil
+		last.summed = false
 		t.summed = last.newer
 		t.sums--
 	}

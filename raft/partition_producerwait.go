@@ -42,7 +42,8 @@ func (p *Partition) recordLatencyLocked(d time.Duration) {
 // startWaitLocked decides whether the next entry waits. The batches of o are about to be acknowledged.
 func (p *Partition) startWaitLocked(o *outgoing) {
 	c := &p.wait
-	batches, wait := len(o.pendings), p.latency
+	batches := len(o.pendings)
+	wait := p.latency
 	if p.open != nil {
 		batches += len(p.open.pendings)
 	}
@@ -56,7 +57,8 @@ func (p *Partition) startWaitLocked(o *outgoing) {
 		c.toSkip--
 		return
 	}
-	c.expected, c.until = batches, time.Now().Add(wait)
+	c.expected = batches
+	c.until = time.Now().Add(wait)
 	if c.timer == nil {
 		c.timer = time.AfterFunc(wait, p.endWait)
 	} else {

@@ -89,7 +89,8 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	case p.term == 0:
 		return p.to.notLeader()
 	}
-	conditions, keys := pend.If, pend.Keys
+	conditions := pend.If
+	keys := pend.Keys
 	pend.If, pend.Keys = nil, nil // they may refer to bytes that the caller uses again
 	if pend.Producer != 0 {
 		_, pend.sum, _ = firstBatch(b)
@@ -172,11 +173,14 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	var next uint64
 	switch {
 	case f != nil:
-		epoch, next = f.epoch, f.next
+		epoch = f.epoch
+		next = f.next
 	case known != nil:
-		epoch, next = known.epoch, known.next
+		epoch = known.epoch
+		next = known.next
 	case pend.Producer <= table.expired && pend.Kafka:
-		epoch, next = pend.Epoch, pend.Sequence
+		epoch = pend.Epoch
+		next = pend.Sequence
 	case pend.Producer <= table.expired:
 		return false, &ProducerError{Producer: pend.Producer, Epoch: pend.Epoch, reason: ErrProducerExpired}
 	default:
@@ -186,12 +190,14 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 		return false, &ProducerError{Producer: pend.Producer, Epoch: pend.Epoch, Current: epoch, reason: ErrProducerFenced}
 	}
 	if pend.Epoch > epoch {
-		epoch, next = pend.Epoch, 0
+		epoch = pend.Epoch
+		next = 0
 	}
 	if pend.Kafka {
 		pend.Sequence = unwrap(pend.Sequence, next)
 	}
-	count, sum := uint64(pend.Count), batchSum{pend.Count, pend.sum}
+	count := uint64(pend.Count)
+	sum := batchSum{pend.Count, pend.sum}
 	wrong := func(reason error) error {
 		return &SequenceError{Producer: pend.Producer, Sequence: pend.Sequence, Expected: next, reason: reason}
 	}
@@ -228,7 +234,8 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 				return false, wrong(errOtherRecords)
 			}
 			pend.Offset = r.offset + storageOffset(pend.Sequence-r.sequence)
-			pend.Term, pend.Duplicate = r.term, true
+			pend.Term = r.term
+			pend.Duplicate = true
 			pend.Quorum, pend.Voters = p.to.Quorum()
 			p.answers = append(p.answers, pend)
 			p.answerLocked()
@@ -253,7 +260,8 @@ func (p *Partition) flightLocked(pend *Pending) *flight {
 	f := p.flights[pend.Producer]
 	if f == nil {
 		if n := len(p.spareFlight); n > 0 {
-			f, p.spareFlight = p.spareFlight[n-1], p.spareFlight[:n-1]
+			f = p.spareFlight[n-1]
+			p.spareFlight = p.spareFlight[:n-1]
 		} else {
 			f = new(flight)
 		}
@@ -275,7 +283,8 @@ func (p *Partition) forgetFlightLocked(id uint64, f *flight) {
 func (f *flight) add(r flightRange, epoch uint16) {
 	if epoch != f.epoch {
 		// Batches of the older epoch that are in flight are still committed, but the producer can no longer ask for them.
-		f.epoch, f.ranges = epoch, f.ranges[:0]
+		f.epoch = epoch
+		f.ranges = f.ranges[:0]
 	}
 	f.next = r.end()
 	if n := len(f.ranges); n > 0 {
@@ -335,7 +344,8 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, i
 	}
 	if o == nil {
 		if n := len(p.spare); n > 0 {
-			o, p.spare = p.spare[n-1], p.spare[:n-1]
+			o = p.spare[n-1]
+			p.spare = p.spare[:n-1]
 		} else {
 			o = &outgoing{partition: p}
 		}

@@ -97,7 +97,8 @@ func (s *partitionState) encode() []byte {
 		b[0] = attachedVersion
 	}
 	if s.ids.len() > 0 {
-		if b[0] = idsVersion; s.ids.keep > 0 {
+		b[0] = idsVersion
+		if s.ids.keep > 0 {
 			b[0] = windowVersion
 		}
 		b = s.ids.append(b)
@@ -119,7 +120,8 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 		if err := s.ages.decode(&d); err != nil {
 			return nil, err
 		}
-		if b = d.b; len(b) == 0 || b[0] < stateVersion || b[0] > windowVersion {
+		b = d.b
+		if len(b) == 0 || b[0] < stateVersion || b[0] > windowVersion {
 			return nil, rpc.Malformed("partition state", "no state follows the age marks")
 		}
 	}
@@ -173,7 +175,9 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 func decodeProducer(d *varints) (*producer, error) {
 	p := &producer{id: d.unsigned()}
 	epoch := d.unsigned()
-	p.epoch, p.next, p.last = uint16(epoch), d.unsigned(), d.signed()
+	p.epoch = uint16(epoch)
+	p.next = d.unsigned()
+	p.last = d.signed()
 	n := d.unsigned()
 	if d.bad || p.id == 0 || epoch > 0xffff || n > maxRanges || n > uint64(len(d.b)/minRange) {
 		return nil, rpc.Malformed("partition state", "impossible producer %d", p.id)
@@ -229,7 +233,8 @@ type varints struct {
 func (d *varints) unsigned() uint64 {
 	v, n := binary.Uvarint(d.b)
 	if n <= 0 || (n > 1 && d.b[n-1] == 0) {
-		d.bad, d.b = true, nil
+		d.bad = true
+		d.b = nil
 		return 0
 	}
 	d.b = d.b[n:]

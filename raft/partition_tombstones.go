@@ -49,7 +49,8 @@ func (p *Partition) HoldCopies() (end func()) {
 
 // BeginTombstoneDrop reports whether a Rewrite may drop tombstones. If so, it has called HoldCopies.
 func (p *Partition) BeginTombstoneDrop() (end func(), ok bool) {
-	if end = p.HoldCopies(); p.KeepsTombstones() {
+	end = p.HoldCopies()
+	if p.KeepsTombstones() {
 		end()
 		return nil, false
 	}

@@ -31,7 +31,8 @@ type turn struct {
 
 // takeTurnLocked reports whether the partition may seal an entry now. If it may not, it submits its queue when its turn comes.
 func (p *Partition) takeTurnLocked() bool {
-	t, b := &p.turn, p.cfg.Budget
+	t := &p.turn
+	b := p.cfg.Budget
 	switch {
 	case b == nil || b.turns == nil || t.held.Load() || t.waited:
 		return true
@@ -60,7 +61,8 @@ func (p *Partition) awaitTurn() {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t, sealed := &p.turn, p.number
+	t := &p.turn
+	sealed := p.number
 	t.held.Store(got)
 	t.waiting, t.waited = false, true
 	p.submitQueuedLocked()

@@ -261,7 +261,8 @@ func (s *Files) write(ballots map[uint64][]byte) error {
 	second.Go(func() { errs[1] = s.writeTo(1, ballots) })
 	errs[0] = s.writeTo(0, ballots)
 	second.Wait()
-	if s.failed = errors.Join(errs[:]...); s.failed != nil {
+	s.failed = errors.Join(errs[:]...)
+	if s.failed != nil {
 		return s.failed
 	}
 	s.mu.Lock()
@@ -299,6 +300,7 @@ func (s *Files) Close() error {
 			errs = append(errs, callBolt(s.paths[i], f.Close))
 		}
 	}
-	s.files, s.failed = [2]ballotFile{}, rpc.ErrClosed
+	s.files = [2]ballotFile{}
+	s.failed = rpc.ErrClosed
 	return errors.Join(errs...)
 }

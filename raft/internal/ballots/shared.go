@@ -81,7 +81,8 @@ func (f *sharedFile) read() (ballots map[uint64][]byte, older bool, err error) {
 		return second, true, errSecond
 	}
 	for group, record := range second {
-		if first[group], err = mergeRecords(first[group], record); err != nil {
+		first[group], err = mergeRecords(first[group], record)
+		if err != nil {
 			return nil, true, err
 		}
 	}

@@ -79,7 +79,8 @@ func readBallot(b []byte) (group uint64, _ Ballot, err error) {
 	if b[0] == 0 || b[0] > ballotVersion {
 		return 0, Ballot{}, &rpc.VersionError{What: "vote", Version: b[0], Reads: ballotVersion}
 	}
-	candidate, missing := body[34:], rpc.Position{}
+	candidate := body[34:]
+	missing := rpc.Position{}
 	if b[0] > 1 {
 		if len(candidate) < missingBytes {
 			return 0, Ballot{}, rpc.Malformed("vote", "%d bytes", len(b))
@@ -186,7 +187,8 @@ func OpenStable(box Box, group uint64) (*Stable, error) {
 		return s, nil
 	}
 	var err error
-	if s.current, err = decodeBallot(group, record); err != nil {
+	s.current, err = decodeBallot(group, record)
+	if err != nil {
 		return nil, &StableError{Group: group, Reason: "both copies are bad", Cause: err}
 	}
 	s.exists = true
@@ -216,7 +218,8 @@ func (s *Stable) updateLocked(next Ballot) error {
 	if err := s.box.Store(s.group, next.encode(s.group)); err != nil {
 		return fmt.Errorf("raft: storing term and vote of group %d: %w", s.group, &storage.FailedError{Op: "write of term and vote", Err: err})
 	}
-	s.current, s.exists = next, true
+	s.current = next
+	s.exists = true
 	s.lacking.Store(new(next.Missing))
 	return nil
 }

@@ -202,7 +202,8 @@ func checkDescriptors(b []byte, h Header) error {
 	}
 	for first := uint32(0); len(ids) > 0; {
 		var next ID
-		if next, ids = NextID(ids); next.Record < first || next.Record >= h.Records {
+		next, ids = NextID(ids)
+		if next.Record < first || next.Record >= h.Records {
 			return rpc.Malformed("entry", "an id for record %d of %d", next.Record, h.Records)
 		}
 		first = next.Record + 1

@@ -29,7 +29,8 @@ func EncodeRestored(base storage.Offset, offsets uint32, time int64, batches int
 
 // checkRestored checks that the batches of a restored entry are whole and have no more offsets than the entry.
 func checkRestored(b []byte, h Header) error {
-	batches, offsets := uint32(0), uint64(0)
+	batches := uint32(0)
+	offsets := uint64(0)
 	for rest := b[HeaderBytes:]; len(rest) > 0; {
 		one, err := wire.ParseBatch(rest)
 		if err != nil {

@@ -43,7 +43,8 @@ func newPeerActivity() *peerActivity {
 func (m *Mux) activity(of rpc.ServerID) *peerActivity {
 	first := newPeerActivity()
 	if m.cfg.Version != nil {
-		first.version, first.heardVersion = m.cfg.Version, m.cfg.HeardVersion
+		first.version = m.cfg.Version
+		first.heardVersion = m.cfg.HeardVersion
 	}
 	a, _ := m.peers.LoadOrStore(of, first)
 	return a.(*peerActivity)
@@ -63,7 +64,8 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 	for n := 1; ; n++ {
 		select {
 		case <-tick.C:
-			if c.noteCongestion(); c.silent() {
+			c.noteCongestion()
+			if c.silent() {
 				c.close()
 				return
 			}
@@ -155,7 +157,8 @@ func (c *muxConn) clock() uint32 { return uint32(time.Since(c.opened).Microsecon
 
 // sendPingLocked sends a PING or a PONG. One without a Corr waits for other frames.
 func (c *muxConn) sendPingLocked(op wire.Op, p wire.Ping, corr uint32) {
-	if c.small = p.AppendTo(c.small, op, corr); corr == 0 {
+	c.small = p.AppendTo(c.small, op, corr)
+	if corr == 0 {
 		c.writeSoonLocked()
 	} else if !c.writing {
 		c.wakeWriterLocked()

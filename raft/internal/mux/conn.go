@@ -82,7 +82,8 @@ type muxConn struct {
 func newMuxConn(ctx context.Context, conn net.Conn, peer *peerActivity) *muxConn {
 	c := &muxConn{conn: conn, hasRoom: roomOf(conn), ended: make(chan struct{}), wake: make(chan struct{}, 1)}
 	c.in = bufio.NewReaderSize(c, readBytes)
-	c.opened, c.peer = time.Now(), peer
+	c.opened = time.Now()
+	c.peer = peer
 	c.arrived()
 	if below, ok := conn.(interface{ OnArrival(func()) }); ok {
 		below.OnArrival(c.arrived)
@@ -104,7 +105,9 @@ func (c *muxConn) closeLocked() {
 		return
 	}
 	c.closed = true
-	c.small, c.ready, c.bulk = nil, nil, nil
+	c.small = nil
+	c.ready = nil
+	c.bulk = nil
 	if c.waiting {
 		c.gather.Stop()
 	}
@@ -212,7 +215,8 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 		return net.ErrClosed
 	}
 	c.tellVersionLocked()
-	if m.Corr = corr; m.Size == 0 && !m.Entries {
+	m.Corr = corr
+	if m.Size == 0 && !m.Entries {
 		c.queueSmallLocked(m, corr, sum)
 	} else {
 		r := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}
@@ -244,7 +248,8 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 
 // queueSmallLocked queues a message without a body.
 func (c *muxConn) queueSmallLocked(m rpc.Message, corr, sum uint32) {
-	r, at := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}, len(c.small)
+	r := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}
+	at := len(c.small)
 	c.small = binary.LittleEndian.AppendUint32(r.AppendTo(c.small, corr), sum)
 	binary.LittleEndian.PutUint32(c.small[at:], uint32(len(c.small)-at-4))
 }
@@ -281,7 +286,8 @@ func (c *muxConn) gathered() {
 
 // wakeWriterLocked leaves what is queued to the writer goroutine. No other goroutine may be writing.
 func (c *muxConn) wakeWriterLocked() {
-	if c.writing = c.queuedLocked(); c.writing {
+	c.writing = c.queuedLocked()
+	if c.writing {
 		c.wake <- struct{}{} // never blocks: the writer takes the value before it clears writing
 	}
 }
@@ -309,7 +315,8 @@ func (c *muxConn) queuedLocked() bool { return !c.closed && len(c.small)+len(c.r
 // writeLocked writes the queued messages, but at most one bulk frame, so that messages that are queued meanwhile wait for no more than
 // that. It releases the lock while it writes.
 func (c *muxConn) writeLocked() {
-	small, buffers := c.small, c.buffers[:0]
+	small := c.small
+	buffers := c.buffers[:0]
 	if len(small) > 0 {
 		buffers = append(buffers, small)
 	}

@@ -38,7 +38,8 @@ func (l *lane) connFor(m rpc.Message) (conn *session, after <-chan struct{}) {
 	if l.last.session == nil || l.last.session == conn {
 		return conn, nil
 	}
-	if after = l.last.end(); after != nil && conn == l.conns.small {
+	after = l.last.end()
+	if after != nil && conn == l.conns.small {
 		return l.conns.bulk, nil
 	}
 	return conn, after
@@ -131,7 +132,8 @@ func (q *appendQueues) take(group uint64) []job {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	jobs := q.waiting[group]
-	if q.waiting[group] = nil; jobs == nil {
+	q.waiting[group] = nil
+	if jobs == nil {
 		delete(q.waiting, group)
 	}
 	return jobs
@@ -157,7 +159,8 @@ func (s *server) serveAppends(ctx context.Context, first job) {
 			s.answer(ctx, j.frame, answer, err, rpc.SendNow)
 			<-s.slots
 		}
-		if jobs = slices.Delete(jobs, 0, n); len(jobs) == 0 {
+		jobs = slices.Delete(jobs, 0, n)
+		if len(jobs) == 0 {
 			jobs = s.queues.take(group)
 		}
 	}
@@ -170,11 +173,13 @@ func joinAppends(jobs []job) (req *hraft.AppendEntriesRequest, n int) {
 	for n = 1; n < len(jobs); n++ {
 		next := entriesOf(jobs[n])
 		index, term := rpc.LastOf(req)
-		if bytes += rpc.PayloadBytes(next.Entries); next.Term != req.Term || next.PrevLogEntry != index || next.PrevLogTerm != term ||
+		bytes += rpc.PayloadBytes(next.Entries)
+		if next.Term != req.Term || next.PrevLogEntry != index || next.PrevLogTerm != term ||
 			bytes > rpc.MaxAppendBytes || len(req.Entries)+len(next.Entries) > rpc.MaxAppendEntries {
 			break
 		}
-		req.Entries, req.LeaderCommitIndex = append(req.Entries, next.Entries...), next.LeaderCommitIndex
+		req.Entries = append(req.Entries, next.Entries...)
+		req.LeaderCommitIndex = next.LeaderCommitIndex
 	}
 	return req, n
 }

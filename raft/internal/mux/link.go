@@ -132,7 +132,8 @@ func (l *link) set(s *session, refused bool) {
 	if s != nil {
 		close(l.up)
 	}
-	l.current, l.refused = s, refused
+	l.current = s
+	l.refused = refused
 	l.mu.Unlock()
 	if changed && l.ctx.Err() == nil {
 		l.mux.cfg.Link(l.state())
@@ -154,7 +155,8 @@ func (l *link) state() Link {
 func (l *link) session(ctx context.Context, wait bool) (*session, error) {
 	for {
 		l.mu.Lock()
-		s, up := l.current, l.up
+		s := l.current
+		up := l.up
 		l.mu.Unlock()
 		if s != nil || !wait {
 			return s, nil

@@ -124,7 +124,8 @@ func (s *server) work(ctx context.Context, j job) {
 			s.serve(ctx, j)
 			<-s.slots
 		}
-		if more = s.idle.Add(1) <= maxIdle; more {
+		more = s.idle.Add(1) <= maxIdle
+		if more {
 			j, more = <-s.jobs
 		}
 		s.idle.Add(-1)
@@ -159,11 +160,13 @@ func (s *server) request(f incoming) (request any, body []byte, err error) {
 }
 
 func (s *server) serve(ctx context.Context, j job) {
-	answer, err := rpc.Message{}, j.refused
+	answer := rpc.Message{}
+	err := j.refused
 	if r, ok := j.request.(asked); ok {
 		var b []byte
 		b, err = s.mux.cfg.Ask(ctx, s.from, r.kind, r.data)
-		if answer.Add(b); err == nil {
+		answer.Add(b)
+		if err == nil {
 			err = answer.Check()
 		}
 	} else if err == nil {
@@ -194,7 +197,8 @@ func (s *server) answer(ctx context.Context, f incoming, answer rpc.Message, err
 	if f.corr == NoAnswer {
 		return
 	}
-	answer.Group, answer.Kind = f.group, f.kind
+	answer.Group = f.group
+	answer.Kind = f.kind
 	if err != nil && ctx.Err() != nil {
 		return // send no answer: the caller will get ErrUnknownOutcome, which is true
 	}

@@ -77,7 +77,8 @@ func EncodeRequest(group uint64, request any, snapshot io.Reader) (Message, erro
 	m := Message{Group: group, Data: carriesData(group, request)}
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
-		m.Kind, m.Entries = KindAppend, len(r.Entries) > 0
+		m.Kind = KindAppend
+		m.Entries = len(r.Entries) > 0
 		if len(r.Entries) > MaxAppendEntries {
 			return m, fmt.Errorf("%w: an append of %d entries", ErrTooLarge, len(r.Entries))
 		}
@@ -107,7 +108,8 @@ func EncodeRequest(group uint64, request any, snapshot io.Reader) (Message, erro
 		for _, cut := range r.Cuts {
 			b = binary.LittleEndian.AppendUint32(b, cut)
 		}
-		m.Kind, m.Head = KindOutline, append(b, m.Head...)
+		m.Kind = KindOutline
+		m.Head = append(b, m.Head...)
 	case *hraft.RequestVoteRequest:
 		m.Kind = KindVote
 		m.Head = appendBool(AppendUint64s(nil, r.Term, r.LastLogIndex, r.LastLogTerm), r.LeadershipTransfer)
@@ -122,24 +124,32 @@ func EncodeRequest(group uint64, request any, snapshot io.Reader) (Message, erro
 			return m, err
 		}
 	case *InstallRecordsRequest:
-		m.Kind, m.Head = KindInstallRecords, AppendUint64s(nil, uint64(r.LogStart), uint64(r.Since))
+		m.Kind = KindInstallRecords
+		m.Head = AppendUint64s(nil, uint64(r.LogStart), uint64(r.Since))
 		if err := m.addInstall(r.InstallSnapshotRequest, snapshot); err != nil {
 			return m, err
 		}
 	case *RecordsRequest:
-		m.Kind, m.Head = KindRecords, AppendUint64s(nil, uint64(r.From), uint64(r.To))
+		m.Kind = KindRecords
+		m.Head = AppendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *SizedRecordsRequest:
-		m.Kind, m.Head = KindSizedRecords, AppendUint64s(nil, uint64(r.From), uint64(r.To), uint64(r.Bytes))
+		m.Kind = KindSizedRecords
+		m.Head = AppendUint64s(nil, uint64(r.From), uint64(r.To), uint64(r.Bytes))
 	case *EntriesRequest:
-		m.Kind, m.Head = KindEntries, AppendUint64s(nil, uint64(r.From), uint64(r.To))
+		m.Kind = KindEntries
+		m.Head = AppendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *SurveyRequest:
-		m.Kind, m.Head = KindSurvey, appendBool(AppendUint64s(nil, uint64(r.From), uint64(r.To)), r.Snapshot)
+		m.Kind = KindSurvey
+		m.Head = appendBool(AppendUint64s(nil, uint64(r.From), uint64(r.To)), r.Snapshot)
 	case *LedRequest:
-		m.Kind, m.Head = KindLed, AppendUint64s(nil, uint64(r.Term))
+		m.Kind = KindLed
+		m.Head = AppendUint64s(nil, uint64(r.Term))
 	case *RoleRequest:
-		m.Kind, m.Head = KindRole, appendBool(nil, r.Data)
+		m.Kind = KindRole
+		m.Head = appendBool(nil, r.Data)
 	case *RestRequest:
-		m.Kind, m.Head = KindRest, AppendUint64s(nil, r.Term, r.Last)
+		m.Kind = KindRest
+		m.Head = AppendUint64s(nil, r.Term, r.Last)
 	case *ConfirmRequest:
 		m.Kind = KindConfirm
 	case *ReadIndexRequest:
@@ -271,7 +281,8 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = &RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
 	case KindSizedRecords:
 		r, size := RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}, d.u64()
-		request, d.bad = &SizedRecordsRequest{r, int(size)}, d.bad || size > MaxRecordsBytes
+		request = &SizedRecordsRequest{r, int(size)}
+		d.bad = d.bad || size > MaxRecordsBytes
 	case KindEntries:
 		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
 	case KindSurvey:
@@ -380,11 +391,14 @@ func DecodeResponse(kind uint8, b []byte, response any) error {
 		r.Resume = storage.Offset(d.u64())
 		return DecodeResponse(kind, d.b, &r.Appended) // a message that is too short leaves no bytes, which is an error
 	case *hraft.RequestVoteResponse:
-		r.Term, r.Granted = d.u64(), d.bool()
+		r.Term = d.u64()
+		r.Granted = d.bool()
 	case *hraft.RequestPreVoteResponse:
-		r.Term, r.Granted = d.u64(), d.bool()
+		r.Term = d.u64()
+		r.Granted = d.bool()
 	case *hraft.InstallSnapshotResponse:
-		r.Term, r.Success = d.u64(), d.bool()
+		r.Term = d.u64()
+		r.Success = d.bool()
 	case *hraft.TimeoutNowResponse, *ForwardResponse:
 	case *LedResponse:
 		r.Last = storage.Index(d.u64())
@@ -399,13 +413,20 @@ func DecodeResponse(kind uint8, b []byte, response any) error {
 	case *SurveyResponse:
 		r.End = Position{storage.Term(d.u64()), storage.Index(d.u64())}
 		r.After = Position{storage.Term(d.u64()), storage.Index(d.u64())}
-		r.First, r.Committed, r.Applied = storage.Index(d.u64()), storage.Index(d.u64()), storage.Index(d.u64())
+		r.First = storage.Index(d.u64())
+		r.Committed = storage.Index(d.u64())
+		r.Applied = storage.Index(d.u64())
 		r.Start, r.Settled = storage.Offset(d.u64()), storage.Offset(d.u64())
-		r.Leads, r.Doubt, r.Torn, r.Fresh = d.bool(), d.bool(), d.bool(), d.bool()
+		r.Leads = d.bool()
+		r.Doubt = d.bool()
+		r.Torn = d.bool()
+		r.Fresh = d.bool()
 		for n := d.u32(); n > 0 && !d.bad; n-- {
 			r.Members = append(r.Members, Member{Voter: d.bool(), Server: ServerID(d.take(uint64(d.u8())))})
 		}
-		if r.Snapshot, r.Remains = d.take(uint64(d.u32())), d.take(uint64(d.u32())); !d.bad {
+		r.Snapshot = d.take(uint64(d.u32()))
+		r.Remains = d.take(uint64(d.u32()))
+		if !d.bad {
 			return DecodeResponse(kind, d.b, &r.EntriesResponse)
 		}
 	default:

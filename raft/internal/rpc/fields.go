@@ -10,7 +10,8 @@ type unpacker struct {
 
 func (d *unpacker) take(n uint64) []byte {
 	if n > uint64(len(d.b)) {
-		d.b, d.bad = nil, true
+		d.b = nil
+		d.bad = true
 		return nil
 	}
 	p := d.b[:n:n]

@@ -42,7 +42,8 @@ func (o *OutlineRequest) valid() bool {
 	}
 	size := uint64(0)
 	for i, cut := range o.Cuts {
-		if size += uint64(cut); cut > 0 && len(o.Rest.Entries[i].Data) < EntryHeaderBytes {
+		size += uint64(cut)
+		if cut > 0 && len(o.Rest.Entries[i].Data) < EntryHeaderBytes {
 			return false
 		}
 	}
@@ -62,7 +63,8 @@ func (o *OutlineRequest) Fill(batches []byte) (*hraft.AppendEntriesRequest, erro
 		if cut > 0 {
 			l := *req.Entries[i]
 			l.Data = slices.Concat(l.Data[:EntryHeaderBytes], batches[:cut], l.Data[EntryHeaderBytes:])
-			req.Entries[i], batches = &l, batches[cut:]
+			req.Entries[i] = &l
+			batches = batches[cut:]
 		}
 	}
 	return &req, nil

@@ -66,7 +66,8 @@ func EachEntry(b []byte, add func(storage.Entry) error) error {
 	for len(d.b) > 0 {
 		e := storage.Entry{Index: storage.Index(d.u64()), Term: storage.Term(d.u64()), Type: d.u8(), Records: d.u32(),
 			Base: storage.Offset(d.u64()), Time: int64(d.u64())}
-		if e.Payload = d.take(uint64(d.u32())); d.bad {
+		e.Payload = d.take(uint64(d.u32()))
+		if d.bad {
 			return Malformed("message", "records are cut short")
 		}
 		if err := add(e); err != nil {
