@@ -69,7 +69,9 @@ func (l *Log) checkSequence(entries []Entry) error {
 			return fmt.Errorf("%w: entry %d has %d bytes", ErrTooLarge, e.Index, len(e.Payload))
 		}
 		e.Base = at.offset
-		at.index, at.term, at.offset = e.Index, e.Term, at.offset+Offset(e.Records)
+		at.index = e.Index
+		at.term = e.Term
+		at.offset += Offset(e.Records)
 	}
 	return nil
 }
@@ -77,9 +79,11 @@ func (l *Log) checkSequence(entries []Entry) error {
 // appendTo writes as many entries as fit into the active segment s, at least one, and returns how many it wrote.
 func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	l.mu.RLock()
-	at, room := l.tail, maxItems-l.index.n
+	at := l.tail
+	room := maxItems - l.index.n
 	l.mu.RUnlock()
-	n, size := 0, int64(0)
+	n := 0
+	size := int64(0)
 	for ; n < min(len(entries), room); n++ {
 		f := frameSize(len(entries[n].Payload))
 		if n > 0 && at.position+size+f > s.meta.capacity {
@@ -135,7 +139,8 @@ func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	if need := len(entries) * (frameBytes + frameAlign); cap(l.headers) < need {
 		l.headers = make([]byte, 0, 2*need)
 	}
-	l.headers, l.vector = l.headers[:0], l.vector[:0]
+	l.headers = l.headers[:0]
+	l.vector = l.vector[:0]
 	synced := uint32(at.position)
 	from := 0 // start of the header bytes that are not in the vector yet; a frame's padding is written together with the next header
 	for i := range entries {
@@ -208,7 +213,9 @@ func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 // makeRoom returns an active segment that has room for an entry of size bytes. It begins a new segment if needed.
 func (l *Log) makeRoom(size int64) (*segment, error) {
 	l.mu.RLock()
-	s, at, n := l.activeLocked(), l.tail, l.index.n
+	s := l.activeLocked()
+	at := l.tail
+	n := l.index.n
 	l.mu.RUnlock()
 	if s != nil && at.position+size <= s.meta.capacity && n < maxItems && (at.position < l.segmentBytes() || n == 0) {
 		return s, nil
@@ -223,7 +230,8 @@ func (l *Log) Roll() error {
 	}
 	defer l.writeMu.Unlock()
 	l.mu.RLock()
-	s, at := l.activeLocked(), l.tail
+	s := l.activeLocked()
+	at := l.tail
 	l.mu.RUnlock()
 	if s == nil || at.position == headerBytes {
 		return nil
@@ -241,12 +249,15 @@ func (l *Log) Roll() error {
 // roll seals the active segment, if there is one, and begins a segment with room for size bytes. One commit does both.
 func (l *Log) roll(size int64) (*segment, error) {
 	l.mu.RLock()
-	old, at, entries := l.activeLocked(), l.tail, l.index.n
+	old := l.activeLocked()
+	at := l.tail
+	entries := l.index.n
 	l.mu.RUnlock()
 	next := segmentMeta{id: l.manifest.nextFile, salt: newSalt(), first: at.index + 1, base: at.offset, before: at.term, maxTime: math.MinInt64}
 	if n := len(l.manifest.segments); n > 0 {
 		last := &l.manifest.segments[n-1]
-		used, full := last.end.position, true
+		used := last.end.position
+		full := true
 		if !last.sealed {
 			used, full = at.position, entries < maxItems // a segment that ended because it has too many entries would not fill a larger one
 		}
@@ -277,7 +288,8 @@ func (l *Log) roll(size int64) (*segment, error) {
 	l.mu.Lock()
 	l.segments = append(l.segments, s)
 	l.index = newDense(next.first)
-	l.tail.position, l.tail.crc = headerBytes, s.seed
+	l.tail.position = headerBytes
+	l.tail.crc = s.seed
 	l.mu.Unlock()
 	if old != nil {
 		l.cfg.OnRoll()
@@ -312,7 +324,9 @@ func (l *Log) seal(s *segment) {
 	items := l.index.sparse() // only writers change the index, so reading it needs no lock yet
 	counted := tally{l.tail.position, l.index.bookkeeping}
 	l.mu.Lock()
-	s.meta.sealed, s.meta.end, s.meta.maxTime = true, l.tail, l.index.maxTime
+	s.meta.sealed = true
+	s.meta.end = l.tail
+	s.meta.maxTime = l.index.maxTime
 	s.tally = counted
 	l.index = newDense(l.tail.index + 1)
 	l.countSealedLocked()

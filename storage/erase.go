@@ -18,7 +18,9 @@ func (p *Pool) Erase() error {
 	p.moving.Lock()
 	p.mu.Lock()
 	p.erasing = true
-	p.excess, p.used, p.bytes = append(p.excess, p.used...), nil, 0
+	p.excess = append(p.excess, p.used...)
+	p.used = nil
+	p.bytes = 0
 	logs := slices.Collect(maps.Keys(p.logs))
 	p.mu.Unlock()
 	p.moving.Unlock()

@@ -28,14 +28,16 @@ func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 		for _, b := range part {
 			want += len(b)
 		}
-		total, pos = total+n, pos+int64(n)
+		total += n
+		pos += int64(n)
 		if n == want {
 			buffers = buffers[len(part):]
 			continue
 		}
 		// A short write to a file on disk means that the space or a limit is exhausted. The next call returns the error.
 		rest, err := o.writeRest(part, n, pos)
-		total, pos = total+rest, pos+int64(rest)
+		total += rest
+		pos += int64(rest)
 		if err != nil {
 			return total, err
 		}
@@ -53,7 +55,9 @@ func (o *osFile) writeRest(part [][]byte, done int, pos int64) (int, error) {
 			continue
 		}
 		n, err := o.f.WriteAt(b[done:], pos)
-		total, pos, done = total+n, pos+int64(n), 0
+		total += n
+		pos += int64(n)
+		done = 0
 		if err != nil {
 			return total, err
 		}

@@ -29,7 +29,8 @@ func (l *Log) readHeader(p place, key headerKey) (Entry, error) {
 	}
 	e, err := l.readEntry(p, key.index)
 	large := len(e.Payload) > indexBlock
-	if e.Payload = nil; large && p.sealed {
+	e.Payload = nil
+	if large && p.sealed {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.entries == nil || len(c.entries) >= mostHeaders {

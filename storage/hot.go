@@ -41,7 +41,8 @@ func (h *hotTail) push(e *Entry) {
 		h.drop()
 	}
 	if h.n == 0 && len(h.ring) > leastRing { // other logs use the budget; the ring itself is not counted, so free it
-		h.ring, h.head = nil, 0
+		h.ring = nil
+		h.head = 0
 	}
 }
 
@@ -60,7 +61,8 @@ func (h *hotTail) grow() {
 	for i := range h.n {
 		ring[i] = *h.at(i)
 	}
-	h.ring, h.head = ring, 0
+	h.ring = ring
+	h.head = 0
 }
 
 // drop removes the oldest entry.
@@ -91,7 +93,8 @@ func (h *hotTail) trim(index Index) {
 
 func (h *hotTail) clear() {
 	h.truncate(0)
-	h.ring, h.head = nil, 0
+	h.ring = nil
+	h.head = 0
 }
 
 func (h *hotTail) account(n int64) {

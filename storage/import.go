@@ -29,7 +29,8 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	}
 	im := &Import{log: l, after: after, start: start}
 	if after == 0 {
-		im.none, im.from = true, start
+		im.none = true
+		im.from = start
 		return im, nil
 	}
 	if after < l.head.index || after > l.tail.index {
@@ -38,11 +39,13 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	_, end, err := l.endBefore(after + 1)
 	switch {
 	case errors.Is(err, ErrCorrupt) || err == nil && end.offset < start:
-		im.none, im.from = true, start
+		im.none = true
+		im.from = start
 	case err != nil:
 		return nil, err
 	default:
-		im.from, im.at = end.offset, end
+		im.from = end.offset
+		im.at = end
 	}
 	return im, nil
 }
@@ -84,7 +87,8 @@ func (im *Import) finish(end mark) error {
 	if err := im.w.finish(end); err != nil {
 		return err
 	}
-	im.full, im.w = append(im.full, im.w), nil
+	im.full = append(im.full, im.w)
+	im.w = nil
 	return nil
 }
 
@@ -96,7 +100,8 @@ func (im *Import) Discard() {
 	if im.w != nil {
 		im.w.discard()
 	}
-	im.full, im.w = nil, nil
+	im.full = nil
+	im.w = nil
 }
 
 // Commit adds the records to the log, which then begins after the snapshot s, and ends there. s is the peer's snapshot at the end of the
@@ -134,14 +139,16 @@ func (im *Import) commit(s *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	active, keep := l.activeLocked(), len(l.segments)
+	active := l.activeLocked()
+	keep := len(l.segments)
 	if active != nil { // it is empty, or not needed
 		keep--
 	}
 	if im.none {
 		keep = 0
 	}
-	old, head := l.manifest.snapshots, mark{index: s.Index, term: s.Term, offset: s.Offset}
+	old := l.manifest.snapshots
+	head := mark{index: s.Index, term: s.Term, offset: s.Offset}
 	start := max(l.start, min(im.start, s.Offset))
 	if im.none {
 		start = min(im.start, s.Offset)
@@ -155,7 +162,10 @@ func (im *Import) commit(s *Snapshot) error {
 			m.segments = append(m.segments, w.segment.meta)
 			segments = append(segments, w.segment)
 		}
-		m.head, m.start, m.commit, m.snapshots = head, start, s.Index, []SnapshotInfo{info}
+		m.head = head
+		m.start = start
+		m.commit = s.Index
+		m.snapshots = []SnapshotInfo{info}
 		m.nextFile++
 	})
 	if err != nil {
@@ -164,7 +174,10 @@ func (im *Import) commit(s *Snapshot) error {
 	dropped := l.segments[keep:]
 	l.mu.Lock()
 	l.segments = segments
-	l.head, l.tail, l.start, l.commit = head, segments[len(segments)-1].meta.end, start, s.Index
+	l.head = head
+	l.tail = segments[len(segments)-1].meta.end
+	l.start = start
+	l.commit = s.Index
 	l.index = newDense(s.Index + 1)
 	l.countSealedLocked()
 	l.hot.clear()

@@ -107,7 +107,9 @@ func openIndex(b []byte, id uint64, seed uint32) (*sparse, error) {
 			(len(b)-indexHead)%indexItem != 0 || n != uint64(len(b)-indexHead)/indexItem {
 			panic(errBadIndex)
 		}
-		index.items, index.n, index.tally = b[indexHead:], int(n), t
+		index.items = b[indexHead:]
+		index.n = int(n)
+		index.tally = t
 	})
 	if err != nil {
 		return nil, err
@@ -138,7 +140,8 @@ func (s *sparse) item(i int) sparseItem {
 func (s *sparse) find(before func(sparseItem) bool) (it sparseItem, ok bool, err error) {
 	err = guarded(func() {
 		if i := sort.Search(s.n, func(i int) bool { return !before(s.item(i)) }); i > 0 {
-			it, ok = s.item(i-1), true
+			it = s.item(i - 1)
+			ok = true
 		}
 	})
 	return it, ok, err

@@ -173,7 +173,8 @@ func (l *Log) scanPlace(p place, from, to Index, window []byte, each func(Entry)
 	if err != nil {
 		return from, window, err
 	}
-	scan.chunk, scan.window = 4*scanChunk, window[:0]
+	scan.chunk = 4 * scanChunk
+	scan.window = window[:0]
 	for from <= min(to, p.end.index) {
 		f, payload, g, err := scan.next()
 		switch {
@@ -302,9 +303,12 @@ func (l *Log) entryAt(offset Offset, largest int, read func(Entry) error) error 
 	defer l.releaseLater(s)
 	scan, err := p.scan(func(it sparseItem) bool { return it.offset <= offset })
 	window := windowPool.Get().(*[]byte)
-	scan.chunk, scan.window, scan.largest = indexBlock+frameBytes, (*window)[:0], largest
+	scan.chunk = indexBlock + frameBytes
+	scan.window = (*window)[:0]
+	scan.largest = largest
 	defer func() {
-		if *window = scan.window; cap(*window) <= maxIdleWindow {
+		*window = scan.window
+		if cap(*window) <= maxIdleWindow {
 			windowPool.Put(window)
 		}
 	}()

@@ -7,7 +7,8 @@ import "fmt"
 //
 // Errors: ErrSequence, with nothing written; ErrClosed; *FailedError; those of the file system.
 func (l *Log) AppendLost(last Entry, commit Index) error {
-	b, end := l.Bounds(), mark{index: last.Index, term: last.Term, offset: last.Base + Offset(last.Records)}
+	b := l.Bounds()
+	end := mark{index: last.Index, term: last.Term, offset: last.Base + Offset(last.Records)}
 	if end.index <= b.Last || end.index-b.Last > maxItems || end.term < b.LastTerm || end.offset < b.End {
 		return fmt.Errorf("%w: lost entries up to %d of term %d, after %d of term %d", ErrSequence, end.index, end.term, b.Last, b.LastTerm)
 	}
@@ -31,14 +32,19 @@ func (l *Log) AppendLost(last Entry, commit Index) error {
 		commit = min(max(l.commit, commit), end.index)
 		err = l.commitManifest(func(m *manifest) {
 			last := &m.segments[len(m.segments)-1]
-			m.commit, last.sealed, last.end = commit, true, end
+			m.commit = commit
+			last.sealed = true
+			last.end = end
 		})
 		if err != nil {
 			return err
 		}
 		l.mu.Lock()
-		s.meta.sealed, s.meta.end = true, end
-		l.tail, l.commit, l.index = end, commit, newDense(end.index+1)
+		s.meta.sealed = true
+		s.meta.end = end
+		l.tail = end
+		l.commit = commit
+		l.index = newDense(end.index + 1)
 		l.hot.clear()
 		l.countSealedLocked()
 		l.seals++

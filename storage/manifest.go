@@ -169,8 +169,12 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 	m.snapshots = make([]SnapshotInfo, snapshots)
 	for i := range m.snapshots {
 		s := &m.snapshots[i]
-		s.file, s.Index, s.Term = le.Uint64(b), Index(le.Uint64(b[8:])), Term(le.Uint64(b[16:]))
-		s.Offset, s.Bytes, s.crc = Offset(le.Uint64(b[24:])), int64(le.Uint64(b[32:])), le.Uint32(b[40:])
+		s.file = le.Uint64(b)
+		s.Index = Index(le.Uint64(b[8:]))
+		s.Term = Term(le.Uint64(b[16:]))
+		s.Offset = Offset(le.Uint64(b[24:]))
+		s.Bytes = int64(le.Uint64(b[32:]))
+		s.crc = le.Uint32(b[40:])
 		if !zero(b[44:48]) || s.Bytes < 0 {
 			return manifest{}, fmt.Errorf("snapshot %d is malformed", i)
 		}
@@ -193,13 +197,19 @@ func (m *manifest) version() uint32 {
 
 func (s *segmentMeta) decode(b []byte) error {
 	le := binary.LittleEndian
-	s.id, s.salt, s.capacity = le.Uint64(b), le.Uint64(b[8:]), int64(le.Uint64(b[16:]))
-	s.first, s.base = Index(le.Uint64(b[24:])), Offset(le.Uint64(b[32:]))
+	s.id = le.Uint64(b)
+	s.salt = le.Uint64(b[8:])
+	s.capacity = int64(le.Uint64(b[16:]))
+	s.first = Index(le.Uint64(b[24:]))
+	s.base = Offset(le.Uint64(b[32:]))
 	s.end = mark{position: int64(le.Uint64(b[40:])), index: Index(le.Uint64(b[48:])), term: Term(le.Uint64(b[56:])),
 		offset: Offset(le.Uint64(b[64:])), crc: le.Uint32(b[80:])}
-	s.maxTime, s.before = int64(le.Uint64(b[72:])), Term(le.Uint64(b[88:]))
+	s.maxTime = int64(le.Uint64(b[72:]))
+	s.before = Term(le.Uint64(b[88:]))
 	flags := le.Uint32(b[84:])
-	s.sealed, s.reused, s.thin = flags&flagSealed != 0, flags&flagReused != 0, flags&flagThin != 0
+	s.sealed = flags&flagSealed != 0
+	s.reused = flags&flagReused != 0
+	s.thin = flags&flagThin != 0
 	if flags&^(flagSealed|flagReused|flagThin) != 0 || s.thin && !s.sealed {
 		return errors.New("unknown flags")
 	}
@@ -246,7 +256,8 @@ func (m *manifest) check() error {
 // clone returns a copy whose slices the caller may change.
 func (m *manifest) clone() manifest {
 	c := *m
-	c.segments, c.snapshots = slices.Clone(m.segments), slices.Clone(m.snapshots)
+	c.segments = slices.Clone(m.segments)
+	c.snapshots = slices.Clone(m.snapshots)
 	return c
 }
 

@@ -104,7 +104,8 @@ func removeOrphan(fsys FS, dir, n string, pool *Pool) {
 // purge deletes the files of a log whose manifest says that it was removed. It deletes the manifest last, after the other deletions are
 // durable. Otherwise a crash could bring back data without a manifest.
 func (l *Log) purge() error {
-	fsys, dir := l.fs, l.dir
+	fsys := l.fs
+	dir := l.dir
 	names, err := fsys.List(dir)
 	if err != nil {
 		return fmt.Errorf("storage: remove %s: %w", dir, err)

@@ -208,7 +208,9 @@ func (p *Pool) SetSpace(Space) {}
 // Shrink deletes all files of the pool in the background. Call it if the disk runs out of space.
 func (p *Pool) Shrink() {
 	p.mu.Lock()
-	p.excess, p.used, p.bytes = append(p.excess, p.used...), nil, 0
+	p.excess = append(p.excess, p.used...)
+	p.used = nil
+	p.bytes = 0
 	p.mu.Unlock()
 	signal(p.wake)
 }

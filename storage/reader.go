@@ -109,7 +109,8 @@ func (r *Reader) Leave() {
 		windowPool.Put(&w)
 		r.window = nil
 	}
-	if r.entries = r.entries[:cap(r.entries)]; len(r.entries) > maxIdleEntries {
+	r.entries = r.entries[:cap(r.entries)]
+	if len(r.entries) > maxIdleEntries {
 		r.entries = nil
 	}
 	clear(r.entries) // they refer to payloads that the log may have freed from its memory
@@ -125,7 +126,8 @@ func (r *Reader) leave() {
 		r.window = nil
 	}
 	s := r.segment
-	r.segment, r.scan = nil, scanner{}
+	r.segment = nil
+	r.scan = scanner{}
 	s.release()
 }
 
@@ -252,7 +254,8 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 	if err := r.goTo(p, generation); err != nil {
 		return nil, err
 	}
-	r.scan.chunk, r.scan.largest = min(max(maxBytes, scanChunk/4), 4*scanChunk), r.Largest
+	r.scan.chunk = min(max(maxBytes, scanChunk/4), 4*scanChunk)
+	r.scan.largest = r.Largest
 	return r.readCold(limit, maxBytes)
 }
 
@@ -271,7 +274,9 @@ func (r *Reader) goTo(p place, generation uint64) error {
 		p.segment.release()
 		return err
 	}
-	r.segment, r.scan, r.generation = p.segment, scan, generation
+	r.segment = p.segment
+	r.scan = scan
+	r.generation = generation
 	if r.window == nil {
 		r.window = *windowPool.Get().(*[]byte)
 	}
@@ -284,7 +289,8 @@ func (r *Reader) goTo(p place, generation uint64) error {
 func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 	size := 0
 	for len(r.entries) == 0 || r.scan.buffered() {
-		before, chained := r.scan.at, r.scan.chained
+		before := r.scan.at
+		chained := r.scan.chained
 		r.scan.inUse = len(r.entries) > 0
 		f, payload, g, err := r.scan.next()
 		switch {

@@ -61,7 +61,9 @@ func Open(cfg Config) (*Log, error) {
 		if err != nil {
 			return nil, err
 		}
-		l.fs, l.dir, l.ownsFS = fsys, ".", true
+		l.fs = fsys
+		l.dir = "."
+		l.ownsFS = true
 	}
 	l.hot = hotTail{limit: l.cfg.HotBytes, memory: l.cfg.Memory}
 	l.writeMu.Lock() // makes Pool.Erase wait
@@ -186,15 +188,19 @@ func (l *Log) recoverActive() error {
 		return &UnreadableError{Path: s.name(), Err: err}
 	}
 	l.report.ScannedBytes = size
-	l.tail, l.index = found.end, found.index
+	l.tail = found.end
+	l.index = found.index
 	l.commit = min(max(l.commit, found.commit), l.tail.index)
 	for i := range found.gaps {
 		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &found.gaps[i]))
 	}
 	if cut := found.used - found.end.position; cut > 0 || size%indexBlock != 0 || found.torn {
-		l.report.CutBytes, l.report.CutNonZero = cut, true
-		l.report.CutIndex, l.report.CutOffset = found.end.index+1, found.end.offset
-		l.report.CutPath, l.report.CutPosition = s.name(), found.end.position
+		l.report.CutBytes = cut
+		l.report.CutNonZero = true
+		l.report.CutIndex = found.end.index + 1
+		l.report.CutOffset = found.end.offset
+		l.report.CutPath = s.name()
+		l.report.CutPosition = found.end.position
 		if err := l.cfg.Torn(); err != nil {
 			return err
 		}
@@ -297,7 +303,8 @@ func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 			all.torn = all.torn || !arrived || !cfg.KeepCorrupt
 		}
 		if all.torn && !cfg.KeepTorn {
-			all.end, all.commit = g.from, g.commit
+			all.end = g.from
+			all.commit = g.commit
 			all.index.cut(g.items)
 			break
 		}

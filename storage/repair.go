@@ -154,7 +154,9 @@ func (r *repair) copy() error {
 
 // fill has the caller fill the damaged range g.
 func (r *repair) fill(g *gap) error {
-	r.gap, r.began, r.copied = g, r.w.at.position, false
+	r.gap = g
+	r.began = r.w.at.position
+	r.copied = false
 	filled := len(r.done.Filled)
 	err := r.how.Fill(r.log.corrupt(r.old, g), func(e Entry) error {
 		if err := r.add(e); err != nil {
@@ -164,7 +166,8 @@ func (r *repair) fill(g *gap) error {
 			r.done.Filled = append(r.done.Filled, Range{FirstIndex: e.Index, Start: e.Base})
 		}
 		last := &r.done.Filled[len(r.done.Filled)-1]
-		last.EndIndex, last.End = e.Index+1, r.w.at.offset
+		last.EndIndex = e.Index + 1
+		last.End = r.w.at.offset
 		return nil
 	})
 	if err != nil {
@@ -175,7 +178,9 @@ func (r *repair) fill(g *gap) error {
 
 // add adds an entry of the damaged range. Everything before it that was not added stays damaged.
 func (r *repair) add(e Entry) error {
-	at, to, end := r.w.at, r.gap.to, e.Base+Offset(e.Records)
+	at := r.w.at
+	to := r.gap.to
+	end := e.Base + Offset(e.Records)
 	switch {
 	case e.Index <= at.index, e.Index > to.index, e.Term < at.term, e.Term > to.term, e.Base < at.offset, end > to.offset,
 		e.Index == at.index+1 && e.Base != at.offset, e.Index == to.index && end != to.offset:
@@ -246,6 +251,7 @@ func (r *repair) commit() error {
 		return errReplaced
 	}
 	meta := &r.w.segment.meta
-	meta.capacity, meta.maxTime = max(meta.capacity, r.meta.capacity), max(meta.maxTime, r.meta.maxTime)
+	meta.capacity = max(meta.capacity, r.meta.capacity)
+	meta.maxTime = max(meta.maxTime, r.meta.maxTime)
 	return l.exchange(at, 1, r.w)
 }

@@ -13,7 +13,8 @@ func (l *Log) Trim(to Offset) error {
 	}
 	defer l.writeMu.Unlock()
 	l.mu.RLock()
-	start, tail := l.start, l.tail
+	start := l.start
+	tail := l.tail
 	l.mu.RUnlock()
 	if to > tail.offset {
 		return fmt.Errorf("%w: trim to offset %d, the log ends at %d", ErrOutOfRange, to, tail.offset)
@@ -53,16 +54,20 @@ func (s *segmentMeta) covered(head mark, start Offset) bool {
 }
 
 func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
-	oldSnapshots, oldSegments := l.manifest.snapshots[:snapshots], l.segments[:segments]
+	oldSnapshots := l.manifest.snapshots[:snapshots]
+	oldSegments := l.segments[:segments]
 	err := l.commitManifest(func(m *manifest) {
-		m.start, m.head = to, head
-		m.snapshots, m.segments = m.snapshots[snapshots:], m.segments[segments:]
+		m.start = to
+		m.head = head
+		m.snapshots = m.snapshots[snapshots:]
+		m.segments = m.segments[segments:]
 	})
 	if err != nil {
 		return err
 	}
 	l.mu.Lock()
-	l.start, l.head = to, head
+	l.start = to
+	l.head = head
 	l.segments = append([]*segment(nil), l.segments[segments:]...)
 	l.countSealedLocked()
 	l.hot.trim(head.index + 1)

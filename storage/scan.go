@@ -65,7 +65,8 @@ func (s *scanner) fill(pos, n int64) error {
 		buf = make([]byte, 0, size)
 	}
 	buf = append(buf, keep...)
-	s.window, s.start = buf, pos
+	s.window = buf
+	s.start = pos
 	if int64(len(buf)) >= size {
 		return nil
 	}
@@ -122,7 +123,8 @@ func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, er
 	if err != nil {
 		return frame{}, nil, "", err
 	}
-	if f, reason = decodeFrame(b, s.seed); reason != "" {
+	f, reason = decodeFrame(b, s.seed)
+	if reason != "" {
 		return f, nil, reason, nil
 	}
 	if pos+f.size() > s.end {
@@ -188,7 +190,8 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 		return frame{}, nil, nil, err
 	}
 	if reason == "" {
-		if reason = s.mismatch(&f); reason == "" {
+		reason = s.mismatch(&f)
+		if reason == "" {
 			s.advance(&f)
 			return f, payload, nil, nil
 		}
@@ -202,7 +205,8 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 
 // checkKnown returns a gap if the frames read so far do not lead to the known state.
 func (s *scanner) checkKnown() *gap {
-	from, left := s.at, s.known.position-s.at.position
+	from := s.at
+	left := s.known.position - s.at.position
 	short := left > 0 && left < frameBytes
 	wrong := left == 0 && (from.index != s.known.index || from.offset != s.known.offset)
 	if !short && !wrong {
@@ -215,7 +219,8 @@ func (s *scanner) checkKnown() *gap {
 // resynchronise finds the next good frame after a bad one and moves there. It searches no further than the known position, because the
 // state there is certain. If there is no good frame, it returns io.EOF and does not move.
 func (s *scanner) resynchronise(reason string) (*gap, error) {
-	from, stop := s.at, s.end
+	from := s.at
+	stop := s.end
 	toKnown := from.position < s.known.position
 	if toKnown {
 		stop = s.known.position
@@ -260,7 +265,8 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 // header: they have the segment's tag and an index. It returns -1 if there is none before stop.
 // This is the inner loop of recovery, which also searches the zeros after the end of the log.
 func (s *scanner) candidate(pos, stop int64) (int64, error) {
-	le, tag := binary.LittleEndian, uint16(s.seed)
+	le := binary.LittleEndian
+	tag := uint16(s.seed)
 	for pos+frameBytes <= stop {
 		b, err := s.bytes(pos, frameBytes)
 		if err != nil {
@@ -275,7 +281,8 @@ func (s *scanner) candidate(pos, stop int64) (int64, error) {
 			if le.Uint16(b[62:]) == tag && le.Uint64(b[16:]) != 0 {
 				return pos, nil
 			}
-			b, pos = b[frameAlign:], pos+frameAlign
+			b = b[frameAlign:]
+			pos += frameAlign
 		}
 	}
 	return -1, nil

@@ -226,7 +226,8 @@ func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 // the bytes of the file. The caller holds the segment and s.building.
 func (s *segment) rebuildIndex(end mark) ([]byte, tally, error) {
 	var b sparseBuilder
-	scan, t := s.scanner(end), tally{end: end.position}
+	scan := s.scanner(end)
+	t := tally{end: end.position}
 	for {
 		position := scan.at.position
 		f, _, g, err := scan.next()

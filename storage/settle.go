@@ -16,10 +16,12 @@ func (l *Log) Settle(i Index) error {
 		return err
 	}
 	defer l.writeMu.Unlock()
-	head, older := l.manifest.head, 0
+	head := l.manifest.head
+	older := 0
 	for n := range l.manifest.snapshots {
 		if s := &l.manifest.snapshots[n]; s.Index <= i && s.Index > head.index {
-			head, older = mark{index: s.Index, term: s.Term, offset: s.Offset}, n
+			head = mark{index: s.Index, term: s.Term, offset: s.Offset}
+			older = n
 		}
 	}
 	if head == l.manifest.head {
@@ -28,7 +30,8 @@ func (l *Log) Settle(i Index) error {
 	removed := l.manifest.snapshots[:older]
 	return l.timed(func() error {
 		err := l.commitManifest(func(m *manifest) {
-			m.head, m.snapshots = head, m.snapshots[older:]
+			m.head = head
+			m.snapshots = m.snapshots[older:]
 		})
 		if err != nil {
 			return err

@@ -105,7 +105,11 @@ func (r Remains) Resembles(e Entry) bool {
 	}
 	f, _ := decodeFrame(r[seedBytes:], 0)
 	want := f
-	want.index, want.term, want.kind, want.base, want.records = e.Index, e.Term, e.Type, e.Base, e.Records
+	want.index = e.Index
+	want.term = e.Term
+	want.kind = e.Type
+	want.base = e.Base
+	want.records = e.Records
 	want.length = uint32(len(e.Payload))
 	if f == want {
 		return f.time == e.Time || bytes.HasPrefix(r[seedBytes+frameBytes:], e.Payload)

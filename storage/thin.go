@@ -58,7 +58,8 @@ func (w *thinWriter) create(meta segmentMeta) error {
 		if err != nil {
 			return err
 		}
-		if w.file, err = l.fs.Create(w.segment.name()); err != nil {
+		w.file, err = l.fs.Create(w.segment.name())
+		if err != nil {
 			return fmt.Errorf("storage: create %s: %w", w.segment.name(), err)
 		}
 		return nil
@@ -127,7 +128,8 @@ func (w *thinWriter) flush() error {
 
 // pause counts bytes that were read or written. From time to time it lets the caller wait.
 func (w *thinWriter) pause(bytes int64) error {
-	if w.passed += bytes; w.passed < thinChunk {
+	w.passed += bytes
+	if w.passed < thinChunk {
 		return nil
 	}
 	w.log.mu.RLock()

@@ -25,7 +25,9 @@ func (l *Log) truncateSuffix(from Index, belowStart bool) error {
 	}
 	defer l.writeMu.Unlock()
 	l.mu.RLock()
-	head, tail, start := l.head, l.tail, l.start
+	head := l.head
+	tail := l.tail
+	start := l.start
 	l.mu.RUnlock()
 	switch {
 	case from > tail.index:
@@ -95,10 +97,12 @@ func (l *Log) cut(keep int, end mark) error {
 	}
 	err := l.commitManifest(func(m *manifest) {
 		m.segments = m.segments[:keep]
-		m.commit, m.start = min(m.commit, end.index), min(m.start, end.offset)
+		m.commit = min(m.commit, end.index)
+		m.start = min(m.start, end.offset)
 		if keep > 0 {
 			last := &m.segments[keep-1]
-			last.sealed, last.end = true, end
+			last.sealed = true
+			last.end = end
 			last.reused = last.reused || leaves
 			if wasActive {
 				last.maxTime = index.maxTime
@@ -113,7 +117,9 @@ func (l *Log) cut(keep int, end mark) error {
 	l.segments = l.segments[:keep:keep]
 	if keep > 0 {
 		s := l.segments[keep-1]
-		s.meta.sealed, s.meta.end, s.meta.maxTime = true, end, l.manifest.segments[keep-1].maxTime
+		s.meta.sealed = true
+		s.meta.end = end
+		s.meta.maxTime = l.manifest.segments[keep-1].maxTime
 		if leaves {
 			s.meta.reused = true
 			s.oldBytes.Store(true)
@@ -121,8 +127,10 @@ func (l *Log) cut(keep int, end mark) error {
 	}
 	l.countSealedLocked()
 	l.seals++
-	l.tail, l.index = end, newDense(end.index+1)
-	l.commit, l.start = min(l.commit, end.index), min(l.start, end.offset)
+	l.tail = end
+	l.index = newDense(end.index + 1)
+	l.commit = min(l.commit, end.index)
+	l.start = min(l.start, end.offset)
 	l.hot.truncate(end.index + 1)
 	l.generation++
 	l.mu.Unlock()
@@ -165,18 +173,24 @@ func (l *Log) reset(s *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	old, head := l.manifest.snapshots, mark{index: s.Index, term: s.Term, offset: s.Offset}
+	old := l.manifest.snapshots
+	head := mark{index: s.Index, term: s.Term, offset: s.Offset}
 	err = l.commitManifest(func(m *manifest) {
-		m.segments, m.snapshots = nil, []SnapshotInfo{info}
-		m.head, m.start, m.commit = head, s.Offset, s.Index
+		m.segments = nil
+		m.snapshots = []SnapshotInfo{info}
+		m.head = head
+		m.start = s.Offset
+		m.commit = s.Index
 		m.nextFile++
 	})
 	if err != nil {
 		return err
 	}
-	active, dropped := l.activeLocked(), l.segments
+	active := l.activeLocked()
+	dropped := l.segments
 	l.mu.Lock()
-	l.segments, l.sealed = nil, 0
+	l.segments = nil
+	l.sealed = 0
 	l.head, l.tail, l.start, l.commit = head, head, s.Offset, s.Index
 	l.index = newDense(s.Index + 1)
 	l.hot.clear()

@@ -103,7 +103,8 @@ func (w *WAL) append(s *segment, r walRecord) error {
 		w.next.written.Add(1)
 	}
 	b := w.next
-	b.records, b.segments = append(b.records, r), append(b.segments, s)
+	b.records = append(b.records, r)
+	b.segments = append(b.segments, s)
 	w.mu.Unlock()
 	if !first {
 		b.written.Wait()

@@ -57,7 +57,8 @@ func (o overlay) readAt(file io.ReaderAt, b []byte, pos int64) (n int, err error
 		}
 		at += int64(len(p))
 	}
-	if n = max(n, int(min(end, o.end)-pos)); n < len(b) {
+	n = max(n, int(min(end, o.end)-pos))
+	if n < len(b) {
 		return n, io.EOF
 	}
 	return n, nil
@@ -130,7 +131,8 @@ func (s *segment) flushLocked() error {
 	if b.failed == nil && errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("%w: %w", errDiskFull, err)
 	}
-	if b.failed = cmp.Or(err, b.failed); b.failed == nil {
+	b.failed = cmp.Or(err, b.failed)
+	if b.failed == nil {
 		b.set(overlay{})
 	}
 	return b.failed

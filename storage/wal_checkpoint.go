@@ -42,7 +42,8 @@ func (w *WAL) run() {
 		}
 		w.checkpointing.Lock()
 		_ = w.checkpoint(due, false) // fail has reported the error, or the disk is full and the next tick tries again
-		if tick = nil; w.any(hasRecords) {
+		tick = nil
+		if w.any(hasRecords) {
 			tick = time.After(walIdle)
 		}
 		w.checkpointing.Unlock()
@@ -102,7 +103,8 @@ func (w *WAL) checkpoint(endLap, erase bool) error {
 	if endLap {
 		w.switchLocked()
 	}
-	f, free := w.older, w.free
+	f := w.older
+	free := w.free
 	w.writing.Unlock()
 	if free {
 		_ = w.noteEnd() // the next checkpoint reports a lasting error

@@ -68,7 +68,10 @@ func (f *walFile) write(sectors []byte) error {
 
 // begin begins a lap. A replay then ignores the records that the file has.
 func (f *walFile) begin(lap uint64) error {
-	f.lap, f.end, f.segments, f.filledIn = lap, 0, nil, 0
+	f.lap = lap
+	f.end = 0
+	f.segments = nil
+	f.filledIn = 0
 	return f.write(make([]byte, walBlock))
 }
 
@@ -82,7 +85,8 @@ func (f *walFile) blank(pos, end int64) error {
 		} else if err != nil {
 			return err
 		}
-		if pos += walBlock; pos%walStep == 0 || pos == end {
+		pos += walBlock
+		if pos%walStep == 0 || pos == end {
 			if err := f.file.Sync(); err != nil {
 				return err
 			}
@@ -123,7 +127,9 @@ func (w *WAL) start() (err error) {
 	if err := removeWAL(fsys, w.cfg.Mark); err != nil { // of an earlier attempt
 		return err
 	}
-	w.active, w.older, w.free = &walFile{lap: firstLap}, &walFile{lap: firstLap + 1}, true
+	w.active = &walFile{lap: firstLap}
+	w.older = &walFile{lap: firstLap + 1}
+	w.free = true
 	defer func() {
 		if err != nil {
 			w.closeFiles()
@@ -135,7 +141,8 @@ func (w *WAL) start() (err error) {
 	}
 	for _, f := range []*walFile{w.active, w.older} {
 		f.seed = walSeed(w.id, f.lap)
-		if f.file, err = fsys.Create(walName(f.lap)); err != nil {
+		f.file, err = fsys.Create(walName(f.lap))
+		if err != nil {
 			return err
 		}
 		if err := w.grow(f, walStep); err != nil {
@@ -148,7 +155,8 @@ func (w *WAL) start() (err error) {
 	if err := fsys.SyncDir(walDir); err != nil {
 		return err
 	}
-	if w.note, err = fsys.Create(WALNote); err != nil {
+	w.note, err = fsys.Create(WALNote)
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(w.noteEnd(), w.note.Sync(), fsys.SyncDir(".")); err != nil {
@@ -207,7 +215,8 @@ func (w *WAL) Close() error {
 	if !w.running() {
 		return nil
 	}
-	if close(w.stop); w.done != nil {
+	close(w.stop)
+	if w.done != nil {
 		<-w.done
 	}
 	w.checkpointing.Lock()

@@ -140,7 +140,8 @@ func putContent(b []byte, at int, p []byte) int {
 	for len(p) > 0 {
 		sector := b[at/sectorContent*sectorBytes:][sectorHead:sectorBytes]
 		n := copy(sector[at%sectorContent:], p)
-		at, p = at+n, p[n:]
+		at += n
+		p = p[n:]
 	}
 	return at
 }
@@ -149,12 +150,15 @@ func putContent(b []byte, at int, p []byte) int {
 func encodeWrite(b []byte, records []walRecord) {
 	clear(b)
 	item := make([]byte, 0, walItemBytes)
-	end, count := len(b)/sectorBytes*sectorContent-4, binary.LittleEndian.AppendUint32(item, uint32(len(records)))
+	end := len(b)/sectorBytes*sectorContent - 4
+	count := binary.LittleEndian.AppendUint32(item, uint32(len(records)))
 	putContent(b, end, count)
 	front, back, frames := putContent(b, 0, count), end-walItemBytes*len(records), itemsBytes(records)
 	for i := range records {
 		item = records[i].appendItem(item[:0])
-		front, back, frames = putContent(b, front, item), putContent(b, back, item), putContent(b, frames, records[i].frames)
+		front = putContent(b, front, item)
+		back = putContent(b, back, item)
+		frames = putContent(b, frames, records[i].frames)
 	}
 }
 
@@ -169,13 +173,15 @@ type walImage struct {
 
 // decodeSectors takes over b, the bytes of a file.
 func decodeSectors(b []byte, seed uint32) *walImage {
-	le, im := binary.LittleEndian, &walImage{tags: make([]sectorTag, len(b)/sectorBytes), content: b[:0]}
+	le := binary.LittleEndian
+	im := &walImage{tags: make([]sectorTag, len(b)/sectorBytes), content: b[:0]}
 	for i := range im.tags {
 		s := b[i*sectorBytes:][:sectorBytes]
 		t := sectorTag{le.Uint64(s[4:]), int(le.Uint16(s[12:])), int(le.Uint16(s[14:])), true}
 		if block := i / blockSectors; t.first <= block && block < t.first+t.blocks &&
 			le.Uint32(s) == crc32.Update(seed+uint32(i*sectorBytes), castagnoli, s[4:]) {
-			im.tags[i], im.lap = t, max(im.lap, t.lap)
+			im.tags[i] = t
+			im.lap = max(im.lap, t.lap)
 		}
 		im.content = append(im.content, s[sectorHead:]...)
 	}
@@ -206,7 +212,8 @@ func (im *walImage) writes() (writes []sectorTag) {
 	next := 1
 	for _, t := range im.tags {
 		if im.current(t) && t.first >= next {
-			writes, next = append(writes, t), t.first+t.blocks
+			writes = append(writes, t)
+			next = t.first + t.blocks
 		}
 	}
 	return writes
@@ -219,7 +226,8 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 			clear(im.content[i*sectorContent:][:sectorContent])
 		}
 	}
-	writes, complete := im.writes(), true
+	writes := im.writes()
+	complete = true
 	for block := 1; ; {
 		receipt, confirmed := im.receipts[writeID{im.lap, block}]
 		confirmed = confirmed && (block+receipt.blocks)*blockSectors <= len(im.tags)
@@ -231,7 +239,9 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 			from, to := w.content()
 			torn := len(writes) == 1 && to <= len(im.content) && slices.ContainsFunc(im.under(from, to), im.earlier)
 			records, known = im.decodeWrite(w, torn)
-			known, writes, block = known || torn, writes[1:], w.first+w.blocks
+			known = known || torn
+			writes = writes[1:]
+			block = w.first + w.blocks
 		case confirmed:
 			block += receipt.blocks
 		case len(writes) == 0 && im.has(block, sectorTag.isValid):
@@ -244,7 +254,8 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 		if confirmed {
 			records, known = receipt.confirm(records)
 		}
-		all, complete = append(all, records...), complete && known
+		all = append(all, records...)
+		complete = complete && known
 	}
 }
 
@@ -254,7 +265,8 @@ func (im *walImage) decodeWrite(w sectorTag, torn bool) (records []walRecord, ok
 	if to > len(im.content) {
 		return nil, false
 	}
-	le, room := binary.LittleEndian, uint32((to-from-8)/2/walItemBytes)
+	le := binary.LittleEndian
+	room := uint32((to - from - 8) / 2 / walItemBytes)
 	var items []byte
 	if n := le.Uint32(im.content[from:]); n <= room && im.intact(from, from+4+int(n)*walItemBytes) {
 		items = im.content[from+4:][:n*walItemBytes]
@@ -272,7 +284,8 @@ func (im *walImage) decodeWrite(w sectorTag, torn bool) (records []walRecord, ok
 		r.frames = im.content[at:][:length]
 		r.corrupt = !im.intact(at, at+len(r.frames))
 		r.torn = torn && r.corrupt
-		records, at = append(records, r), at+len(r.frames)
+		records = append(records, r)
+		at += len(r.frames)
 	}
 	return records, true
 }

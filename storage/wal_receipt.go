@@ -31,7 +31,8 @@ type recentReceipts struct {
 
 // add adds the receipt of a write that is synced.
 func (h *recentReceipts) add(write sectorTag, records []walRecord) {
-	le, b := binary.LittleEndian, h.bytes
+	le := binary.LittleEndian
+	b := h.bytes
 	if len(b) > 2*walBlock {
 		b = append(b[:0], b[len(b)-walBlock:]...) // no padding has room for more
 	}
@@ -41,7 +42,8 @@ func (h *recentReceipts) add(write sectorTag, records []walRecord) {
 		b = le.AppendUint32(le.AppendUint64(b, uint64(last.offset)), last.crc)
 	}
 	b = le.AppendUint16(le.AppendUint16(le.AppendUint64(b, write.lap), uint16(write.first)), uint16(write.blocks))
-	h.bytes, h.newest = le.AppendUint32(b, uint32(len(records))), len(records)*receiptLineBytes+receiptFootBytes
+	h.bytes = le.AppendUint32(b, uint32(len(records)))
+	h.newest = len(records)*receiptLineBytes + receiptFootBytes
 }
 
 // fill puts receipts into the padding of b, which encodeWrite has made of records.
@@ -64,7 +66,8 @@ type receipt struct {
 
 // shareReceipts gives each image the intact receipts of all. That of a lap's last write is in the other file.
 func shareReceipts(images ...*walImage) {
-	le, all := binary.LittleEndian, make(map[writeID]receipt)
+	le := binary.LittleEndian
+	all := make(map[writeID]receipt)
 	for _, im := range images {
 		im.receipts = all
 		for _, w := range im.writes() {
@@ -76,7 +79,8 @@ func shareReceipts(images ...*walImage) {
 			from, to = from+contentBytes(records)-itemsBytes(records), to-itemsBytes(records)
 			for to-from >= receiptFootBytes {
 				foot := im.content[to-receiptFootBytes : to]
-				blocks, count := int(le.Uint16(foot[10:])), int64(le.Uint32(foot[12:]))
+				blocks := int(le.Uint16(foot[10:]))
+				count := int64(le.Uint32(foot[12:]))
 				size := count*receiptLineBytes + receiptFootBytes
 				if blocks == 0 || count == 0 || size > int64(to-from) || !im.intact(to-int(size), to) {
 					break
@@ -91,21 +95,25 @@ func shareReceipts(images ...*walImage) {
 // confirm returns the records of the receipt's write. found is what decodeWrite has read of it. If that is nothing, the
 // frames are zeros.
 func (c receipt) confirm(found []walRecord) (records []walRecord, ok bool) {
-	le, room := binary.LittleEndian, c.blocks*blockSectors*sectorContent
+	le := binary.LittleEndian
+	room := c.blocks * blockSectors * sectorContent
 	for line := range slices.Chunk(c.lines, receiptLineBytes) {
 		r, length, ok := decodeItem(line, room)
 		if !ok {
 			return found, false
 		}
 		if i := len(records); i < len(found) {
-			r.frames, r.corrupt = found[i].frames, found[i].corrupt
+			r.frames = found[i].frames
+			r.corrupt = found[i].corrupt
 		} else {
-			r.frames, r.corrupt = make([]byte, length), true
+			r.frames = make([]byte, length)
+			r.corrupt = true
 		}
 		line = line[walItemBytes:]
 		r.last = mark{position: r.end(), index: Index(le.Uint64(line)), term: Term(le.Uint64(line[8:])),
 			offset: Offset(le.Uint64(line[16:])), crc: le.Uint32(line[24:])}
-		records, room = append(records, r), room-length
+		records = append(records, r)
+		room -= length
 	}
 	return records, true
 }

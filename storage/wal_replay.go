@@ -128,7 +128,8 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.found.Corrupt = !r.complete; !r.complete {
+	r.found.Corrupt = !r.complete
+	if !r.complete {
 		names, err := fsys.List("partitions")
 		if err != nil && !isMissing(err) {
 			return nil, err
@@ -234,7 +235,8 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	}
 	meta := m.segments[len(m.segments)-1]
 	id := identity{cluster: m.cluster, partition: m.partition, id: meta.id, salt: meta.salt}
-	s, flushed := &segment{dir: dir, id: id, seed: id.seed(), meta: meta}, meta.end.position
+	s := &segment{dir: dir, id: id, seed: id.seed(), meta: meta}
+	flushed := meta.end.position
 	records = slices.DeleteFunc(records, func(w walRecord) bool { return w.segment != meta.id || w.seed != s.seed })
 	var changed *manifest
 	for _, w := range records {
@@ -249,7 +251,8 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	if len(records) == 0 && !doubt && changed == nil {
 		return nil
 	}
-	if s.file, err = r.fs.Open(s.name()); err != nil {
+	s.file, err = r.fs.Open(s.name())
+	if err != nil {
 		return lostFile(s.name(), err, "")
 	}
 	defer s.file.Close()
