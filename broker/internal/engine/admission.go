@@ -196,7 +196,10 @@ func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 		rules = g.caller.engine.guard.Rules()
 	}
 	if g.stream != st || g.rules != rules {
-		g.subject, g.stream, g.rules, g.keys = g.subject[:0], st, rules, false
+		g.subject = g.subject[:0]
+		g.stream = st
+		g.rules = rules
+		g.keys = false
 	} else if len(subject) > 0 && string(g.subject) == string(subject) {
 		return nil
 	}
@@ -235,7 +238,9 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 	if w.subjects == nil {
 		w.subjects = make(map[string]struct{})
 	}
-	filters, matches, remember := len(st.Subjects), 0, mixedSubjects
+	filters := len(st.Subjects)
+	matches := 0
+	remember := mixedSubjects
 	if g.caller != nil {
 		filters += len(g.caller.known.Filters)
 	}
@@ -252,7 +257,8 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 		if _, known := w.subjects[string(rec.Subject)]; known {
 			continue
 		}
-		if matches += filters; matches > MostMatches && !w.patient {
+		matches += filters
+		if matches > MostMatches && !w.patient {
 			return &wire.Error{Code: wire.CodeLimit, Value: uint64(MostMatches / filters),
 				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the ACLs: send smaller batches", MostMatches/filters, filters)}
 		}

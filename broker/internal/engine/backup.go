@@ -45,7 +45,8 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 			out.Consumed, _ = page.Consumed.MarshalText() // it cannot fail
 		}
 		for _, one := range page.Consumers {
-			if after = one.Name; scope.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {
+			after = one.Name
+			if scope.Authorize(c.MayUnaudited, one.Name, new(one.Scope.ToLook()), nil) != nil {
 				out.Withheld = true
 				continue
 			}
@@ -53,10 +54,12 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 			if err != nil {
 				return out, err
 			}
-			if size += len(data); size > mostPageBytes && len(out.Consumers) > 0 {
+			size += len(data)
+			if size > mostPageBytes && len(out.Consumers) > 0 {
 				return out, nil
 			}
-			out.Consumers, out.Next = append(out.Consumers, data), one.Name
+			out.Consumers = append(out.Consumers, data)
+			out.Next = one.Name
 		}
 		if !page.More {
 			out.Next = ""
@@ -164,7 +167,8 @@ func (c *Caller) byNumber(ctx context.Context, action auth.Action, id uint64) (*
 		if err := c.engine.Catalog.Confirm(ctx); err != nil {
 			return nil, err
 		}
-		if st = c.engine.Catalog.State().Streams[id]; st == nil || st.Deleted != 0 {
+		st = c.engine.Catalog.State().Streams[id]
+		if st == nil || st.Deleted != 0 {
 			return nil, catalog.UnknownStream(fmt.Sprintf("#%d", id), "does not exist")
 		}
 	}

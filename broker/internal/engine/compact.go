@@ -157,7 +157,8 @@ func (en *Engine) EndKeyChecks() {
 			if st.Deleted != 0 || !streamnotes.KeyCheck.In(st.Notes) {
 				continue
 			}
-			if now[st.ETag()] = true; before[st.ETag()] && en.Catalog.Leads() {
+			now[st.ETag()] = true
+			if before[st.ETag()] && en.Catalog.Leads() {
 				en.endKeyCheck(st.Name)
 			}
 		}

@@ -41,12 +41,16 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 			continue
 		}
 		stored, upTo, damage, known := p.part.Latest().Find(key, subject)
-		if w.keys.Stored, w.keys.Known = stored, upTo; !known {
+		w.keys.Stored = stored
+		w.keys.Known = upTo
+		if !known {
 			p.engine.replicas.LearnKeys(p.part)
 			return nil, &raft.UndecidedError{RetryAfter: learnTime}
 		}
-		if w.keys.Lost = p.part.LostSince(stored.End); w.keys.Lost == nil && damage != nil {
-			if w.keys.Lost = p.part.CheckKey(key, string(subject), damage); w.keys.Lost == nil {
+		w.keys.Lost = p.part.LostSince(stored.End)
+		if w.keys.Lost == nil && damage != nil {
+			w.keys.Lost = p.part.CheckKey(key, string(subject), damage)
+			if w.keys.Lost == nil {
 				return nil, &raft.UndecidedError{RetryAfter: damageTime}
 			}
 		}

@@ -51,7 +51,8 @@ type Engine struct {
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, jb *upkeep.Jobs, pl *placement.Placer) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl}
 	en.Saver = saving.New(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
-	en.Offsets, en.Redriver = kafkaoffsets.New(cs, ps, rs), redrive.New(cs, ps, rs)
+	en.Offsets = kafkaoffsets.New(cs, ps, rs)
+	en.Redriver = redrive.New(cs, ps, rs)
 	en.groups.all = en.newCoordinator()
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskDemand, en.answerDemand)

@@ -114,7 +114,8 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, 
 		own.If = &wire.Conditions{IDs: id}
 	}
 	err = producer.Append(&own.Batch, batch)
-	if Flush(p); err != nil {
+	Flush(p)
+	if err != nil {
 		if _, stored := errors.AsType[*raft.DuplicateError](err); stored {
 			return nil
 		}

@@ -21,12 +21,18 @@ func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
 			for _, key := range t.Keys(name) {
 				g := diagnose.KafkaGroup{Name: name}
 				if m, began, deadline := t.Awaited(key); m != nil {
-					g.Awaited, g.Waited, g.Left = failures.Shown(nameMember(m)), now.Sub(began), max(deadline.Sub(now), 0)
+					g.Awaited = failures.Shown(nameMember(m))
+					g.Waited = now.Sub(began)
+					g.Left = max(deadline.Sub(now), 0)
 				}
 				if id, m, heard := t.Silent(key, now.Add(-diagnose.LongSilence)); m != nil {
-					g.SilentID, g.Silent, g.SilentFor, g.Session = id, failures.Shown(nameMember(m)), now.Sub(heard), m.Session
+					g.SilentID = id
+					g.Silent = failures.Shown(nameMember(m))
+					g.SilentFor = now.Sub(heard)
+					g.Session = m.Session
 				}
-				all, members = append(all, g), append(members, t.Describe(key).Members)
+				all = append(all, g)
+				members = append(members, t.Describe(key).Members)
 			}
 		}
 		return nil
@@ -34,10 +40,13 @@ func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
 	for i := range all {
 		var topics, hosts, ids []string
 		for _, m := range members[i] {
-			topics, hosts, ids = append(topics, m.Topics...), append(hosts, strings.TrimPrefix(m.Host, "/")), append(ids, m.ClientID)
+			topics = append(topics, m.Topics...)
+			hosts = append(hosts, strings.TrimPrefix(m.Host, "/"))
+			ids = append(ids, m.ClientID)
 		}
 		slices.Sort(hosts)
-		all[i].Streams, all[i].Hosts = slices.Collect(maps.Values(en.idsOf(topics))), slices.Compact(hosts)
+		all[i].Streams = slices.Collect(maps.Values(en.idsOf(topics)))
+		all[i].Hosts = slices.Compact(hosts)
 		all[i].Applications = diagnose.ApplicationsOf(ids)
 	}
 	all = slices.DeleteFunc(all, func(g diagnose.KafkaGroup) bool { return len(g.Streams) == 0 })
@@ -59,6 +68,7 @@ func (en *Engine) countExit(name string, m *coordinator.JoinRequest, reason stri
 			break
 		}
 	}
-	f.Protocol, f.Session = roster.Kafka, m.Session
+	f.Protocol = roster.Kafka
+	f.Session = m.Session
 	en.Failures.Add(f)
 }

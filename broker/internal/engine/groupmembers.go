@@ -25,8 +25,11 @@ func (c *Caller) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coor
 	if r.Group == "" {
 		return coordinator.Joined{}, errNoGroupID
 	}
-	en, id, name := c.engine, r.Group, importnames.GroupName(r.Group)
-	r.Owner, r.Streams = c.id, en.idsOf(r.Topics)
+	en := c.engine
+	id := r.Group
+	name := importnames.GroupName(r.Group)
+	r.Owner = c.id
+	r.Streams = en.idsOf(r.Topics)
 	if err := c.mayUseOffsets(ctx, name, r.Topics, true); err != nil {
 		return coordinator.Joined{}, err
 	}
@@ -35,13 +38,15 @@ func (c *Caller) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coor
 		if err := en.sameStreams(t, now, name, member); err != nil {
 			return err
 		}
-		if r.Group, err = c.groupFor(t, now, name, member, r.Topics); err != nil {
+		r.Group, err = c.groupFor(t, now, name, member, r.Topics)
+		if err != nil {
 			if _, final := errors.AsType[*GroupError](err); final && t.HasOwner(member.Group, c.id.Name) {
 				_ = t.Leave(now, member) // if it is a member, the others would wait for it
 			}
 			return err
 		}
-		if t.Join(now, r, answer); t.HasMembers(r.Group) {
+		t.Join(now, r, answer)
+		if t.HasMembers(r.Group) {
 			t.noteClient(name, id)
 		}
 		return nil
@@ -74,7 +79,8 @@ func (c *Caller) groupFor(t *tenure, now time.Time, name string, member coordina
 // SyncGroup returns the assignment of a member.
 func (c *Caller) SyncGroup(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
 	return await(ctx, c.engine, importnames.GroupName(r.Group), func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
-		if r.Ref, err = c.member(t, now, r.Ref); err == nil {
+		r.Ref, err = c.member(t, now, r.Ref)
+		if err == nil {
 			t.Sync(now, r, answer)
 		}
 		return err
@@ -93,7 +99,8 @@ func (c *Caller) Heartbeat(r coordinator.Ref) error {
 
 // LeaveGroup removes a member. If the client is not that member, the audit log gets a line.
 func (c *Caller) LeaveGroup(r coordinator.Ref) error {
-	name, own := importnames.GroupName(r.Group), false
+	name := importnames.GroupName(r.Group)
+	own := false
 	err := c.engine.coordinate(func(t *tenure, now time.Time) (err error) {
 		if r, err = c.member(t, now, r); err != nil {
 			return err
@@ -113,7 +120,8 @@ func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinato
 		return r, errNoGroupID
 	}
 	name := importnames.GroupName(r.Group)
-	if r.Group = t.KeyOf(name, r.Member); r.Group == "" {
+	r.Group = t.KeyOf(name, r.Member)
+	if r.Group == "" {
 		keys := slices.DeleteFunc(t.WithInstance(name, r.Instance), func(key string) bool { return !c.sees(t, key) })
 		if len(keys) == 0 {
 			return r, kerr.UnknownMemberID
@@ -132,7 +140,8 @@ func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinato
 
 // idsOf returns the ids of the streams of those topics that exist.
 func (en *Engine) idsOf(topics []string) map[string]uint64 {
-	ids, state := make(map[string]uint64), en.Catalog.State()
+	ids := make(map[string]uint64)
+	state := en.Catalog.State()
 	for _, topic := range topics {
 		if st := state.Stream(topic); st != nil {
 			ids[topic] = st.ID

@@ -84,7 +84,8 @@ func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
 // answerNews answers peer.AskGroupNews.
 func (en *Engine) answerNews(ctx context.Context, news groupNews) (none peer.Nothing, err error) {
 	return none, en.durably(ctx, news.Name, func(t *tenure, now time.Time) error {
-		if en.noteUse(t, news.Name); news.Stream != 0 {
+		en.noteUse(t, news.Name)
+		if news.Stream != 0 {
 			id := news.Name
 			if news.ID != nil {
 				id = string(*news.ID)

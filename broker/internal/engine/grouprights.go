@@ -101,10 +101,12 @@ func (c *Caller) groupTaken(name, reason string) error {
 // mayUseOffsets returns an error if another identity's group has offsets in one of the topics, and also in a topic that
 // the client may not read. A client that joins must also not lock that identity out.
 func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string, joins bool) error {
-	en, locksOut := c.engine, false
+	en := c.engine
+	locksOut := false
 	check := func(may scope.Rights) error {
 		return en.coordinate(func(t *tenure, _ time.Time) error {
-			r, state := t.records[name], en.Catalog.State()
+			r := t.records[name]
+			state := en.Catalog.State()
 			theirs := r.readWith(state, topics, c.id.Name)
 			locksOut = joins && en.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
 				id := auth.Identity{Name: owner, WithGroups: r.Principals[owner]}
@@ -130,7 +132,8 @@ func (c *Caller) notePrincipal(t *tenure, name string) {
 		return
 	}
 	if now := c.engine.guard.ToStore(c.id).WithGroups; r.Principals[c.id.Name] != now {
-		if t.changed(name); r.Principals == nil {
+		t.changed(name)
+		if r.Principals == nil {
 			r.Principals = make(map[string]string)
 		}
 		r.Principals[c.id.Name] = now

@@ -50,7 +50,8 @@ func newGroupRoom() *groupRoom {
 
 // take counts a record, if it fits.
 func (room *groupRoom) take(name string, r *groupRecord, data []byte) bool {
-	s, most := storedRecord{r.share(), len(name) + len(data)}, mostPoolBytes/2
+	s := storedRecord{r.share(), len(name) + len(data)}
+	most := mostPoolBytes / 2
 	if s.members && s.owner == "" { // the cluster has no identities
 		most = mostPoolBytes
 	}
@@ -66,7 +67,8 @@ func (room *groupRoom) take(name string, r *groupRecord, data []byte) bool {
 func (room *groupRoom) free(name string) {
 	s := room.stored[name]
 	room.pools[s.members] -= s.bytes
-	if room.shares[s.roomShare] -= s.bytes; room.shares[s.roomShare] == 0 {
+	room.shares[s.roomShare] -= s.bytes
+	if room.shares[s.roomShare] == 0 {
 		delete(room.shares, s.roomShare)
 	}
 	delete(room.stored, name)
@@ -75,14 +77,17 @@ func (room *groupRoom) free(name string) {
 
 // encode returns what the catalog shall have for a name; nil for nothing. cut says that some of r does not fit. r may be nil.
 func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, cut bool) {
-	if room.free(name); r == nil {
+	room.free(name)
+	if r == nil {
 		return nil, false
 	}
-	if data = r.encode(); room.take(name, r, data) {
+	data = r.encode()
+	if room.take(name, r, data) {
 		return data, false
 	}
 	r.Groups = nil
-	if data = r.encode(); room.take(name, r, data) {
+	data = r.encode()
+	if room.take(name, r, data) {
 		return data, true
 	}
 	room.missing[name] = true
@@ -95,7 +100,8 @@ func (room *groupRoom) changes(records map[string]*groupRecord, stored map[strin
 	changed = make(map[string][]byte)
 	for name, r := range records {
 		data, partial := room.encode(name, r)
-		if changed[name] = data; partial {
+		changed[name] = data
+		if partial {
 			cut = append(cut, name)
 		}
 	}

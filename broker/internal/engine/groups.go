@@ -85,8 +85,10 @@ func (en *Engine) coordinate(do func(t *tenure, now time.Time) error) error {
 	g := &en.groups
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	catalog, now := en.Catalog.Group(), time.Now()
-	term, leading := catalog.Term(), catalog.Leading()
+	catalog := en.Catalog.Group()
+	now := time.Now()
+	term := catalog.Term()
+	leading := catalog.Leading()
 	leads := catalog.IsLeader() && !en.Stalled.Load()
 	if t := g.tenure; t != nil && (!leads || t.term != term || t.leading != leading) {
 		g.resignLocked()

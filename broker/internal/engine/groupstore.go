@@ -73,7 +73,8 @@ func (t *tenure) changed(name string) *groupRecord {
 	if t.next == nil {
 		t.next = &groupWrite{names: make(map[string]bool), done: make(chan struct{})}
 	}
-	if t.next.names[name] = true; t.records[name] == nil {
+	t.next.names[name] = true
+	if t.records[name] == nil {
 		t.records[name] = &groupRecord{Streams: make(map[uint64]string)}
 	}
 	return t.records[name]
@@ -188,13 +189,17 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 			"when the coordinator changes; delete unused groups, or set kafka.group-expiry",
 			zap.Int("groups", len(cut)), zap.String("example", cut[0]))
 	}
-	entry, size := make(map[string][]byte), 0
+	entry := make(map[string][]byte)
+	size := 0
 	for name, data := range changed {
-		if entry[name], size = data, size+len(name)+len(data); size >= mostRecordBytes {
+		entry[name] = data
+		size = size + len(name) + len(data)
+		if size >= mostRecordBytes {
 			if err := en.Catalog.StoreKafkaGroups(ctx, t.term, entry); err != nil {
 				return err
 			}
-			entry, size = make(map[string][]byte), 0
+			entry = make(map[string][]byte)
+			size = 0
 		}
 	}
 	if size == 0 {
@@ -205,7 +210,8 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 
 // loadGroups fills a new tenure from the catalog.
 func (en *Engine) loadGroups(t *tenure) {
-	t.records, t.room = make(map[string]*groupRecord), newGroupRoom()
+	t.records = make(map[string]*groupRecord)
+	t.room = newGroupRoom()
 	t.used = len(en.Catalog.State().KafkaGroups) > 0
 	for name, data := range en.Catalog.State().KafkaGroups {
 		r, err := decodeGroup(data)
@@ -215,7 +221,8 @@ func (en *Engine) loadGroups(t *tenure) {
 		if err != nil {
 			en.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
 		}
-		if t.records[name] = r; !t.room.take(name, r, data) || err != nil || r.Until == 0 && r.Groups == nil {
+		t.records[name] = r
+		if !t.room.take(name, r, data) || err != nil || r.Until == 0 && r.Groups == nil {
 			t.changed(name)
 		}
 		r.Groups = nil

@@ -51,7 +51,8 @@ func (en *Engine) SweepGroups() {
 			if heldBack := en.Catalog.State().AllRead(catalog.FormatKafka); heldBack != nil && en.Config().KafkaGroupExpiry > 0 {
 				warn.Do(func() { en.Log.Warn("kafka.group-expiry has no effect yet", zap.Error(heldBack)) })
 			}
-			if due = !now.Before(t.sweep) && en.Catalog.State().AllRead(catalog.FormatKafka) == nil; due {
+			due = !now.Before(t.sweep) && en.Catalog.State().AllRead(catalog.FormatKafka) == nil
+			if due {
 				t.sweep = now.Add(en.sweepTime())
 			}
 			return nil
@@ -77,7 +78,8 @@ func (t *tenure) noteStream(name string, stream uint64, owner string) {
 		}
 	}
 	r := t.changed(name)
-	r.Streams[stream], r.Until = owner, 0
+	r.Streams[stream] = owner
+	r.Until = 0
 }
 
 // unsweptName names the record whose Streams have not answered any sweep, so they may have groups that lack a record. It
@@ -104,7 +106,8 @@ func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 	unswept := make(map[uint64]string)
 	for id := range silent {
 		if !t.swept(id) {
-			unswept[id], t.sweep = "", now.Add(sweepAgain)
+			unswept[id] = ""
+			t.sweep = now.Add(sweepAgain)
 		}
 	}
 	t.changed(unsweptName).Streams = unswept
@@ -121,11 +124,13 @@ type storedName struct {
 func byName(found []consume.State) map[string]storedName {
 	names := make(map[string]storedName)
 	for i := range found {
-		s, n := &found[i], names[found[i].Name]
+		s := &found[i]
+		n := names[found[i].Name]
 		if n.streams == nil {
 			n.streams = make(map[uint64]*catalog.Stream)
 		}
-		if n.streams[s.Stream.ID] = s.Stream; s.Kafka {
+		n.streams[s.Stream.ID] = s.Stream
+		if s.Kafka {
 			n.kafka = append(n.kafka, s.Stream.ID)
 		}
 		n.used = n.used || !s.Kafka || s.Stream.Restoring || s.Stream.ReadOnly != nil
@@ -141,7 +146,8 @@ func byName(found []consume.State) map[string]storedName {
 func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
 	began := time.Now()
 	found, silent := en.consumers.Groups(ctx, name)
-	names, unknown := byName(found), make(map[uint64]bool)
+	names := byName(found)
+	unknown := make(map[uint64]bool)
 	for _, p := range silent {
 		unknown[p.Stream.ID] = true
 	}
@@ -162,7 +168,8 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 			}
 		}
 		for name, r := range t.recordsOf(name) {
-			n, complete := names[name], true
+			n := names[name]
+			complete := true
 			for id := range r.Streams {
 				if unknown[id] {
 					complete = false
@@ -188,7 +195,9 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 // expired returns nil if a group has had no member and no commit for Config.KafkaGroupExpiry. After an outage, its clients
 // first get time to return.
 func (en *Engine) expired(t *tenure, now time.Time, name string) error {
-	r, expiry, clock := t.records[name], en.Config().KafkaGroupExpiry, en.disk.Trusted.Load()
+	r := t.records[name]
+	expiry := en.Config().KafkaGroupExpiry
+	clock := en.disk.Trusted.Load()
 	if r == nil || r.Until == 0 || len(t.Keys(name)) > 0 || expiry == 0 || clock == nil ||
 		clock.Sub(time.UnixMilli(r.Until)) < expiry || now.Sub(t.began) < min(expiry, sweepEvery) {
 		return kerr.NonEmptyGroup

@@ -23,7 +23,8 @@ func (p *Producer) setWindows(batch *Batch) error {
 		return nil
 	}
 	if st != p.windowOf {
-		p.window, p.windowOf = jsapi.ConfigOf(st).Duplicates, st
+		p.window = jsapi.ConfigOf(st).Duplicates
+		p.windowOf = st
 	}
 	if st.IDWindow > 0 { // all nodes know the format, or the catalog would have refused the setting
 		batch.KeepFor = max(st.IDWindow, p.window)
@@ -31,12 +32,14 @@ func (p *Producer) setWindows(batch *Batch) error {
 	if !p.StreamIDs {
 		return nil
 	}
-	if batch.Window = p.window; p.window == usualWindow {
+	batch.Window = p.window
+	if p.window == usualWindow {
 		batch.KeepIDs = p.engine.Catalog.State().Uses(catalog.FormatIDWindow)
 		return nil
 	}
 	err := p.engine.UseFormat(catalog.FormatIDWindow)
-	if batch.KeepIDs = err == nil; p.window < usualWindow {
+	batch.KeepIDs = err == nil
+	if p.window < usualWindow {
 		return nil
 	}
 	return err

@@ -21,8 +21,10 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 	if !p.engine.keysCounted() {
 		return p.keysUnknown()
 	}
-	st, m := p.part.Stream(), p.engine.Memory
-	budget, limit := &m.Keys, m.Keys.Limit()
+	st := p.part.Stream()
+	m := p.engine.Memory
+	budget := &m.Keys
+	limit := m.Keys.Limit()
 	verdict := p.part.Latest().Admit(b, raw, func() int64 {
 		each := latest.KeyBytes(int(st.KeepLatest)) * int64(len(st.Partitions)) // all partitions may grow at once
 		room := (limit - budget.Used() + each - 1) / each

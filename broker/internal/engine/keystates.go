@@ -32,7 +32,8 @@ type keyStatesRequest struct {
 
 // keyStates returns the states of each key in all partitions that have it. erased matches records of p.
 func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [][]byte, erased *erase.Matcher) (map[int][]keyState, error) {
-	st, all := p.Stream(), make(map[int][]keyState)
+	st := p.Stream()
+	all := make(map[int][]keyState)
 	for number := range uint32(len(st.Partitions)) {
 		var found map[int]keyState
 		var err error
@@ -68,7 +69,8 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, er
 	if err != nil {
 		return nil, err
 	}
-	keyAt, states := make(map[uint64]int), make(map[int]keyState)
+	keyAt := make(map[uint64]int)
+	states := make(map[int]keyState)
 	for key := range offsets {
 		for _, at := range offsets[key] {
 			keyAt[at] = key
@@ -81,7 +83,8 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, er
 		s := states[key]
 		s.Partition, s.Newest, s.End = p.Number, versionOf(p, rec), offsets[key][0]+1
 		if !erased.Match(storage.Offset(rec.Offset), rec.Record) {
-			s.HasValue, s.Value = !latest.Deletes(rec.Record), rec.Offset
+			s.HasValue = !latest.Deletes(rec.Record)
+			s.Value = rec.Offset
 		}
 		states[key] = s
 	})
@@ -101,7 +104,8 @@ func versionOf(p *replica.Partition, rec *replica.Record) keyorder.Version {
 
 // readAt visits the records whose offsets are in wanted, in their order. It leaves out those that no reader can get.
 func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]T, visit func(*replica.Record, T)) error {
-	reader, high := p.Reader(p.Start()), p.High()
+	reader := p.Reader(p.Start())
+	high := p.High()
 	defer reader.Close()
 	for _, at := range slices.Sorted(maps.Keys(wanted)) {
 		for reader.Seek(max(at, reader.Position())); reader.Position() == at && at < high && ctx.Err() == nil; {

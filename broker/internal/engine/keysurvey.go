@@ -42,7 +42,8 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 	if deadline, has := ctx.Deadline(); has {
 		patience = min(patience, time.Until(deadline))
 	}
-	giveUp, keys := time.Now().Add(patience/2), make([]uint64, len(st.Partitions))
+	giveUp := time.Now().Add(patience / 2)
+	keys := make([]uint64, len(st.Partitions))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(surveyParallel)
 	for i := range keys {
@@ -149,7 +150,9 @@ func (s *keySurvey) add(key []byte) {
 func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyed, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	high, start, began := p.High(), p.Start(), time.Now()
+	high := p.High()
+	start := p.Start()
+	began := time.Now()
 	if start > s.start+(s.next-s.start)/2 { // most of the counted records are deleted
 		clear(s.sample)
 		s.start, s.next, s.bits = start, start, 0

@@ -50,10 +50,12 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 			out.Refused[one.Name] = told.Message
 			continue
 		}
-		if made(); halted != "" {
+		made()
+		if halted != "" {
 			out.Halted[one.Name] = halted
 		}
-		ask.Consumers, taken = append(ask.Consumers, one.Encode()), append(taken, one)
+		ask.Consumers = append(ask.Consumers, one.Encode())
+		taken = append(taken, one)
 	}
 	got, err := en.Saver.Mirror(ctx, st, ask)
 	if err == nil && len(got.InTheWay) > 0 {

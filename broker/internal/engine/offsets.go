@@ -101,11 +101,13 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
-	g, who := kafkaoffsets.Generation{Alone: r.Generation < 0}, c.Applicant()
+	g := kafkaoffsets.Generation{Alone: r.Generation < 0}
+	who := c.Applicant()
 	if err := en.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
 		g.Number, who.NameIsFree = t.commits, t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
-		if g.Fence, err = c.mayCommit(t, now, r, topics); err == nil && len(topics) > 0 {
+		g.Fence, err = c.mayCommit(t, now, r, topics)
+		if err == nil && len(topics) > 0 {
 			en.noteUse(t, name)
 		}
 		return err
@@ -166,7 +168,8 @@ func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics [
 // noteStreams adds the streams of a commit to the record of its group.
 func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*kafkaoffsets.Offset) {
 	name := importnames.GroupName(r.Group)
-	record, subscribed := cmp.Or(t.records[name], new(groupRecord)), slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
+	record := cmp.Or(t.records[name], new(groupRecord))
+	subscribed := slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
 	owner, claims := append(record.ownersOf(c.engine.Catalog.State(), subscribed), c.id.Name)[0], c.mayOwn(record)
 	for _, o := range offsets {
 		if _, known := record.Streams[o.Stream.ID]; (!known || claims) && slices.Contains(subscribed, o.Stream.Name) {
@@ -199,7 +202,8 @@ func (c *Caller) DeleteGroup(ctx context.Context, id string) error {
 // DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns nil,
 // each offset is removed or has an Err.
 func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) error {
-	name, exists := importnames.GroupName(id), false
+	name := importnames.GroupName(id)
+	exists := false
 	var unused []*kafkaoffsets.Offset
 	if err := c.engine.coordinate(func(t *tenure, _ time.Time) error {
 		exists = c.describe(t, name).State != coordinator.Empty
@@ -242,10 +246,12 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	}); err != nil {
 		return err
 	}
-	partitions, failed := make(map[*catalog.Stream][]uint32), make(map[*catalog.Stream]error)
+	partitions := make(map[*catalog.Stream][]uint32)
+	failed := make(map[*catalog.Stream]error)
 	for _, o := range offsets {
 		if o.Found || o.Err != nil && !errors.Is(o.Err, auth.ErrDenied) {
-			partitions[o.Stream], failed[o.Stream] = append(partitions[o.Stream], o.Partition), cmp.Or(failed[o.Stream], o.Err)
+			partitions[o.Stream] = append(partitions[o.Stream], o.Partition)
+			failed[o.Stream] = cmp.Or(failed[o.Stream], o.Err)
 		}
 	}
 	for st, numbers := range partitions {

@@ -150,7 +150,8 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		}
 	}
 	if conditions != nil {
-		if conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs); len(conditions.IDs) > 0 {
+		conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs)
+		if len(conditions.IDs) > 0 {
 			format = max(format, catalog.FormatIDs)
 		}
 	}

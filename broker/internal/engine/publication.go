@@ -26,8 +26,10 @@ func newPublication() *Publication { return &Publication{done: make(chan error, 
 // none. With an error, it also returns those that it has sent.
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.patient = true
-	all, before := make([]*Publication, len(batches)), p.part.Stream()
-	unsent, waits := 0, false
+	all := make([]*Publication, len(batches))
+	before := p.part.Stream()
+	unsent := 0
+	waits := false
 	for i, encoded := range batches {
 		pub := newPublication()
 		b, err := wire.ParsePublish(encoded)

@@ -62,7 +62,8 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 
 // consumersOf returns the names of the consumers that a client of a quota may use in each replica of this node, and the groups that the node leads.
 func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, leads []uint64) {
-	may, names := en.guard.AnyOf(terms.Principals), make(map[uint64][]string)
+	may := en.guard.AnyOf(terms.Principals)
+	names = make(map[uint64][]string)
 	for _, p := range en.replicas.Partitions.All() {
 		if p.Gone.Load() {
 			continue
@@ -102,7 +103,8 @@ type writable struct {
 
 // writableBy returns the ids of the streams that a client of a quota may publish to. The caller must not change the map.
 func (en *Engine) writableBy(t *quota.Tab) map[uint64]bool {
-	state, terms := en.Catalog.State(), t.Terms()
+	state := en.Catalog.State()
+	terms := t.Terms()
 	if known, ok := en.writables.Load(t.Who); ok && known.(writable).terms == terms && known.(writable).version == state.MapVersion {
 		return known.(writable).streams
 	}
@@ -117,7 +119,8 @@ func (en *Engine) writableBy(t *quota.Tab) map[uint64]bool {
 }
 
 func (en *Engine) storedOf(t *quota.Tab) map[uint64]led {
-	streams, found := en.writableBy(t), make(map[uint64]led)
+	streams := en.writableBy(t)
+	found := make(map[uint64]led)
 	for _, p := range en.replicas.Partitions.All() {
 		if id := p.Stream().ID; streams[id] && !p.Gone.Load() && p.Leads() {
 			found[id] = led{found[id].Partitions + 1, found[id].Bytes + uint64(p.Bytes())}
@@ -156,16 +159,20 @@ func (en *Engine) ShareQuotas() {
 		reports map[string]usageReport
 		round   int
 	}
-	last, sizes, round := make(map[uint64]aged), make(map[uint64]uint64), 0
+	last := make(map[uint64]aged)
+	sizes := make(map[uint64]uint64)
+	round := 0
 	var shared time.Time
-	limited, demand := false, make(demands)
+	limited := false
+	demand := make(demands)
 	for range en.Every(shareEvery) {
 		state := en.Catalog.State()
 		limited = en.limitSegments(state, limited)
 		if len(state.Nodes) > int(shareEvery/sharePerNode) && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
 			continue
 		}
-		if shared = time.Now(); en.hasRates(state) {
+		shared = time.Now()
+		if en.hasRates(state) {
 			en.shareRates(demand)
 		}
 		if len(en.Usage.Tabs()) == 0 {
@@ -208,7 +215,8 @@ func (en *Engine) limitSegments(state *catalog.State, before bool) bool {
 		if most == 0 {
 			continue
 		}
-		streams, partitions := en.writableBy(t), 0
+		streams := en.writableBy(t)
+		partitions := 0
 		for id := range streams {
 			if st := state.Streams[id]; st != nil {
 				partitions += len(st.Partitions)
@@ -235,7 +243,8 @@ func sizeOf(st *catalog.Stream, before uint64, who string, reports map[uint64]ma
 	var all led
 	for _, r := range reports {
 		l := r[who].Streams[st.ID]
-		all.Partitions, all.Bytes = all.Partitions+l.Partitions, all.Bytes+l.Bytes
+		all.Partitions += l.Partitions
+		all.Bytes += l.Bytes
 	}
 	switch {
 	case all.Partitions < len(st.Partitions):
@@ -254,7 +263,8 @@ type Use struct {
 
 // Uses asks all nodes what the clients of the quotas use. It returns that by the names of the quotas.
 func (en *Engine) Uses(ctx context.Context) map[string]Use {
-	reports, uses := en.askUsage(ctx, usageRequest{Names: true}, peer.StatusTime), make(map[string]Use)
+	reports := en.askUsage(ctx, usageRequest{Names: true}, peer.StatusTime)
+	uses := make(map[string]Use)
 	for _, t := range en.Usage.Tabs() {
 		var u Use
 		for _, of := range reports {
@@ -283,7 +293,8 @@ func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[st
 		return en.streamsOf(t.Terms())
 	}
 	names = consumersIn(reports, t.Who)
-	state, may := en.Catalog.State(), en.guard.AnyOf(t.Terms().Principals)
+	state := en.Catalog.State()
+	may := en.guard.AnyOf(t.Terms().Principals)
 	if state.Consumers == nil || t.Terms().Limits[auth.Consumers] == 0 {
 		return names
 	}

@@ -126,7 +126,8 @@ func (en *Engine) shareRates(last demands) {
 	ctx, cancel := context.WithTimeout(en.Ctx, shareEvery)
 	defer cancel()
 	for node, d := range last {
-		if last[node] = (agedDemand{d.Demand, d.missed + 1}); d.missed >= reportLasts {
+		last[node] = agedDemand{d.Demand, d.missed + 1}
+		if d.missed >= reportLasts {
 			delete(last, node)
 		}
 	}

@@ -57,7 +57,8 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 				return err
 			}
 		}
-		names, most := en.existing(t, wanted.Limit, reports), t.Terms().Limits[wanted.Limit]
+		names := en.existing(t, wanted.Limit, reports)
+		most := t.Terms().Limits[wanted.Limit]
 		if most == 0 || slices.Contains(names, wanted.Name) {
 			return nil
 		}
@@ -67,7 +68,8 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 		wait := rand.N(pause)
 		for _, of := range reports {
 			if m := of[t.Who].Making; m != nil && m.Limit == wanted.Limit && !slices.Contains(names, m.Name) {
-				if names = append(names, m.Name); m.Name < wanted.Name {
+				names = append(names, m.Name)
+				if m.Name < wanted.Name {
 					wait += 2 * time.Since(began)
 				}
 			}

@@ -62,12 +62,14 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		return 0, err
 	}
 	mayScatter, strays := replica.MayScatter(st) && st.Restoring, false
-	g, w := gate{caller: c, restores: true}, &Workspace{patient: true}
+	g := gate{caller: c, restores: true}
+	w := &Workspace{patient: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.pass(w, st, b)
 		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
-			format, err = max(format, catalog.FormatDelays), en.Catalog.State().AllRead(catalog.FormatDelays)
+			format = max(format, catalog.FormatDelays)
+			err = en.Catalog.State().AllRead(catalog.FormatDelays)
 		}
 		if err == nil && st.KeepLatest > 0 && b.Headers() && first(b.Iterate(raw), hasEmptyKey) >= 0 {
 			// An older replica would compact it as a record without a key.
@@ -132,7 +134,8 @@ func hasEmptyKey(r *wire.Record) bool { return len(r.Key) == 0 && r.HasKey() }
 
 // answerRestore answers AskRestore.
 func (en *Engine) answerRestore(ctx context.Context, r api.Restore) (a restoreAnswer, err error) {
-	if a.End, err = en.restoreHere(ctx, &r); err != nil {
+	a.End, err = en.restoreHere(ctx, &r)
+	if err != nil {
 		a.Refused = en.WireError(err)
 	}
 	return a, nil
@@ -200,7 +203,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	if len(runs) > 0 {
 		first = runs[0].Base
 	}
-	if first = max(first, r.Start); st.Mirror != nil && first > 0 && p.High() == 0 { // the copy never had earlier records, so no consumer loses them
+	first = max(first, r.Start)
+	if st.Mirror != nil && first > 0 && p.High() == 0 { // the copy never had earlier records, so no consumer loses them
 		if err := consume.Of(p).PassRemoved(0, first); err != nil {
 			return 0, err
 		}
@@ -244,7 +248,8 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 
 // notesAfterCopy adds to the notes of an update that ends a restore or a mirror, as far as the stream has room.
 func notesAfterCopy(st *catalog.Stream, given catalog.Notes) catalog.Notes {
-	notes, room := make(catalog.Notes), catalog.MaxNotes-len(st.Notes)-len(given)
+	notes := make(catalog.Notes)
+	room := catalog.MaxNotes - len(st.Notes) - len(given)
 	if len(st.Partitions) == 1 && room > 0 {
 		streamnotes.Gaps.Set(notes)
 	}

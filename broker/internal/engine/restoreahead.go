@@ -76,7 +76,8 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64, r
 		case err != nil:
 			return end, err
 		}
-		l.known, l.end = true, max(l.end, end)
+		l.known = true
+		l.end = max(l.end, end)
 		if end >= after || before >= after { // in the second case the line was wrong
 			return end, nil
 		}
@@ -95,7 +96,8 @@ func (o *restoreOrder) enterLocked(key replica.Key) *restoreLine {
 }
 
 func (o *restoreOrder) leaveLocked(key replica.Key, l *restoreLine) {
-	if l.calls--; l.calls == 0 {
+	l.calls--
+	if l.calls == 0 {
 		delete(o.lines, key)
 	}
 }

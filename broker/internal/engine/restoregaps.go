@@ -21,7 +21,8 @@ func (en *Engine) noteGaps(ctx context.Context, p *replica.Partition, runs []wir
 			if err != nil {
 				return err
 			}
-			rest, run.Base = rest[len(b.Bytes):], run.Base+uint64(b.Span)
+			rest = rest[len(b.Bytes):]
+			run.Base += uint64(b.Span)
 		}
 		at = max(at, run.Base)
 	}
@@ -33,7 +34,8 @@ func (en *Engine) restoreLoss(ctx context.Context, p *replica.Partition, start, 
 	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
 		return p.NotLeader()
 	}
-	if start, end = max(start, p.Start()), min(end, p.High()); start >= end {
+	start, end = max(start, p.Start()), min(end, p.High())
+	if start >= end {
 		return nil
 	}
 	if err := checkNoRecords(p, start, end); err != nil {

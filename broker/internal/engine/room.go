@@ -28,7 +28,8 @@ func (en *Engine) replicasOf(partitions int, replicas uint8) int {
 // checkDiskSpace refuses new replicas if this node has no room for its share, and the other nodes cannot store a
 // majority of each partition either.
 func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas uint8, more int) error {
-	state, mine := en.Catalog.State(), en.disk.State()
+	state := en.Catalog.State()
+	mine := en.disk.State()
 	share := more / max(len(state.Nodes), 1)
 	fits := func(d disk.DiskState) bool { return !d.Full && d.RoomForLogs(share, en.Config().SegmentBytes) }
 	if fits(mine) {
@@ -82,7 +83,8 @@ func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.S
 	if st == nil {
 		return func() {}, nil
 	}
-	partitions, replicas := len(st.Partitions), st.Replicas
+	partitions := len(st.Partitions)
+	replicas := st.Replicas
 	if update.Partitions != nil {
 		partitions = int(*update.Partitions)
 	}

@@ -61,7 +61,8 @@ func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
 	reader := p.Survey(max(from, p.Start()), true)
 	defer reader.Close()
 	for high := p.High(); reader.Position() < high; {
-		at, found := reader.Position(), false
+		at := reader.Position()
+		found := false
 		chunk, err := reader.Next(high, replica.ChunkBytes)
 		if err == nil {
 			err = chunk.Records(func(r *replica.Record) { found = found || replica.Stray(st, p.Number, r.Record) })

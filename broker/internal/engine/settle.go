@@ -47,7 +47,8 @@ func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
 
 // settle asks all partitions, also if some fail. Their numbers are 0.
 func (en *Engine) settle(ctx context.Context, st *catalog.Stream, look bool) (ends, deletions []uint64, err error) {
-	ends, deletions = make([]uint64, len(st.Partitions)), make([]uint64, len(st.Partitions))
+	ends = make([]uint64, len(st.Partitions))
+	deletions = make([]uint64, len(st.Partitions))
 	var all errgroup.Group
 	all.SetLimit(settleAtOnce)
 	for i := range ends {

@@ -28,7 +28,8 @@ import (
 // client needs the right.
 func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool, concerns func(*catalog.State) (string, []string),
 	do func(context.Context) (*catalog.Stream, error)) (st *catalog.Stream, err error) {
-	ctx, cat := actor.With(ctx, c.user()), c.engine.Catalog
+	ctx = actor.With(ctx, c.user())
+	cat := c.engine.Catalog
 	name, subjects := concerns(cat.State())
 	if err := c.May(action, name, subjects...); err != nil {
 		return nil, err
@@ -126,7 +127,8 @@ func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Str
 			return st, err
 		} // otherwise another client was faster, or the stream of that name captures other subjects
 	}
-	if st = en.Catalog.State().StreamOf(subject); st == nil {
+	st = en.Catalog.State().StreamOf(subject)
+	if st == nil {
 		return nil, fmt.Errorf("%w; it does not capture %q", cmp.Or(err, catalog.ErrUnknownStream), subject)
 	}
 	return st, en.replicas.StartStream(ctx, st)
@@ -204,7 +206,8 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 			return nil, err
 		}
 		if update.Restored && old.Restoring {
-			update.Notes, update.Fork = notesAfterCopy(old, update.Notes), en.forkOf(ctx, old)
+			update.Notes = notesAfterCopy(old, update.Notes)
+			update.Fork = en.forkOf(ctx, old)
 			en.noteFormerSource(old, update.Notes)
 		}
 		if update.Replicas != nil {
@@ -330,7 +333,8 @@ func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options
 func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error) {
 	en := c.engine
 	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
-		known, name := func() {}, ""
+		known := func() {}
+		name := ""
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
 			name = st.Name

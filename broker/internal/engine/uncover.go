@@ -133,7 +133,8 @@ func (en *Engine) answerTombstones(ctx context.Context, r tombstonesRequest) (no
 	publishing.SetLimit(tombstonesAtOnce)
 	headers := []wire.Header{{Name: []byte(wire.DeletedHeader), Value: []byte(keyorder.Replaced)}}
 	err = readAt(ctx, p, ends, func(rec *replica.Record, end uint64) {
-		subject, key := string(rec.Subject), slices.Clone(rec.Key)
+		subject := string(rec.Subject)
+		key := slices.Clone(rec.Key)
 		publishing.Go(func() error {
 			var b wire.Builder
 			b.Reset(nil, wire.MaxBatch)

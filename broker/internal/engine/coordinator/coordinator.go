@@ -104,7 +104,8 @@ func (c *Coordinator) Heartbeat(now time.Time, r Ref) error {
 	if err != nil {
 		return err
 	}
-	if m.hear(now); g.state == PreparingRebalance {
+	m.hear(now)
+	if g.state == PreparingRebalance {
 		return kerr.RebalanceInProgress
 	}
 	return nil
@@ -116,7 +117,8 @@ func (c *Coordinator) Commit(now time.Time, r Ref) error {
 	if err != nil {
 		return err
 	}
-	if m.hear(now); g.state == CompletingRebalance { // it does not know its partitions yet
+	m.hear(now)
+	if g.state == CompletingRebalance { // it does not know its partitions yet
 		return kerr.RebalanceInProgress
 	}
 	return nil
@@ -190,7 +192,8 @@ func (c *Coordinator) open(key string) *group {
 	g, name := c.groups[key], nameOf(key)
 	if g == nil {
 		g = newGroup(key)
-		c.groups[key], c.named[name] = g, append(c.named[name], g)
+		c.groups[key] = g
+		c.named[name] = append(c.named[name], g)
 	}
 	return g
 }
@@ -206,7 +209,8 @@ func (c *Coordinator) forget(g *group, err error) {
 	g.assigned.release()
 	delete(c.groups, g.key)
 	name := nameOf(g.key)
-	if c.named[name] = slices.DeleteFunc(c.named[name], func(other *group) bool { return other == g }); len(c.named[name]) == 0 {
+	c.named[name] = slices.DeleteFunc(c.named[name], func(other *group) bool { return other == g })
+	if len(c.named[name]) == 0 {
 		delete(c.named, name)
 	}
 }
@@ -260,7 +264,9 @@ func (c *Coordinator) Silent(group string, before time.Time) (id string, member 
 	if g := c.groups[group]; g != nil {
 		for _, m := range g.members {
 			if m.joining == nil && m.syncing == nil && m.heard.Before(before) {
-				id, member, before = m.id, &m.request, m.heard
+				id = m.id
+				member = &m.request
+				before = m.heard
 			}
 		}
 	}

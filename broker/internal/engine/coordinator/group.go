@@ -69,7 +69,8 @@ func newGroup(key string) *group {
 func (g *group) find(id, instance string) (*member, error) {
 	m := g.byID[id]
 	if instance != "" {
-		if m = g.static[instance]; m != nil && m.id != id {
+		m = g.static[instance]
+		if m != nil && m.id != id {
 			return nil, kerr.FencedInstanceID
 		}
 	}
@@ -90,7 +91,8 @@ func (g *group) dropInvited(id string) bool {
 // subscribe counts the topics of a member that comes (1) or goes (-1).
 func (g *group) subscribe(topics []string, change int) {
 	for _, t := range topics {
-		if g.topics[t] += change; g.topics[t] == 0 {
+		g.topics[t] += change
+		if g.topics[t] == 0 {
 			delete(g.topics, t)
 		}
 	}
@@ -98,8 +100,11 @@ func (g *group) subscribe(topics []string, change int) {
 
 // add adds a member that has its id and its request.
 func (g *group) add(m *member) {
-	g.members, g.byID[m.id], g.protocolType = append(g.members, m), m, m.request.ProtocolType
-	if g.subscribe(m.request.Topics, 1); m.request.Instance != "" {
+	g.members = append(g.members, m)
+	g.byID[m.id] = m
+	g.protocolType = m.request.ProtocolType
+	g.subscribe(m.request.Topics, 1)
+	if m.request.Instance != "" {
 		g.static[m.request.Instance] = m
 	}
 }
@@ -116,7 +121,9 @@ func (g *group) remove(now time.Time, m *member) {
 		g.rebalance(now)
 		return
 	}
-	g.state, g.protocol, g.leader = Empty, "", nil
+	g.state = Empty
+	g.protocol = ""
+	g.leader = nil
 	g.assigned.release()
 }
 
@@ -138,7 +145,8 @@ func (m *member) interrupt(err error) {
 	if m.syncing != nil {
 		m.syncing(Synced{}, err)
 	}
-	m.joining, m.syncing = nil, nil
+	m.joining = nil
+	m.syncing = nil
 }
 
 // expire drops old invitations, and returns the members that have been silent for their session, or have missed the deadline. A static member that does not join in time stays for
@@ -150,9 +158,11 @@ func (g *group) expire(now time.Time) (gone []*member) {
 		}
 	}
 	for _, m := range g.members {
-		owes, session := !m.synced, m.request.Session
+		owes := !m.synced
+		session := m.request.Session
 		if g.state == PreparingRebalance {
-			if owes = m.request.Instance == ""; owes && m.missing {
+			owes = m.request.Instance == ""
+			if owes && m.missing {
 				session = min(session, max(returnTime, session/4))
 			}
 		}

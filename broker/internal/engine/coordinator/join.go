@@ -115,7 +115,8 @@ func (g *group) admit(r *JoinRequest) (m *member, err error) {
 	case r.Session < MinSession || r.Session > MaxSession:
 		return nil, kerr.InvalidSessionTimeout
 	case r.Member == "":
-		if m = g.static[r.Instance]; m == nil && len(g.members)+len(g.invited) >= MaxMembers {
+		m = g.static[r.Instance]
+		if m == nil && len(g.members)+len(g.invited) >= MaxMembers {
 			return nil, kerr.GroupMaxSizeReached
 		}
 	case !invited || r.Instance != "":
@@ -138,14 +139,16 @@ func (g *group) allOffer(protocol string, but *member) bool {
 
 // join takes an admitted request. m has no id if it is new, and another one if a static member has restarted.
 func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer func(Joined, error)) {
-	before, formerID := m.request, m.id
+	before := m.request
+	formerID := m.id
 	switch formerID {
 	case "":
 		if g.state == Empty || now.Before(g.gather) {
 			g.gather = now.Add(gatherTime)
 		}
 		g.dropInvited(id)
-		g.members, g.protocolType = append(g.members, m), r.ProtocolType
+		g.members = append(g.members, m)
+		g.protocolType = r.ProtocolType
 	case id: // the client has given up an earlier call
 		m.interrupt(kerr.RebalanceInProgress)
 	default:
@@ -169,7 +172,8 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	case formerID != id && formerID != "" && g.state == Stable && slices.Equal(before.Topics, r.Topics) && g.vote() == g.protocol:
 		// A static member gets its assignment again. It must not take itself for the leader, because nobody would get the assignments that it computes.
 		j := g.joined(m)
-		if j.Members = nil; m == g.leader {
+		j.Members = nil
+		if m == g.leader {
 			j.Leader = formerID
 		}
 		answer(j, nil)
@@ -196,13 +200,17 @@ func (g *group) completeJoin(now time.Time) {
 	if g.leader == nil || g.leader.joining == nil {
 		g.leader = g.members[first]
 	}
-	g.generation, g.fence = g.generation+1, ""
+	g.generation++
+	g.fence = ""
 	g.state, g.protocol, g.gather = CompletingRebalance, g.vote(), time.Time{}
 	g.setDeadline(now)
 	for _, m := range g.members {
-		if m.synced, m.generation = false, 0; m.joining != nil {
+		m.synced = false
+		m.generation = 0
+		if m.joining != nil {
 			m.joining(g.joined(m), nil)
-			m.joining, m.heard = nil, now
+			m.joining = nil
+			m.heard = now
 		}
 	}
 }
@@ -222,7 +230,8 @@ func (g *group) vote() (best string) {
 	most := 0
 	for _, p := range g.members[0].request.Protocols {
 		if votes[p.Name] > most {
-			best, most = p.Name, votes[p.Name]
+			best = p.Name
+			most = votes[p.Name]
 		}
 	}
 	return best

@@ -32,7 +32,8 @@ func (c *charge) set(of *ledger, owner string, bytes int64) error {
 	if err := account.Take(more); err != nil {
 		return err
 	}
-	if of.accounts[owner] = account; owner != c.owner {
+	of.accounts[owner] = account
+	if owner != c.owner {
 		c.release()
 	}
 	*c = charge{of, owner, bytes}
@@ -44,7 +45,8 @@ func (c *charge) release() {
 		return
 	}
 	account := c.of.accounts[c.owner]
-	if account.Add(-c.bytes); account.Held() == 0 {
+	account.Add(-c.bytes)
+	if account.Held() == 0 {
 		delete(c.of.accounts, c.owner)
 	}
 	*c = charge{}

@@ -98,7 +98,8 @@ func (c *Coordinator) Merge(now time.Time, into, from string) error {
 		m.generation = cmp.Or(m.generation, other.generation)
 		g.add(m)
 	}
-	other.members, g.changed = nil, true
+	other.members = nil
+	g.changed = true
 	c.forget(other, nil)
 	g.rebalance(now)
 	g.setDeadline(now)

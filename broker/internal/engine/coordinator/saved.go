@@ -33,7 +33,8 @@ func (c *Coordinator) Save(name string) (all []Saved) {
 		s := Saved{Stable: g.state == Stable, Generation: g.generation, Protocol: g.protocol}
 		for _, m := range g.members {
 			one := SavedMember{m.request, m.assignment}
-			if one.Group, one.Member = "", m.id; m == g.leader {
+			one.Group, one.Member = "", m.id
+			if m == g.leader {
 				s.Leader = m.id
 			}
 			s.Members = append(s.Members, one)
@@ -76,11 +77,14 @@ func (c *Coordinator) restore(now time.Time, g *group, s *Saved) error {
 	if len(g.members) == 0 {
 		return errInvalidSaved
 	}
-	g.generation, g.protocol, g.leader = s.Generation, s.Protocol, cmp.Or(g.byID[s.Leader], g.members[0])
+	g.generation = s.Generation
+	g.protocol = s.Protocol
+	g.leader = cmp.Or(g.byID[s.Leader], g.members[0])
 	if err := g.assign(&c.memory, assignments); err != nil {
 		return err
 	}
-	if g.changed = false; !s.Stable {
+	g.changed = false
+	if !s.Stable {
 		g.rebalance(now)
 	}
 	return nil

@@ -38,13 +38,16 @@ func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, err
 	defer c.advance(now, g)
 	m.hear(now)
 	m.interrupt(kerr.RebalanceInProgress) // the client has given up an earlier call
-	if m.syncing, m.synced = answer, true; g.state != Stable {
+	m.syncing = answer
+	m.synced = true
+	if g.state != Stable {
 		return
 	}
 	for _, m := range g.members {
 		if m.syncing != nil {
 			m.syncing(Synced{g.protocolType, g.protocol, m.assignment}, nil)
-			m.syncing, m.heard = nil, now
+			m.syncing = nil
+			m.heard = now
 		}
 	}
 }
@@ -61,6 +64,7 @@ func (g *group) assign(from *ledger, assignments map[string][]byte) error {
 	for _, m := range g.members {
 		m.assignment = assignments[m.id]
 	}
-	g.state, g.changed = Stable, true
+	g.state = Stable
+	g.changed = true
 	return nil
 }
