@@ -67,14 +67,20 @@ func (a *Partition) flush() {
 	for {
 		a.mu.Lock()
 		a.addRostersLocked()
-		entries, waiting, after := a.commands.Entries(), a.waiting, a.after
+		entries := a.commands.Entries()
+		waiting := a.waiting
+		after := a.after
 		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0 // only the leader notes that a job begins or is extended
-		answers, a.committing = answers[:0], false
+		answers = answers[:0]
+		a.committing = false
 		for _, m := range a.settling {
 			m.settling = false
 			answers = append(answers, settlement{m, m.received})
 		}
-		a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
+		a.commands = consumers.Commands{}
+		a.settling = nil
+		a.waiting = nil
+		a.after = nil
 		a.flushing = len(entries)+len(answers)+len(waiting)+len(after) > 0
 		done := !a.flushing
 		a.mu.Unlock()

@@ -37,7 +37,8 @@ func (cs *Consumers) countBacklogs() {
 	budget := int64(backlogBytes)
 	type key struct{ stream, consumer string }
 	found := make(map[key]*telemetry.Backlog)
-	catalog, most := cs.Catalog.State(), max(cs.Config().MetricStreams, 0)
+	catalog := cs.Catalog.State()
+	most := max(cs.Config().MetricStreams, 0)
 	var lags []telemetry.PartitionLag
 	for at, p := range cs.replicas.Partitions.All() {
 		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).Any() {
@@ -54,7 +55,8 @@ func (cs *Consumers) countBacklogs() {
 			if found[k] == nil {
 				found[k] = &telemetry.Backlog{Stream: k.stream, Consumer: k.consumer}
 			}
-			if found[k].Add(s.Left, s.Oldest); found[k].Oldest == s.Oldest {
+			found[k].Add(s.Left, s.Oldest)
+			if found[k].Oldest == s.Oldest {
 				found[k].OldestDelay = s.OldestDelay
 			}
 			if s.Left > 0 {

@@ -50,13 +50,15 @@ type step struct {
 // stepLocked compares a name with follower.seen. Progress belongs to its name: a consumer continues whatever it finds
 // under that name, unless that was deleted or does not fit.
 func (a *Partition) stepLocked(name string) step {
-	table, c := a.follower.seen.table, a.state.Progress(name)
+	table := a.follower.seen.table
+	c := a.state.Progress(name)
 	if table == nil {
 		return step{}
 	}
 	st := a.follower.seen.stream
 	s := step{need: binding, name: name, to: table.Reading(name, st.ForConsumers()), fresh: c == nil}
-	switch s.reads = s.to != nil; {
+	s.reads = s.to != nil
+	switch {
 	case c == nil && s.reads:
 		return s
 	case c == nil, ofDoor(st, c):
@@ -167,8 +169,10 @@ func (a *Partition) resolve(s *step) error {
 	if s.need != binding {
 		return nil
 	}
-	start, placed := a.part.Start(), !s.fresh
-	if s.at = s.floor; s.fresh {
+	start := a.part.Start()
+	placed := !s.fresh
+	s.at = s.floor
+	if s.fresh {
 		s.at, s.after = start, 0
 	}
 	for _, m := range s.to.Moves {
@@ -181,14 +185,21 @@ func (a *Partition) resolve(s *step) error {
 		case err != nil:
 			return err
 		case m.Kind == definitions.Drop && (s.owns || s.fresh):
-			s.at, s.fresh, placed = start, true, false
+			s.at = start
+			s.fresh = true
+			placed = false
 		case m.Kind == definitions.Begin && !placed:
-			s.at, placed = to, true
+			s.at = to
+			placed = true
 		case m.Kind == definitions.Seek:
 			s.repeats = s.repeats || !keepsFinished(s.to.Config.Kind, max(s.at, start), to)
-			s.at, s.seeks, placed = to, true, true
+			s.at = to
+			s.seeks = true
+			placed = true
 		case m.Kind == definitions.Widen && !s.fresh && !s.seeks && a.passedLate(s, &m, to):
-			s.at, s.seeks, s.repeats = min(s.at, to), true, true
+			s.at = min(s.at, to)
+			s.seeks = true
+			s.repeats = true
 		}
 	}
 	if s.fresh && !s.reads {

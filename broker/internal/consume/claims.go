@@ -98,8 +98,11 @@ func (g *group) claimDeletedLocked(start uint64) {
 		m.claims.pass(start)
 	}
 	slices.SortStableFunc(all, func(a, b claim) int { return cmp.Compare(a.Offset, b.Offset) })
-	out, now, deleted := &g.partition.commands, nowMs(), consumers.Range{End: start}
-	left, kept := g.queue.Left(deleted), offsets.Set{}
+	out := &g.partition.commands
+	now := nowMs()
+	deleted := consumers.Range{End: start}
+	left := g.queue.Left(deleted)
+	kept := offsets.Set{}
 	for _, c := range all {
 		if c.Running() {
 			g.queue.Skip(c.Offset, out)
@@ -128,7 +131,9 @@ func without(all []consumers.Range, kept offsets.Set) (rest []consumers.Range) {
 
 // checkClaims decides the claims of p.claimant for the records that look has found below end.
 func (p *pump) checkClaims(g *group, end uint64) {
-	a, m, now := g.partition, p.claimant, nowMs()
+	a := g.partition
+	m := p.claimant
+	now := nowMs()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if g.ended || m.gone {
@@ -136,11 +141,13 @@ func (p *pump) checkClaims(g *group, end uint64) {
 	}
 	c := &m.claims
 	for _, r := range p.Records {
-		if c.pass(r.Offset); len(c.Jobs) == 0 {
+		c.pass(r.Offset)
+		if len(c.Jobs) == 0 {
 			end = r.Offset
 			break
 		}
-		if g.queue.Offer(r.Offset, r.Key, now); g.queue.Unoffered() <= r.Offset { // the queue is full
+		g.queue.Offer(r.Offset, r.Key, now)
+		if g.queue.Unoffered() <= r.Offset { // the queue is full
 			c.refuseRest()
 			break
 		}

@@ -112,14 +112,16 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 		defer a.Claim(r.Name)()
 	}
 	a.mu.Lock()
-	c, err := a.state.Consumer(r.Name), a.decideOffsetLocked(r, q, answer)
+	c := a.state.Consumer(r.Name)
+	err := a.decideOffsetLocked(r, q, answer)
 	misfit := r.Action == CommitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
 	a.mu.Unlock()
 	if err != nil || r.Action == FetchOffset || !answer.Done {
 		return err
 	}
 	if misfit {
-		if answer.Changed, err = a.consumers.InCatalog.FitKafka(ctx, r.Name, a.part.Stream()); err != nil {
+		answer.Changed, err = a.consumers.InCatalog.FitKafka(ctx, r.Name, a.part.Stream())
+		if err != nil {
 			return err
 		}
 	}
@@ -151,7 +153,8 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 
 // decideOffsetLocked fills in the answer.
 func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answer *OffsetAnswer) error {
-	st, c := a.part.Stream(), a.state.Consumer(r.Name)
+	st := a.part.Stream()
+	c := a.state.Consumer(r.Name)
 	answer.Has = StoredScope(st, c)
 	switch {
 	case !a.leads, c == nil && a.inheriting:
@@ -164,8 +167,10 @@ func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answ
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
 			"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.", r.Name, c.Config.Filters, st.Name)}
 	case r.Action == FetchOffset:
-		if answer.Done = true; c != nil {
-			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
+		answer.Done = true
+		if c != nil {
+			answer.Offset = c.Floor
+			answer.Metadata = []byte(c.Metadata)
 		}
 		return nil
 	case r.Action == RemoveOffset && c == nil:
@@ -174,10 +179,12 @@ func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answ
 	}
 	judged := c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has)
 	answer.Ticket = a.ticketLocked(r, q)
-	if answer.Done = judged && answer.Ticket == 0; !answer.Done {
+	answer.Done = judged && answer.Ticket == 0
+	if !answer.Done {
 		return nil
 	}
-	if a.fenceLocked(r.Name, r.Fence, 0); r.Action == CommitOffset {
+	a.fenceLocked(r.Name, r.Fence, 0)
+	if r.Action == CommitOffset {
 		a.noteCommitLocked(r.Name, r.Alone)
 	}
 	return nil
@@ -199,7 +206,8 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *OffsetRequest, changed string) string {
 	if c == nil || c.Definition == 0 && !fitsCommit(&c.Config, q.Reads) {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
-		if a.commands.Configure(name, q.Offset, &config); c != nil {
+		a.commands.Configure(name, q.Offset, &config)
+		if c != nil {
 			changed = settings.Differences(&c.Config, &config)
 		}
 	}

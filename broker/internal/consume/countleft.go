@@ -49,13 +49,16 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	settled := p.GapsBelow()
 	for i := range all {
 		s := &all[i]
-		c, delay := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: forOldest}, int64(0)
+		c := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: forOldest}
+		delay := int64(0)
 		if s.delays && len(all) <= mostAged {
 			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
 		}
 		c.Budget = budget
 		wantsAll := wantsEachOffset(p, c.Filters)
-		s.Counted, s.AtMost, s.Left = true, false, 0
+		s.Counted = true
+		s.AtMost = false
+		s.Left = 0
 		before := s.unacked()
 		few := before <= fewLeft && *budget > countBytes/2
 		readAll := few || p.Hides()
@@ -82,7 +85,8 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 		}
 		if s.Left > 0 && len(all) <= mostAged {
 			c.Budget = forOldest
-			if s.Oldest = c.Oldest(s.left); s.Oldest != 0 { // its age counts from when it was due
+			s.Oldest = c.Oldest(s.left)
+			if s.Oldest != 0 { // its age counts from when it was due
 				s.Oldest, s.OldestDelay = s.Oldest+delay, delay
 			}
 		}
@@ -91,7 +95,8 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 
 // Backlog returns the lag of the member's consumer. It may read records, so it must not be called on a loop.
 func (m *Member) Backlog() (wire.Backlog, error) {
-	a, name := m.of, m.group.consumer.Name
+	a := m.of
+	name := m.group.consumer.Name
 	found := a.States(name)
 	if len(found) == 0 {
 		return wire.Backlog{}, consumerMoved(name)
@@ -147,6 +152,7 @@ func recount(c *scan.Scanner, now counted, r consumers.Range) counted {
 	}
 	n, until := c.Count(consumers.Range{Start: now.End, End: r.End})
 	now.records += n
-	now.End, now.filters = until, c.Filters
+	now.End = until
+	now.filters = c.Filters
 	return now
 }

@@ -34,7 +34,9 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 	for _, s := range a.States("") {
 		t, known := before[s.ID]
 		if !known || t.floor != s.Floor {
-			t.floor, t.passed, t.vague = s.Floor, 0, false
+			t.floor = s.Floor
+			t.passed = 0
+			t.vague = false
 		}
 		t.vague = t.vague || max(t.to, s.Floor) < uint64(from) // another node has deleted some
 		c := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: &budget}
@@ -48,7 +50,9 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 				lost, until = c.Count(r)
 			}
 			p.Count.Lost.Add(lost)
-			t.wanted, t.passed, t.vague = t.wanted+lost, t.passed+lost, t.vague || until < r.End
+			t.wanted += lost
+			t.passed += lost
+			t.vague = t.vague || until < r.End
 		}
 		t.to = max(t.to, uint64(to))
 		tallies[s.ID] = t

@@ -36,7 +36,8 @@ func (g *group) publishDeadLetters() {
 	for {
 		a.mu.Lock()
 		g.checkFiltersLocked() // the subject for dead letters may come from a client with other rights
-		dead, subject := g.queue.Dead(deadAtOnce), g.consumer.Config.DeadLetter
+		dead := g.queue.Dead(deadAtOnce)
+		subject := g.consumer.Config.DeadLetter
 		if len(dead) == 0 || g.ended {
 			g.deadLettering = false
 			g.closeUnusedLocked()

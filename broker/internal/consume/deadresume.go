@@ -45,7 +45,8 @@ func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failur
 // resumeLetter does nothing if this node does not lead, or if the queue does not need the record any more.
 func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error {
 	a.mu.Lock()
-	open, config := a.leads && a.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset, c.Config
+	open := a.leads && a.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset
+	config := c.Config
 	a.mu.Unlock()
 	if !open || a.part.Gone.Load() {
 		return nil

@@ -35,7 +35,8 @@ func (g *group) recheckLocked(now time.Time) {
 	p := g.partition.part
 	which, present := consumers.Range{End: p.Start()}, recheck{g.rechecked.at, p.Erasures.Changes(), p.GapsBelow()}
 	if present != g.rechecked && now.Sub(present.at) >= recheckEvery {
-		which.End, g.rechecked = math.MaxUint64, present
+		which.End = math.MaxUint64
+		g.rechecked = present
 	}
 	if g.queue.Recheck(which, now.UnixMilli()) {
 		g.rechecked.at = now
@@ -48,7 +49,9 @@ func (s *State) addDelays(d consumers.Delays) {
 	if d.Records == 0 {
 		return
 	}
-	s.Delayed, s.NextDue, s.LongestDelay = s.Delayed+d.Records, min(cmp.Or(s.NextDue, d.Next), d.Next), max(s.LongestDelay, d.Longest)
+	s.Delayed += d.Records
+	s.NextDue = min(cmp.Or(s.NextDue, d.Next), d.Next)
+	s.LongestDelay = max(s.LongestDelay, d.Longest)
 	slices.SortFunc(d.Ranges, func(a, b consumers.Range) int { return cmp.Compare(a.Start, b.Start) })
 	var left, delayed offsets.Set
 	for _, r := range s.left {
@@ -77,12 +80,14 @@ func (s *State) passDelayed(c *scan.Scanner, now, skew int64) (delay int64) {
 		case delay == 0 || due <= now:
 			return false
 		default:
-			if d.Add(due, delay); keys == nil {
+			d.Add(due, delay)
+			if keys == nil {
 				keys = make(map[string]bool)
 			}
 			keys[string(rec.Key)] = len(rec.Key) > 0
 		}
-		end, delay = rec.Offset+1, 0
+		end = rec.Offset + 1
+		delay = 0
 		return true
 	})
 	d.Ranges = []consumers.Range{{End: end}}

@@ -117,7 +117,8 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	}
 	cs.idle.use(time.Now(), r.InUse...)
 	budget, forOldest := int64(countBytes), int64(oldestBytes)
-	forSamples, everyone := int64(sampleBytes), r.Name == "" && r.Range.After == "" && r.through == ""
+	forSamples := int64(sampleBytes)
+	everyone := r.Name == "" && r.Range.After == "" && r.through == ""
 	if r.Change != nil {
 		budget = previewBytes
 	} else if r.Routine {
@@ -147,7 +148,8 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
 		Of(p).countLeft(states, everyone, &budget, &forOldest)
 		Of(p).pace.addProgress(states, time.Now())
-		if Of(p).lookAtLeft(states, &forOldest); r.Watched {
+		Of(p).lookAtLeft(states, &forOldest)
+		if r.Watched {
 			Of(p).sampleMatch(states, &forSamples)
 		}
 		all = append(append(all, states...), idle...)
@@ -222,7 +224,9 @@ func (a *Partition) States(name string) []State {
 // statesOf describes the consumers that choose returns. It calls choose with mu.
 func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) {
 	p := a.part
-	start, high, bounds := uint64(p.Raft.LogStart()), uint64(p.Raft.HighWatermark()), p.Raft.Log().Bounds()
+	start := uint64(p.Raft.LogStart())
+	high := uint64(p.Raft.HighWatermark())
+	bounds := p.Raft.Log().Bounds()
 	size := p.Bytes()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -237,7 +241,8 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		}
 		passed := c.Floor - p.SkippedIn(0, c.Floor) + s.Above
 		s.Processed = passed - min(passed, c.Lost)
-		s.Kafka, s.Definition = a.ofKafkaLocked(c), c.Definition
+		s.Kafka = a.ofKafkaLocked(c)
+		s.Definition = c.Definition
 		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
@@ -249,10 +254,12 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		if g := a.groups[c.Name]; g != nil {
 			paused := len(g.members) > 0
 			for _, m := range g.members {
-				s.Members, paused = append(s.Members, m.Name), paused && m.Paused.Load()
+				s.Members = append(s.Members, m.Name)
+				paused = paused && m.Paused.Load()
 			}
 			if g.owner != nil {
-				s.Owner, paused = g.owner.Name, g.owner.Paused.Load()
+				s.Owner = g.owner.Name
+				paused = g.owner.Paused.Load()
 			}
 			if paused {
 				s.Stalled = api.MembersPaused
@@ -307,13 +314,15 @@ func (a *answers) described() (all []api.ConsumerState) {
 		replica.Key
 		name string
 	}
-	all, index := slices.Grow(all, len(a.states)), make(map[place]int, len(a.states))
+	all = slices.Grow(all, len(a.states))
+	index := make(map[place]int, len(a.states))
 	for i := range a.states {
 		s := a.states[i].ConsumerState
 		s.Readers = a.states[i].Unwatched
 		at := place{replica.Key{Stream: a.states[i].StreamID, Number: s.Partition}, s.Name}
 		if j, twice := index[at]; !twice {
-			index[at], all = len(all), append(all, s)
+			index[at] = len(all)
+			all = append(all, s)
 		} else if cmp.Or(cmp.Compare(s.High, all[j].High), cmp.Compare(s.Floor, all[j].Floor)) > 0 {
 			all[j] = s
 		}
@@ -353,7 +362,8 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 		}
 		got.states = slices.Grow(got.states, len(r.Reply))
 		for _, s := range r.Reply {
-			if s.Stream = state.Streams[s.StreamID]; s.Stream != nil {
+			s.Stream = state.Streams[s.StreamID]
+			if s.Stream != nil {
 				got.states = append(got.states, s)
 			}
 		}
@@ -392,7 +402,8 @@ func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest,
 		if err != nil {
 			break // the previous round has the answers of all nodes
 		}
-		found, silent = foundNow, silentNow
+		found = foundNow
+		silent = silentNow
 	}
 	return found, silent
 }
@@ -478,7 +489,8 @@ func (cs *Consumers) Preview(ctx context.Context, servers []raft.ServerID, chang
 	change.Check = true
 	for r := range peer.AskAll[[]State](ctx, cs.peers, servers, peer.AskConsumers, consumersRequest{Name: change.Name, Change: &change}) {
 		for _, s := range r.Reply {
-			if s.Stream = cs.Catalog.State().Streams[s.StreamID]; s.Stream != nil {
+			s.Stream = cs.Catalog.State().Streams[s.StreamID]
+			if s.Stream != nil {
 				all = append(all, s.ConsumerState)
 			}
 		}

@@ -223,7 +223,8 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 
 // addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
 func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
-	s.Config.Filters, s.DeliverTo = uses.Reads, uses.DeliverTo
+	s.Config.Filters = uses.Reads
+	s.DeliverTo = uses.DeliverTo
 	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
 		s.failure = nil
 	}

@@ -22,10 +22,12 @@ func (g *group) failure(kind, words string) diagnose.Failure {
 }
 
 func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
-	count, words := uint64(0), ""
+	count := uint64(0)
+	words := ""
 	for _, d := range taken {
 		if d.Deliveries > 1 {
-			count, words = count+1, cmp.Or(words, g.queue.LastError(d.Offset))
+			count++
+			words = cmp.Or(words, g.queue.LastError(d.Offset))
 		}
 	}
 	if count > 0 {

@@ -63,7 +63,8 @@ func (cs *Consumers) FollowCatalog() {
 // followLocked looks at what has changed in the catalog, and begins to store that.
 func (a *Partition) followLocked() {
 	f := &a.follower
-	if a.scanLocked(); f.running || len(f.due) == 0 {
+	a.scanLocked()
+	if f.running || len(f.due) == 0 {
 		return
 	}
 	if len(a.stepsLocked()) > 0 {
@@ -82,7 +83,8 @@ func (a *Partition) scanLocked() {
 		}
 	}
 	before := f.seen
-	switch f.seen = now; {
+	f.seen = now
+	switch {
 	case now == before:
 	case now.table == nil:
 		f.due = nil
@@ -163,7 +165,8 @@ func (a *Partition) follow() {
 	for {
 		a.mu.Lock()
 		a.scanLocked()
-		steps, elected := a.stepsLocked(), a.earlier.since
+		steps := a.stepsLocked()
+		elected := a.earlier.since
 		more := len(steps) > 0 && a.consumers.Ctx.Err() == nil
 		a.follower.running = more
 		a.mu.Unlock()
@@ -182,7 +185,8 @@ func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.followsLocked(name)
-	f, names := &a.follower, []string{name}
+	f := &a.follower
+	names := []string{name}
 	if name == "" {
 		names = slices.Collect(maps.Keys(f.due))
 	}

@@ -83,7 +83,8 @@ func (g *group) checkFiltersLocked() {
 		g.queue.NoteSkipped(&g.partition.commands)
 		g.pumpLocked()
 	}
-	if g.filters = filters; g.owner != nil && !g.granting && !g.recalled { // its next cursor has the new filters
+	g.filters = filters
+	if g.owner != nil && !g.granting && !g.recalled { // its next cursor has the new filters
 		g.recalled = true
 		g.owner.Client.Recall()
 	}
@@ -93,7 +94,8 @@ func (g *group) checkFiltersLocked() {
 func (g *group) endLocked(err error) {
 	g.partition.takeover = time.Now()
 	members := g.members
-	g.members, g.owner = nil, nil
+	g.members = nil
+	g.owner = nil
 	for _, m := range members {
 		m.gone = true
 		m.Client.Evict(err)

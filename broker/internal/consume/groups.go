@@ -34,7 +34,8 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		if p.Gone.Load() || !p.Raft.IsLeader() {
 			continue
 		}
-		st, a := p.Stream(), Of(p)
+		st := p.Stream()
+		a := Of(p)
 		a.mu.Lock()
 		for _, c := range a.namedLocked(name) {
 			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {

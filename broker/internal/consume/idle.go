@@ -56,7 +56,8 @@ func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 			delete(groups, name)
 		}
 	}
-	if g.skipped = nil; len(groups) > mostIdle {
+	g.skipped = nil
+	if len(groups) > mostIdle {
 		g.skipped = groups
 	}
 }

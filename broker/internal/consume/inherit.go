@@ -90,7 +90,8 @@ func (a *Partition) inheritNow() error {
 	}
 	return a.Command(func(c *consumers.Commands) {
 		for i := range found {
-			if c.Configure(found[i].Name, 0, &found[i].Config); found[i].Committed {
+			c.Configure(found[i].Name, 0, &found[i].Config)
+			if found[i].Committed {
 				c.Commit(found[i].Name, 0, "")
 			}
 			a.InheritPause(c, &found[i].ConsumerState)

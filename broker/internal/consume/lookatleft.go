@@ -29,11 +29,14 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 			continue
 		}
 		granted := min(*budget, lookBytes)
-		left, together, seen := granted, make(map[any]int), 0
+		left := granted
+		together := make(map[any]int)
+		seen := 0
 		c := scan.Scanner{Part: a.part, Filters: s.Config.Filters, Budget: &left}
 		c.Each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
-			if seen++; seen == 1 {
+			seen++
+			if seen == 1 {
 				s.OldestRecord = &api.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
 			}
 			if s.Config.Kind != wire.KindQueue {
@@ -65,6 +68,8 @@ func (s *State) addFailure(mayBeErased bool) {
 		s.OldestRecord = &api.UnfinishedRecord{Offset: f.Offset}
 	}
 	if r := s.OldestRecord; r != nil && r.Offset >= f.Offset && r.Offset-f.Offset < f.Count {
-		r.Failures, r.LastError, r.Rejected = f.Deliveries, f.Reason, f.Rejected
+		r.Failures = f.Deliveries
+		r.LastError = f.Reason
+		r.Rejected = f.Rejected
 	}
 }

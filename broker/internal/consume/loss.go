@@ -113,7 +113,8 @@ func (g *group) listenerLocked() *Member {
 // noticeLocked returns the error that tells a member of lost records. The caller sends it.
 func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 	a := g.partition
-	if g.told = m; !m.Notices {
+	g.told = m
+	if !m.Notices {
 		g.notedLocked(m, lost.End)
 	}
 	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had processed them", a.part.Stream().Name, a.part.Number,

@@ -91,7 +91,8 @@ type Member struct {
 func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	m.of, m.budget = a, int64(q.Credit)
+	m.of = a
+	m.budget = int64(q.Credit)
 	c := a.state.Consumer(q.Consumer)
 	switch {
 	case !a.leads || a.part.Gone.Load():
@@ -107,7 +108,8 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	default:
 		err = scope.Authorize(may, c.Name, StoredScope(a.part.Stream(), c), nil)
 	}
-	if m.gone = err != nil; m.gone {
+	m.gone = err != nil
+	if m.gone {
 		return false, err
 	}
 	a.currentGroupLocked(c.Name)
@@ -121,7 +123,8 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	if c.Config.Kind != wire.KindQueue {
 		return g.joinPositionsLocked(m), nil
 	}
-	m.inFlight, m.waits = int(min(q.MaxInFlight, 1<<30)), m.Share != nil && m.Share.Waits()
+	m.inFlight = int(min(q.MaxInFlight, 1<<30))
+	m.waits = m.Share != nil && m.Share.Waits()
 	m.worker.Max = m.inFlight
 	m.pauseLocked()
 	m.claims = claims{Claims: q.Claims, all: q.Claims.Jobs}
@@ -165,7 +168,8 @@ func (m *Member) Poll(done func()) {
 func (m *Member) Leave(lost bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	if m.memory.Release(); !m.gone {
+	m.memory.Release()
+	if !m.gone {
 		m.gone = true
 		m.group.leaveLocked(m, lost)
 	}
@@ -198,10 +202,12 @@ func (m *Member) AddCredit(c wire.Credit) {
 func (m *Member) Delivered(bytes int, parked bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	if m.posted -= bytes; m.posted == 0 {
+	m.posted -= bytes
+	if m.posted == 0 {
 		m.memory.Release()
 	}
-	if m.parked = parked; !m.gone {
+	m.parked = parked
+	if !m.gone {
 		m.pauseLocked()
 	}
 }
@@ -211,7 +217,8 @@ func (m *Member) Returned() {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
 	if g := m.group; !m.gone && g.owner == m {
-		g.owner, m.had = nil, 0
+		g.owner = nil
+		m.had = 0
 		g.balanceLocked()
 	}
 }

@@ -43,7 +43,10 @@ func (a *Partition) notesHolders() bool {
 // grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when the commits of the
 // earlier owner have arrived.
 func (g *group) grantLocked(m *Member) {
-	g.owner, g.recalled, g.granting, g.stalled = m, false, true, time.Time{}
+	g.owner = m
+	g.recalled = false
+	g.granting = true
+	g.stalled = time.Time{}
 	g.grants++
 	grant := g.grants
 	if a := g.partition; a.notesHolders() {
@@ -54,7 +57,9 @@ func (g *group) grantLocked(m *Member) {
 			return
 		}
 		at := g.finishedLocked()
-		g.position, g.granting, g.told = at, false, nil
+		g.position = at
+		g.granting = false
+		g.told = nil
 		g.retellLocked()
 		m.Client.Grant(at)
 		g.balanceLocked()
@@ -96,7 +101,8 @@ func (g *group) commitLocked(m *Member, to uint64) bool {
 		return false
 	}
 	if to > g.position {
-		g.position, g.stalled = to, time.Time{}
+		g.position = to
+		g.stalled = time.Time{}
 		g.partition.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
 	}
 	return true
@@ -130,7 +136,9 @@ func (o *owners) of(g *group) *Member {
 	}
 	slices.Sort(names)
 	a := g.partition
-	state, members, filters := a.consumers.Catalog.State(), strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")
+	state := a.consumers.Catalog.State()
+	members := strings.Join(names, "\x00")
+	filters := strings.Join(g.consumer.Config.Filters, "\n")
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	k := o.known[g.consumer.Name]

@@ -36,14 +36,16 @@ type consumerSample struct {
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
 	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.Stalled == api.MembersPaused
 	if afresh || c.Processed != s.finished {
-		s.finished, s.moved = c.Processed, now
+		s.finished = c.Processed
+		s.moved = now
 	}
 	floor := c.Floor
 	if c.Delayed > 0 && len(c.left) > 0 { // a record that is not due holds the floor, and is not stuck
 		floor = c.left[0].Start
 	}
 	if afresh || floor != s.floor {
-		s.floor, s.advanced = floor, now
+		s.floor = floor
+		s.advanced = now
 	}
 	if known && c.Lost > s.lost {
 		s.lostAt = now

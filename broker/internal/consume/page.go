@@ -56,7 +56,8 @@ func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 	var names []string
 	keepFirst := func() {
 		slices.Sort(names)
-		if names = slices.Compact(names); len(names) > r.Most {
+		names = slices.Compact(names)
+		if len(names) > r.Most {
 			names, through = names[:r.Most], names[r.Most-1]
 		}
 	}
@@ -69,7 +70,8 @@ func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 			if !r.HasName(c.Name, through) {
 				continue
 			}
-			if names = append(names, c.Name); len(names) > 2*r.Most {
+			names = append(names, c.Name)
+			if len(names) > 2*r.Most {
 				keepFirst()
 			}
 		}

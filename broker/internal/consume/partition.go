@@ -128,7 +128,9 @@ func (a *Partition) Fence() error {
 func (a *Partition) Lead(leads bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.leads, a.fences, a.follower.confirmed = leads, nil, false
+	a.leads = leads
+	a.fences = nil
+	a.follower.confirmed = false
 	a.Legacy.LeaderChanged()
 	if leads {
 		a.earlier = holdersOf(&a.state)
@@ -149,7 +151,10 @@ func (a *Partition) resetLocked(err error) {
 	for _, w := range a.waiting {
 		w <- err
 	}
-	a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
+	a.commands = consumers.Commands{}
+	a.settling = nil
+	a.waiting = nil
+	a.after = nil
 	a.rosters = nil
 }
 
@@ -215,11 +220,13 @@ func (a *Partition) expire(now time.Time) {
 		}
 		since, known := a.unused[c.ID]
 		if !known {
-			if since = now; c.Note != "" {
+			since = now
+			if c.Note != "" {
 				since = now.Add(doorPatience)
 			}
 		}
-		if unused[c.ID] = since; now.Sub(since) >= c.Config.Expire {
+		unused[c.ID] = since
+		if now.Sub(since) >= c.Config.Expire {
 			a.commands.Remove(c.ID)
 			a.Legacy.Expired(c)
 		}

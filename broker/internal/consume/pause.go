@@ -45,7 +45,8 @@ func (a *Partition) pause(name string, until int64) error {
 
 // pauseExternal is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.
 func (a *Partition) pauseExternal(name string, until int64) error {
-	st, note := a.part.Stream(), ""
+	st := a.part.Stream()
+	note := ""
 	a.mu.Lock()
 	if c := a.state.Consumer(name); c != nil {
 		note = doorNote(st, c)
@@ -74,15 +75,18 @@ const pauseCheck = time.Second
 
 // followPauseLocked makes the group obey the stored pause.
 func (g *group) followPauseLocked() {
-	was, until := g.paused, pausedUntil(g.partition.part.Stream(), g.consumer)
+	was := g.paused
+	until := pausedUntil(g.partition.part.Stream(), g.consumer)
 	if g.partition.part.Stream().ReadOnly != nil { // the other cluster would deliver these records again
 		until = wire.PausedUntilResumed
 	}
-	if g.paused = until != 0; g.paused && g.pauseTimer == nil {
+	g.paused = until != 0
+	if g.paused && g.pauseTimer == nil {
 		g.pauseTimer = time.AfterFunc(min(time.Until(time.UnixMilli(until)), pauseCheck), func() {
 			g.partition.mu.Lock()
 			defer g.partition.mu.Unlock()
-			if g.pauseTimer = nil; !g.ended {
+			g.pauseTimer = nil
+			if !g.ended {
 				g.followPauseLocked()
 			}
 		})

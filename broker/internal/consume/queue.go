@@ -31,7 +31,8 @@ const (
 func (g *group) joinQueueLocked(m *Member) {
 	if g.queue == nil {
 		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the older one would come again.
-		g.queue, g.pumping = consumers.NewQueue(g.consumer), true
+		g.queue = consumers.NewQueue(g.consumer)
+		g.pumping = true
 		g.afterLocked(func() {
 			g.loadRosterLocked()
 			g.pumping = false
@@ -63,13 +64,15 @@ func (cs *Consumers) pump(g *group) {
 		cs.pumps <- struct{}{}
 		more = p.run(g)
 		<-cs.pumps
-		if p.memory.Release(); more && p.large > 0 {
+		p.memory.Release()
+		if more && p.large > 0 {
 			var err error
 			p.memory, err = cs.Memory.LargeOut.Await(cs.Ctx, p.large)
 			more = err == nil // otherwise the node stops
 		}
 	}
-	p.large, p.memory = 0, nil
+	p.large = 0
+	p.memory = nil
 }
 
 var pumps = sync.Pool{New: func() any { return new(pump) }}
@@ -104,7 +107,8 @@ func (p *pump) run(g *group) (more bool) {
 		p.reader.Seek(from)
 		p.reader.Allow(p.large)
 		chunk, err := p.reader.Next(p.high, replica.ChunkBytes)
-		if p.large = memory.Needs(err); p.large > 0 {
+		p.large = memory.Needs(err)
+		if p.large > 0 {
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			g.passTurnsLocked()
@@ -142,8 +146,10 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	a := g.partition
 	for g.checkFiltersLocked(); !g.ended; {
 		g.again = false
-		if p.claimant, from = g.nextClaimLocked(); p.claimant != nil {
-			p.filters, p.high = g.filters, a.part.High()
+		p.claimant, from = g.nextClaimLocked()
+		if p.claimant != nil {
+			p.filters = g.filters
+			p.high = a.part.High()
 			return from, true
 		}
 		if g.awaitsWorkersLocked() {
@@ -168,7 +174,8 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			continue
 		}
 		if ok && from < a.part.High() {
-			p.filters, p.high = g.filters, a.part.High()
+			p.filters = g.filters
+			p.high = a.part.High()
 			return from, true
 		}
 		// Advanced looks at caughtUp after the high watermark has risen, so the watermark is read again after caughtUp is set.
@@ -234,7 +241,8 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 			}
 			m.budget -= int64(len(frame))
 			m.posted += len(frame)
-			if m.pauseLocked(); m.Share != nil {
+			m.pauseLocked()
+			if m.Share != nil {
 				m.Share.Spend(len(frame), len(p.taken))
 				m.followDemandLocked()
 			}
@@ -301,7 +309,8 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 	if part := m.Meter.Part(len(p.Records), p.Bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
 		w.AtOnce = max(1, int(part*float64(len(p.Records))))
 	}
-	if w, p.taken = g.queue.Take(r, now, p.taken[:0]); w == nil {
+	w, p.taken = g.queue.Take(r, now, p.taken[:0])
+	if w == nil {
 		g.passTurnsLocked()
 		return nil
 	}
@@ -322,7 +331,8 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 // Only the loop can tell whether it reads and is
 // below its rates, so the queue also waits if it is far ahead of the loop.
 func (m *Member) pauseLocked() {
-	unsent, spent := m.posted, m.budget <= 0
+	unsent := m.posted
+	spent := m.budget <= 0
 	if m.parked || m.posted > 0 && m.worker.AtOnce > 0 {
 		unsent = prefetch.MostUnsent
 	}
@@ -351,7 +361,8 @@ func (g *group) unreadable(err error, claimant *Member) (more bool) {
 	}
 	switch gap := replica.Unread(err); {
 	case gap.Why == replica.Deleted || gap.Why == replica.Lost:
-		if g.passLocked(gap); claimant != nil {
+		g.passLocked(gap)
+		if claimant != nil {
 			claimant.claims.pass(gap.End)
 		}
 	case errors.Is(err, storage.ErrClosed):

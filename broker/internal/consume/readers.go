@@ -24,7 +24,8 @@ func addReaders(states []api.ConsumerState, readers []Reader) {
 		s := &states[i]
 		for _, r := range of[s.Name] {
 			if partitions, reads := r.Streams[s.Stream.Name]; reads && s.Config.Kind == wire.KindPositions {
-				s.Members, s.Readers = append(slices.DeleteFunc(s.Members, func(m string) bool { return m == aloneMember }), r.Name), true
+				s.Members = append(slices.DeleteFunc(s.Members, func(m string) bool { return m == aloneMember }), r.Name)
+				s.Readers = true
 				if s.Owner == "" && slices.Contains(partitions, int32(s.Partition)) {
 					s.Owner = r.Name
 				}

@@ -39,7 +39,8 @@ func (m *Member) CheckRecall(now time.Time, limit time.Duration) error {
 	}
 	switch r := (recall{g.grants, g.waiterLocked()}); {
 	case r != m.recall:
-		m.recall, m.recallSince = r, now
+		m.recall = r
+		m.recallSince = now
 	case now.Sub(m.recallSince) < limit:
 	case r.by == otherMember:
 		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
@@ -66,7 +67,8 @@ func (g *group) waiterLocked() waiter {
 func (g *group) cancelRecallLocked() {
 	m := g.owner
 	g.reserveLocked(m.Name, rejoinWithin)
-	g.owner, m.gone = nil, true
+	g.owner = nil
+	m.gone = true
 	g.leaveLocked(m, false)
 	m.Client.Evict(&wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 		Message: "the member need not return the partition: consume again"})

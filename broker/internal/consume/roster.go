@@ -44,7 +44,8 @@ type withheldFrames struct {
 
 // loadRosterLocked reads the roster, and admits the workers that have joined so far. The state must have all commands.
 func (g *group) loadRosterLocked() {
-	a, r := g.partition, &g.roster
+	a := g.partition
+	r := &g.roster
 	r.listed = make(map[uint64]bool)
 	for _, ticket := range g.consumer.Roster() {
 		r.listed[ticket] = true
@@ -80,7 +81,8 @@ func (g *group) awaitsWorkersLocked() bool {
 
 // admitLocked checks the ticket of a worker that has joined. If it is not valid, the worker has lost its records.
 func (g *group) admitLocked(m *Member) {
-	a, r := g.partition, &g.roster
+	a := g.partition
+	r := &g.roster
 	if r.listed == nil || !m.Claims {
 		return
 	}
@@ -105,7 +107,8 @@ func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
 	if l.stored || l.ticket == 0 {
 		return false
 	}
-	if l.withheld = append(l.withheld, withheldFrames{frames, records}); len(l.withheld) > 1 {
+	l.withheld = append(l.withheld, withheldFrames{frames, records})
+	if len(l.withheld) > 1 {
 		return true
 	}
 	g.roster.listed[l.ticket] = true
@@ -114,7 +117,8 @@ func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
 		for _, w := range l.withheld {
 			m.Client.Deliver(w.frames, w.records)
 		}
-		l.withheld, l.stored = nil, true
+		l.withheld = nil
+		l.stored = true
 		g.pumpLocked() // for a Poll
 	})
 	return true
@@ -123,11 +127,13 @@ func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
 // leaveQueueLocked takes a worker out of the queue. A node that stops sends its clients away, so a worker that it
 // loses keeps its records for the next leader.
 func (g *group) leaveQueueLocked(m *Member, lost bool) {
-	a, r := g.partition, &g.roster
+	a := g.partition
+	r := &g.roster
 	r.claiming = slices.DeleteFunc(r.claiming, func(other *Member) bool { return other == m })
 	returns := lost && m.listing.stored && a.consumers.Draining.Load()
 	if returns {
-		r.absent[m.listing.ticket], a.takeover = true, time.Now()
+		r.absent[m.listing.ticket] = true
+		a.takeover = time.Now()
 	} else {
 		g.unlistLocked(m.listing.ticket)
 	}
@@ -152,7 +158,8 @@ func (g *group) storeRosterLocked() {
 // addRostersLocked adds the commands for the rosters that have changed.
 func (a *Partition) addRostersLocked() {
 	for _, g := range a.rosters {
-		if g.roster.changed = false; g.consumer.Counters() == "" && a.consumers.UseFormat(catalog.FormatConsumerNotes) == nil {
+		g.roster.changed = false
+		if g.consumer.Counters() == "" && a.consumers.UseFormat(catalog.FormatConsumerNotes) == nil {
 			a.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
 		}
 	}

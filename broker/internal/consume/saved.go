@@ -29,7 +29,8 @@ func (a *Partition) NamesAfter(after string) (names []string, err error) {
 func (a *Partition) Saved(name string) (*saved.Consumer, *scope.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	st, c := a.part.Stream(), a.state.Progress(name)
+	st := a.part.Stream()
+	c := a.state.Progress(name)
 	if c == nil {
 		return nil, nil
 	}

@@ -89,13 +89,15 @@ func keepsFinished(kind wire.ConsumerKind, from, to uint64) bool {
 
 // seek has a consumer go on elsewhere.
 func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err error) {
-	if s.To, err = a.part.Resolve(c.Start); err != nil {
+	s.To, err = a.part.Resolve(c.Start)
+	if err != nil {
 		return err
 	}
 	var skipped, repeated []consumers.Range
 	look := func(now *consumers.Consumer) (keeps bool) {
 		s.Floor, skipped = now.Floor, now.Left(s.Start, s.To)
-		if keeps = keepsFinished(now.Config.Kind, max(now.Floor, s.Start), s.To); !keeps {
+		keeps = keepsFinished(now.Config.Kind, max(now.Floor, s.Start), s.To)
+		if !keeps {
 			repeated = now.Finished(s.To)
 		}
 		return keeps
@@ -107,7 +109,8 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 		}
 		a.mu.Unlock()
 	} else if err := a.Edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
-		if a.seekLocked(now, s.Start, s.To, look(now)); now.Since != 0 && c.Partition == nil { // for the partitions that lack it
+		a.seekLocked(now, s.Start, s.To, look(now))
+		if now.Since != 0 && c.Partition == nil { // for the partitions that lack it
 			out.Since(s.Name, a.consumers.TimeOf(c.Start))
 		}
 	}); err != nil {

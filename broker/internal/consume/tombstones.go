@@ -107,7 +107,8 @@ func (g *group) checkTombstones(from uint64) {
 
 // missedTombstonesLocked returns the entry of the consumer if it has a new error, and otherwise nil.
 func (g *group) missedTombstonesLocked(from uint64) *tombstones {
-	a, c := g.partition, g.consumer
+	a := g.partition
+	c := g.consumer
 	t := a.tombstonesLocked(c)
 	position := max(from, c.End()) // a queue also reads older records, to redeliver them
 	end := t.Missed(a.part, position)
@@ -133,7 +134,8 @@ func (t *tombstones) tell(m *Member) *wire.Error {
 // noted takes a member's word that its application has the error with this Value. t may be nil.
 func (t *tombstones) noted(m *Member, value uint64) {
 	if t.awaits(m) && t.untold.Value == value {
-		t.untold, t.told = nil, nil
+		t.untold = nil
+		t.told = nil
 	}
 }
 

@@ -11,7 +11,8 @@ func (m *Member) Called() bool {
 	if m.gone || m.group.queue == nil {
 		return false
 	}
-	if m.waits = false; m.group.roster.listed == nil { // the queue has not begun, and may lack a majority
+	m.waits = false
+	if m.group.roster.listed == nil { // the queue has not begun, and may lack a majority
 		m.Share.Pass()
 	}
 	m.pauseLocked()
@@ -23,7 +24,8 @@ func (m *Member) Called() bool {
 func (m *Member) Asked() (holds bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
-	if m.worker.Ready(); !m.gone && !m.waits {
+	m.worker.Ready()
+	if !m.gone && !m.waits {
 		m.group.pumpLocked()
 	}
 	return m.worker.Held() > 0

@@ -27,7 +27,9 @@ func (a *Partition) sampleMatch(all []State, budget *int64) {
 	c.Each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
 		f := diagnose.Failure{Kind: diagnose.Matched, Stream: st.ID}
 		if !slices.ContainsFunc(all, func(s State) bool { return env.Matches(s.Config.Filters, []byte(subject)) }) {
-			f.Kind, f.Words, f.Filters = diagnose.Unmatched, subject, st.AllSubjects()
+			f.Kind = diagnose.Unmatched
+			f.Words = subject
+			f.Filters = st.AllSubjects()
 		}
 		a.consumers.Failures.Add(f)
 		return false

@@ -44,14 +44,16 @@ func (a *Partition) Has(name string) bool {
 }
 
 func (a *Partition) viewLocked(name string) *View {
-	st, c := a.part.Stream(), a.state.Progress(name)
+	st := a.part.Stream()
+	c := a.state.Progress(name)
 	if c == nil {
 		return nil
 	}
 	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *StoredScope(st, c), PausedUntil: pausedUntil(st, c),
 		Since: c.Since, OfDoor: ofDoor(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
 	if g := a.groups[name]; g != nil {
-		v.Members, v.Live = slices.Clone(g.members), len(g.members) > 0
+		v.Members = slices.Clone(g.members)
+		v.Live = len(g.members) > 0
 	}
 	return v
 }

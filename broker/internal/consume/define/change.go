@@ -35,7 +35,8 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 		switch {
 		case err != nil:
 		case r.Remove && r.Streams == nil:
-			c.Put, c.Delete = nil, []uint64{old.ID}
+			c.Put = nil
+			c.Delete = []uint64{old.ID}
 		case r.Remove:
 			c = leave(state, old, streams)
 		case r.PauseUntil != nil:
@@ -78,9 +79,11 @@ func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.Consumer
 	if r.Streams == nil {
 		all = append(api.DeletedOf(state, next), streams...)
 	}
-	r.Streams, r.Authorized = nil, []scope.Consumer{*consume.ScopeOf(&next.Config)}
+	r.Streams = nil
+	r.Authorized = []scope.Consumer{*consume.ScopeOf(&next.Config)}
 	for _, st := range streams {
-		if r.Streams = append(r.Streams, st.ID); st.RefusesConsumers() != nil { // a backup may still bring offsets
+		r.Streams = append(r.Streams, st.ID)
+		if st.RefusesConsumers() != nil { // a backup may still bring offsets
 			return nil, st.RefusesConsumers()
 		}
 	}
@@ -89,7 +92,8 @@ func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.Consumer
 	previews := make(map[replica.Key]api.ConsumerState)
 	for _, p := range d.consumers.Preview(ctx, s.servers, r) {
 		if key := (replica.Key{Stream: p.Stream.ID, Number: p.Partition}); s.reports[key] == nil || p.To >= s.reports[key].Offset {
-			s.reports[key], previews[key] = &report{Offset: p.To}, p
+			s.reports[key] = &report{Offset: p.To}
+			previews[key] = p
 		}
 	}
 	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, all, start)
@@ -107,7 +111,8 @@ func leave(state *catalog.State, old *definitions.Consumer, streams []*catalog.S
 	addMove(next, definitions.Drop, streams, wire.Start{})
 	c := &change{Edit: state.Consumers.Edit(old.Name, next), streams: streams, await: question{Moved: true}}
 	if len(streamsOf(state, next))+len(api.DeletedOf(state, next)) == 0 {
-		c.Put, c.Delete = nil, []uint64{old.ID}
+		c.Put = nil
+		c.Delete = []uint64{old.ID}
 	}
 	return c
 }

@@ -31,10 +31,12 @@ func fromCopies(state *catalog.State, name string, all []streamCopies, unheard [
 		config := commonFilters(one.views)
 		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool { return definitions.SameRecords(&c.Config, &config) })
 		if i < 0 {
-			i, made = len(made), append(made, &definitions.Consumer{Name: name, Config: config, Restored: true})
+			i = len(made)
+			made = append(made, &definitions.Consumer{Name: name, Config: config, Restored: true})
 		}
 		c := made[i]
-		owners[one.stream.ID], views[c] = c, append(views[c], one.views...)
+		owners[one.stream.ID] = c
+		views[c] = append(views[c], one.views...)
 		used := func(v *consume.View) bool { return v.Live || v.Definition != 0 }
 		c.Restored = c.Restored && !state.Consumers.Unsurveyed[one.stream.ID] && !slices.ContainsFunc(one.views, used)
 		if since := earliestSince(one.views); since != 0 && len(one.views) < len(one.stream.Partitions) {
@@ -51,7 +53,9 @@ func fromCopies(state *catalog.State, name string, all []streamCopies, unheard [
 	}
 	if old := staleFor(state, made[0], all); old != nil && len(made) == 1 {
 		next := old.Next()
-		next.Config, next.PausedUntil, next.Moves = made[0].Config, made[0].PausedUntil, append(next.Moves, made[0].Moves...)
+		next.Config = made[0].Config
+		next.PausedUntil = made[0].PausedUntil
+		next.Moves = append(next.Moves, made[0].Moves...)
 		return []*definitions.Consumer{next}
 	}
 	if len(made) > 1 || state.Consumers.Named(name) != nil {
@@ -79,11 +83,14 @@ func staleFor(state *catalog.State, c *definitions.Consumer, all []streamCopies)
 func divide(state *catalog.State, made []*definitions.Consumer, owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
 	streams := slices.SortedFunc(maps.Values(state.Streams), func(a, b *catalog.Stream) int { return cmp.Compare(a.ID, b.ID) })
 	for _, old := range state.Consumers.Named(made[0].Name) {
-		next, loses := old.Next(), false
+		next := old.Next()
+		loses := false
 		for _, st := range where(streams, func(st *catalog.Stream) bool { return old.Reads(st.ForConsumers()) }) {
 			loses, owners[st.ID] = loses || owners[st.ID] != nil, cmp.Or(owners[st.ID], next)
 		}
-		if next.Awaits, next.Restored = old.Awaits, old.Restored; loses {
+		next.Awaits = old.Awaits
+		next.Restored = old.Restored
+		if loses {
 			made = append(made, next)
 		}
 	}
@@ -93,8 +100,10 @@ func divide(state *catalog.State, made []*definitions.Consumer, owners map[uint6
 			if !c.Reads(st.ForConsumers()) {
 				continue
 			}
-			if owners[st.ID] = cmp.Or(owners[st.ID], c); owners[st.ID] != c {
-				c.Without, c.Differed = append(c.Without, st.ID), reachedAnother
+			owners[st.ID] = cmp.Or(owners[st.ID], c)
+			if owners[st.ID] != c {
+				c.Without = append(c.Without, st.ID)
+				c.Differed = reachedAnother
 			}
 		}
 		dropCeded(state, c)
@@ -126,7 +135,8 @@ func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners 
 	}
 	for c, filters := range narrowed {
 		if len(filters) > 0 && len(filters) <= wire.MaxStreamSubjects {
-			c.Config.Filters, c.Differed = filters, reachedAnother
+			c.Config.Filters = filters
+			c.Differed = reachedAnother
 		}
 	}
 }
@@ -190,19 +200,26 @@ func earliestSince(views []*consume.View) (since int64) {
 
 // takeSettings gives c the settings of its copies that drop least, and notes a difference.
 func takeSettings(c *definitions.Consumer, views []*consume.View) {
-	to, first := &c.Config, true
+	to := &c.Config
+	first := true
 	for _, v := range views {
 		from := &v.Config
-		if c.PausedUntil = max(c.PausedUntil, v.PausedUntil); from.Kind != to.Kind {
+		c.PausedUntil = max(c.PausedUntil, v.PausedUntil)
+		if from.Kind != to.Kind {
 			continue
 		}
 		if first {
-			to.AckWait, to.MaxDeliveries, to.Backoff, to.Expire, first = from.AckWait, from.MaxDeliveries, from.Backoff, from.Expire, false
+			to.AckWait = from.AckWait
+			to.MaxDeliveries = from.MaxDeliveries
+			to.Backoff = from.Backoff
+			to.Expire = from.Expire
+			first = false
 		}
 		if cmp.Or(from.AckWait, consumers.DefaultAckWait) > cmp.Or(to.AckWait, consumers.DefaultAckWait) {
 			to.AckWait = from.AckWait
 		}
-		to.MaxDeliveries, to.Expire = looser(to.MaxDeliveries, from.MaxDeliveries), looser(to.Expire, from.Expire)
+		to.MaxDeliveries = looser(to.MaxDeliveries, from.MaxDeliveries)
+		to.Expire = looser(to.Expire, from.Expire)
 		if env.CoversFilters(filtersFor(from.DeadLetter, views, from.Filters, to.Filters), to.Filters) {
 			to.DeadLetter = cmp.Or(to.DeadLetter, from.DeadLetter)
 		}

@@ -124,9 +124,11 @@ func (x *declaration) confirmRestored() *change {
 
 // find sets x.old. Consumers with one name are different ones as long as they read different streams.
 func (x *declaration) find() error {
-	q, table := x.q, x.state.Consumers
+	q := x.q
+	table := x.state.Consumers
 	if x.who.Intent == scope.ToUpdate {
-		if x.old = append(x.old, table.Owner(q.Consumer, q.ID)); x.old[0] == nil {
+		x.old = append(x.old, table.Owner(q.Consumer, q.ID))
+		if x.old[0] == nil {
 			return errChanged(q.Consumer)
 		}
 		return authorize(x.who, x.old[0])
@@ -154,7 +156,8 @@ func (x *declaration) find() error {
 		if !definitions.Overlap(c.Config.Filters, q.Config.Filters) {
 			collision = definitions.ErrCollision(c.Name, reached[shared].Name)
 		}
-		if x.old = append(x.old, c); definitions.SameFilters(c.Config.Filters, q.Config.Filters) {
+		x.old = append(x.old, c)
+		if definitions.SameFilters(c.Config.Filters, q.Config.Filters) {
 			x.old[0], x.old[len(x.old)-1] = c, x.old[0]
 		}
 	}
@@ -184,17 +187,20 @@ func (x *declaration) merge() error {
 	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID, Provisional: x.isWaiting()}
 	if len(x.old) > 0 {
 		has := &x.old[0].Config
-		if x.next = x.old[0].Next(); q.Config.Filters != nil {
+		x.next = x.old[0].Next()
+		if q.Config.Filters != nil {
 			x.next.Without = nil
 		}
 		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, has.Filters) {
 			q.Config.Filters = has.Filters
 		}
-		x.next.Config, x.next.Differed = settings.Merged(q, has, x.who.Intent), ""
+		x.next.Config = settings.Merged(q, has, x.who.Intent)
+		x.next.Differed = ""
 		x.next.Provisional = x.next.Provisional && x.isWaiting()
 		for _, c := range x.old[1:] {
 			x.next.Merged = append(append(x.next.Merged, c.ID), c.Merged...)
-			x.next.Moves, x.next.PausedUntil = append(x.next.Moves, c.Moves...), max(x.next.PausedUntil, c.PausedUntil)
+			x.next.Moves = append(x.next.Moves, c.Moves...)
+			x.next.PausedUntil = max(x.next.PausedUntil, c.PausedUntil)
 		}
 		slices.SortStableFunc(x.next.Moves, func(a, b definitions.Move) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
@@ -238,7 +244,8 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 	if err := s.addMove(x.next, definitions.Widen, widened, x.pinned(wire.Start{From: wire.FromNext})); err != nil {
 		return err
 	}
-	if c.widens = len(widened) > 0; ask.Start == nil {
+	c.widens = len(widened) > 0
+	if ask.Start == nil {
 		return nil
 	}
 	return s.addMove(x.next, definitions.Begin, added, start)

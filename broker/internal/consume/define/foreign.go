@@ -48,11 +48,14 @@ func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consu
 
 // MayCapture implements consume.Definer. The catalog itself refuses to merge two of its own consumers.
 func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []string) error {
-	state, arriving, mayHideGroup := d.Catalog.State(), make(map[string]bool), false
+	state := d.Catalog.State()
+	arriving := make(map[string]bool)
+	mayHideGroup := false
 	for c := range state.Consumers.All {
 		cedes := c.Provisional && reading(state, c.Name, st) != nil
 		if c.Reads(definitions.Stream{ID: st.ID, Subjects: added}) && !c.Reads(st.ForConsumers()) && !cedes {
-			arriving[c.Name], mayHideGroup = true, mayHideGroup || state.KafkaGroups[c.Name] != nil
+			arriving[c.Name] = true
+			mayHideGroup = mayHideGroup || state.KafkaGroups[c.Name] != nil
 		}
 	}
 	if len(arriving) == 0 {
@@ -98,7 +101,8 @@ func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream)
 		if len(next.Config.Filters) > wire.MaxStreamSubjects {
 			return nil, refuse.Exists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
 		}
-		if changed = settings.Differences(&old.Config, &next.Config); changed == "" {
+		changed = settings.Differences(&old.Config, &next.Config)
+		if changed == "" {
 			return nil, nil
 		}
 		return &change{Edit: state.Consumers.Edit(name, next), streams: []*catalog.Stream{st}}, nil

@@ -27,7 +27,8 @@ func withHeirs(state *catalog.State, e definitions.Edit) definitions.Edit {
 		if without := slices.DeleteFunc(slices.Clone(c.Without), givenUp); len(without) < len(c.Without) {
 			heir := c.Next()
 			heir.Without, heir.Awaits = without, c.Awaits
-			after[i], e.Put = heir, append(e.Put, heir)
+			after[i] = heir
+			e.Put = append(e.Put, heir)
 		}
 	}
 	return e

@@ -27,10 +27,12 @@ const strayRetry = 100 * time.Millisecond
 func (d *Definer) tendStrays() {
 	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
 	defer cancel()
-	copies, newest := 0, uint64(0)
+	copies := 0
+	newest := uint64(0)
 	for a := range d.consumers.Led {
 		some, revision, _ := a.Strays()
-		copies, newest = copies+len(some), max(newest, revision)
+		copies += len(some)
+		newest = max(newest, revision)
 	}
 	if copies == 0 && newest == 0 {
 		return
@@ -102,7 +104,8 @@ func (d *Definer) importCopies(ctx context.Context) error {
 	unheard := where(slices.Collect(maps.Values(state.Streams)), func(st *catalog.Stream) bool {
 		return len(s.in(st)) == 0
 	})
-	names, imports := slices.Sorted(maps.Keys(copies)), state.Consumers.Imports
+	names := slices.Sorted(maps.Keys(copies))
+	imports := state.Consumers.Imports
 	for len(names) > 0 || len(surveyed) > 0 {
 		imports++
 		c := definitions.Change{Import: imports}

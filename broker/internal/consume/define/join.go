@@ -90,7 +90,8 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 	for _, patience := range []time.Duration{rejoinPatience, replica.ConfirmTime} {
 		confirming, cancel := context.WithTimeout(ctx, patience)
 		confirmed := d.Catalog.Confirm(confirming) == nil
-		if cancel(); confirmed {
+		cancel()
+		if confirmed {
 			a.NoteConfirmed()
 		}
 		if err := a.AwaitCatalog(ctx, q.Consumer); err != nil { // its copy may have to be imported
@@ -108,8 +109,10 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 
 // admit returns the consumer that q can join as it is. Without an error, nil means that q has to declare it.
 func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
-	reading, own := table.Reading(q.Consumer, st.ForConsumers()), table.Owner(q.Consumer, q.ID)
-	c, running := cmp.Or(own, reading), q.Join == wire.JoinAgain || q.ID != 0
+	reading := table.Reading(q.Consumer, st.ForConsumers())
+	own := table.Owner(q.Consumer, q.ID)
+	c := cmp.Or(own, reading)
+	running := q.Join == wire.JoinAgain || q.ID != 0
 	switch {
 	case wasRemoved(table, q), c == nil && running && q.ID == 0 && q.Config.Expire == 0:
 		return nil, refuse.Removed(q.Consumer)

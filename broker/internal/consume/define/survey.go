@@ -89,7 +89,8 @@ func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r
 	}
 	if q.Start != nil {
 		var err error
-		if r.Offset, err = a.Replica().Resolve(*q.Start); err != nil {
+		r.Offset, err = a.Replica().Resolve(*q.Start)
+		if err != nil {
 			r.Err = d.WireError(err)
 		}
 	}
@@ -97,7 +98,8 @@ func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r
 		r.High = a.Replica().High()
 	}
 	if v := a.View(q.Name); q.Details && v != nil {
-		if r.Kafka, r.Rejoining = v.Kafka, v.Rejoining; v.Definition == 0 || v.Dormant {
+		r.Kafka, r.Rejoining = v.Kafka, v.Rejoining
+		if v.Definition == 0 || v.Dormant {
 			r.Foreign = v
 		}
 		for _, m := range v.Members {
@@ -124,7 +126,8 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 	defer cancel()
 	s := &survey{reports: make(map[replica.Key]*report), members: make(map[string]member), idle: make(map[uint64]time.Duration)}
 	state := d.Catalog.State()
-	q.Stamp, streams = consume.StampOf(state), where(streams, func(st *catalog.Stream) bool { return !st.HoldsCopies() })
+	q.Stamp = consume.StampOf(state)
+	streams = where(streams, func(st *catalog.Stream) bool { return !st.HoldsCopies() })
 	for wait := 5 * time.Millisecond; (len(streams) > 0 || q.Idle) && ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
 		q.Streams = nil
 		for _, st := range streams {
@@ -138,11 +141,13 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 				continue
 			}
 			needsAll := q.Moved || q.Idle || q.Start != nil // a deposed leader may answer first, with an old offset
-			if s.add(got.From, &got.Reply); !needsAll && s.complete(streams...) {
+			s.add(got.From, &got.Reply)
+			if !needsAll && s.complete(streams...) {
 				break
 			}
 		}
-		if streams = where(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) }); len(streams) == 0 || !d.Pause(wait) {
+		streams = where(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) })
+		if len(streams) == 0 || !d.Pause(wait) {
 			break
 		}
 	}
@@ -233,7 +238,8 @@ func (d *Definer) pinned(start wire.Start) wire.Start {
 	if start.From == wire.FromFirst || start.From == wire.FromOffset {
 		return start
 	}
-	if start.Value = uint64(d.consumers.TimeOf(start)); start.From == wire.FromNext {
+	start.Value = uint64(d.consumers.TimeOf(start))
+	if start.From == wire.FromNext {
 		start.From = wire.FromTime
 	}
 	return start

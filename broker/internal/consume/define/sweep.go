@@ -84,7 +84,8 @@ func (d *Definer) Sweep(now time.Time) {
 // expired returns the consumers that had no member for as long as they say. A change, a pause and a silent partition
 // count as a use. asked is the time before the survey.
 func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
-	used, answered := make(map[uint64]lastUse, len(expiring)), time.Now()
+	used := make(map[uint64]lastUse, len(expiring))
+	answered := time.Now()
 	for _, c := range expiring {
 		last := d.used[c.ID]
 		idle, had := s.idle[c.ID]
@@ -97,7 +98,8 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []
 		if had && answered.Add(-idle).After(last.at) {
 			last.at = answered.Add(-idle)
 		}
-		if used[c.ID] = last; asked.Sub(last.at) >= c.Config.Expire {
+		used[c.ID] = last
+		if asked.Sub(last.at) >= c.Config.Expire {
 			all = append(all, c)
 		}
 	}
@@ -121,7 +123,8 @@ func (d *Definer) expire(ctx context.Context, state *catalog.State, expired []*d
 			c.Edits = append(c.Edits, withHeirs(state, e))
 		}
 		err := d.Catalog.ChangeConsumers(ctx, &c)
-		if d.warn(err); err == nil {
+		d.warn(err)
+		if err == nil {
 			d.Log.Info("consumers have expired, and their offsets are deleted", zap.Strings("consumers", names))
 		}
 	}

@@ -78,7 +78,8 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	} else if c == nil {
 		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
 		changed, err = d.declare(ctx, q, who)
-		if c = withAll(d.Catalog.State().Consumers, q); err != nil || c == nil {
+		c = withAll(d.Catalog.State().Consumers, q)
+		if err != nil || c == nil {
 			return none, changed, cmp.Or(err, errChanged(q.Consumer))
 		}
 	}

@@ -27,7 +27,9 @@ type Found struct {
 
 // Look finds the records from offset from on that match the filters.
 func (f *Finder) Look(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
-	f.Records, f.Bytes, f.Delays = f.Records[:0], 0, false
+	f.Records = f.Records[:0]
+	f.Bytes = 0
+	f.Delays = false
 	f.TooOld = nil
 	for run := range chunk.Runs {
 		if at, large := run.FirstLarge(); large {
@@ -65,9 +67,11 @@ func (f *Finder) lookInto(part *replica.Partition, filters []string, b *wire.Bat
 		}
 		one := Found{Offset: offset, Key: wire.KeyHash(rec.Key), Stored: stored, Delay: rec.Delay()}
 		if one.Delay > 0 {
-			one.Due, f.Delays = part.StoredAt(offset, int64(stored))+one.Delay+f.Skew, true
+			one.Due = part.StoredAt(offset, int64(stored)) + one.Delay + f.Skew
+			f.Delays = true
 		}
-		f.Records, f.Bytes = append(f.Records, one), f.Bytes+len(rec.Key)+len(rec.Value)
+		f.Records = append(f.Records, one)
+		f.Bytes = f.Bytes + len(rec.Key) + len(rec.Value)
 	}
 	return it.Err()
 }

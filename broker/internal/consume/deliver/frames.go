@@ -54,7 +54,8 @@ func (f *Builder) append(out []byte, m Target, h *wire.RecordsHeader, taken []co
 			break
 		}
 		run := stored.Run
-		base, region := stored.Base, stored.Batches
+		base := stored.Base
+		region := stored.Batches
 		whole, from := 0, 0 // of region, the whole batches that the run has; they begin at from
 		endRun := func() {
 			if whole > 0 {
@@ -68,7 +69,8 @@ func (f *Builder) append(out []byte, m Target, h *wire.RecordsHeader, taken []co
 			if err != nil {
 				return out, err
 			}
-			end, n := base+uint64(b.Span), 0
+			end := base + uint64(b.Span)
+			n := 0
 			for n < len(taken) && taken[n].Offset < end {
 				n++
 			}
@@ -90,11 +92,13 @@ func (f *Builder) append(out []byte, m Target, h *wire.RecordsHeader, taken []co
 			case n == 0:
 				endRun()
 			case cut:
-				run.Base, run.Batches = base, f.part
+				run.Base = base
+				run.Batches = f.part
 				out = run.AppendTo(out)
 			default:
 				if whole == 0 {
-					run.Base, from = base, pos
+					run.Base = base
+					from = pos
 				}
 				whole += size
 			}

@@ -23,7 +23,8 @@ func (m Mark) Encode() string {
 	}
 	before := uint64(0)
 	for _, offset := range m.Spent {
-		b, before = binary.AppendUvarint(b, offset-before), offset
+		b = binary.AppendUvarint(b, offset-before)
+		before = offset
 	}
 	return string(b)
 }
@@ -36,13 +37,15 @@ func DecodeMark(s string) (m Mark, ok bool) {
 		if size <= 0 {
 			return m, false
 		}
-		all, b = append(all, n), b[size:]
+		all = append(all, n)
+		b = b[size:]
 	}
 	if len(all) < len(m.Positions)+2 {
 		return m, false
 	}
 	all = all[copy(m.Positions[:], all):]
-	m.Older, m.Spent = offsets.Range{Start: all[0], End: all[1]}, all[2:]
+	m.Older = offsets.Range{Start: all[0], End: all[1]}
+	m.Spent = all[2:]
 	for i := 1; i < len(m.Spent); i++ {
 		m.Spent[i] += m.Spent[i-1]
 	}

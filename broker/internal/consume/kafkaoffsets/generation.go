@@ -20,7 +20,8 @@ type Generation struct {
 func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*consume.OffsetAnswer) []*openOffset {
 	var fenced []*Offset
 	for _, o := range open {
-		if o.ticket = answers[o].Ticket; o.ticket != 0 {
+		o.ticket = answers[o].Ticket
+		if o.ticket != 0 {
 			fenced = append(fenced, o.Offset)
 		}
 	}

@@ -64,7 +64,8 @@ func (s *Store) Remove(ctx context.Context, name string, g Generation, offsets [
 		if removed[o.Stream.ID] == nil {
 			removed[o.Stream.ID] = make(map[uint32]bool)
 		}
-		if removed[o.Stream.ID][o.Partition] = true; len(removed[o.Stream.ID]) == len(o.Stream.Partitions) {
+		removed[o.Stream.ID][o.Partition] = true
+		if len(removed[o.Stream.ID]) == len(o.Stream.Partitions) {
 			o.Err = s.consumers.InCatalog.Leave(ctx, name, o.Stream)
 		}
 	}
@@ -115,7 +116,9 @@ type openOffset struct {
 func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
-	r.Fence, r.Number, r.Alone = g.Fence, g.Number, g.Alone
+	r.Fence = g.Fence
+	r.Number = g.Number
+	r.Alone = g.Alone
 	if table := s.Catalog.State().Consumers; table != nil && table.Named(r.Name) != nil {
 		r.Stamp = consume.StampOf(s.Catalog.State())
 	}
@@ -126,10 +129,12 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 	var open []*openOffset
 	for _, o := range offsets {
 		whole := &scope.Consumer{Reads: o.Stream.AllSubjects()}
-		if o.Err = scope.Authorize(who.May, r.Name, nil, whole); o.Err != nil {
+		o.Err = scope.Authorize(who.May, r.Name, nil, whole)
+		if o.Err != nil {
 			continue
 		}
-		if o.Err = err; len(o.Metadata) > consume.MaxMetadataBytes {
+		o.Err = err
+		if len(o.Metadata) > consume.MaxMetadataBytes {
 			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: consume.MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), consume.MaxMetadataBytes)}
 		}
 		if o.Err == nil && r.Action == consume.CommitOffset {
@@ -152,12 +157,14 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 
 // resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
 func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *consume.OffsetAnswer, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
-	if o.Found = a.Has != nil; o.Found {
+	o.Found = a.Has != nil
+	if o.Found {
 		has := *a.Has
 		if r.Action == consume.FetchOffset {
 			has = has.ToLook()
 		}
-		if o.Err = scope.Authorize(who.May, r.Name, &has, nil); o.Err != nil {
+		o.Err = scope.Authorize(who.May, r.Name, &has, nil)
+		if o.Err != nil {
 			return true
 		}
 	}
@@ -166,16 +173,21 @@ func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *
 		o.Err = a.Err
 		return a.Err.Bits&wire.ErrorRetriable == 0
 	case a.Done:
-		if o.Err, o.Changed = nil, a.Changed; r.Action == consume.FetchOffset {
-			o.Next, o.Metadata = a.Offset, string(a.Metadata)
+		o.Err = nil
+		o.Changed = a.Changed
+		if r.Action == consume.FetchOffset {
+			o.Next = a.Offset
+			o.Metadata = string(a.Metadata)
 		}
 		return true
 	case !o.Found:
-		if o.Err = mayMake(ctx, o.Stream); o.Err != nil {
+		o.Err = mayMake(ctx, o.Stream)
+		if o.Err != nil {
 			return true
 		}
 	}
-	o.judged, o.Err = a.Has, refuse.FilterChanged(r.Name)
+	o.judged = a.Has
+	o.Err = refuse.FilterChanged(r.Name)
 	return false
 }
 
@@ -191,7 +203,10 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 		for _, o := range led[to] {
 			q := consume.OffsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
 			if r.Action != consume.FetchOffset {
-				q.Offset, q.Metadata, q.Reads, q.Judged = o.Next, []byte(o.Metadata), o.Stream.AllSubjects(), o.judged
+				q.Offset = o.Next
+				q.Metadata = []byte(o.Metadata)
+				q.Reads = o.Stream.AllSubjects()
+				q.Judged = o.judged
 			}
 			request.Parts = append(request.Parts, q)
 		}
@@ -222,7 +237,8 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 // byLeader groups offsets by the leaders of their partitions. "" has those without a known leader.
 func (s *Store) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
 	keys := keysOf(open)
-	leaders, led := s.replicas.Leaders(ctx, keys...), make(map[raft.ServerID][]*openOffset)
+	leaders := s.replicas.Leaders(ctx, keys...)
+	led := make(map[raft.ServerID][]*openOffset)
 	for i, o := range open {
 		led[leaders[keys[i]]] = append(led[leaders[keys[i]]], o)
 	}

@@ -41,10 +41,13 @@ func (d *Definer) checkCapture(ctx context.Context, st, added *catalog.Stream) (
 	down := make(map[uint64]int) // partitions, by stream
 	var silentHere, silentElsewhere bool
 	for _, p := range silent {
-		if down[p.Stream.ID]++; down[p.Stream.ID] == len(p.Stream.Partitions) {
-			silentHere, silentElsewhere = silentHere || p.Stream.ID == st.ID, silentElsewhere || p.Stream.ID != st.ID
+		down[p.Stream.ID]++
+		if down[p.Stream.ID] == len(p.Stream.Partitions) {
+			silentHere = silentHere || p.Stream.ID == st.ID
+			silentElsewhere = silentElsewhere || p.Stream.ID != st.ID
 		}
 	}
-	noneHere, noneArrives := len(here) == 0 && !silentHere, len(arriving) == 0 && !silentElsewhere
+	noneHere := len(here) == 0 && !silentHere
+	noneArrives := len(arriving) == 0 && !silentElsewhere
 	return noneHere || noneArrives || !silentHere && !silentElsewhere, nil
 }

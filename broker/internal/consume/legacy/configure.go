@@ -71,14 +71,16 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.C
 		return "", err
 	}
 	err = a.Command(func(c *consumers.Commands) {
-		if c.Configure(q.Consumer, at, &p.config); len(elsewhere) > 0 {
+		c.Configure(q.Consumer, at, &p.config)
+		if len(elsewhere) > 0 {
 			a.InheritPause(c, &elsewhere[0].ConsumerState)
 		}
 		if !p.exists && since != 0 && len(part.Stream().Partitions) > 1 && d.UseFormat(catalog.FormatStarts) == nil {
 			c.Since(q.Consumer, since)
 		}
 	})
-	if a.Changed(q.Consumer); err == nil && a.InCatalog(q.Consumer) { // the import may have missed the change
+	a.Changed(q.Consumer)
+	if err == nil && a.InCatalog(q.Consumer) { // the import may have missed the change
 		err = refuse.Upgraded(q.Consumer)
 	}
 	return p.changes, err
@@ -90,7 +92,9 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 	if err := part.CheckLeads(); err != nil {
 		return p, err
 	}
-	st, inherits, c := part.Stream(), a.Inherits(), a.View(q.Consumer)
+	st := part.Stream()
+	inherits := a.Inherits()
+	c := a.View(q.Consumer)
 	if err := who.CheckShare(q.Consumer, st); err != nil {
 		return p, err
 	}
@@ -100,8 +104,11 @@ func (d *Definer) plan(a *consume.Partition, q *wire.Consume, who consume.Applic
 	q.ID = 0
 	var has *wire.ConsumerConfig
 	var uses *scope.Consumer
-	if p.config, p.exists = q.Config, c != nil; p.exists {
-		has, uses = &c.Config, &c.Scope
+	p.config = q.Config
+	p.exists = c != nil
+	if p.exists {
+		has = &c.Config
+		uses = &c.Scope
 	} else if len(elsewhere) > 0 {
 		has = &elsewhere[0].Config
 	}

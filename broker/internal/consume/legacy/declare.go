@@ -40,7 +40,8 @@ func (d *Definer) Declare(ctx context.Context, streams []*catalog.Stream, q *wir
 			asked.SetLimit(declaresAtOnce)
 			for n := range st.Partitions {
 				r := declareRequest{who.ID, *q, who.Intent, check}
-				r.Consume.Stream, r.Consume.Partition = st.ID, uint32(n)
+				r.Consume.Stream = st.ID
+				r.Consume.Partition = uint32(n)
 				asked.Go(func() error { return d.askDeclare(ctx, st, &r) })
 			}
 			if err := asked.Wait(); err != nil {
@@ -84,7 +85,8 @@ func (d *Definer) declareHere(ctx context.Context, r *declareRequest) error {
 		return err
 	}
 	who := d.applicant(r.Client)
-	if who.Intent = r.Intent; r.Check {
+	who.Intent = r.Intent
+	if r.Check {
 		_, err = d.Prepare(consume.Of(p), &r.Consume, who)
 	} else {
 		_, err = d.Configure(ctx, consume.Of(p), &r.Consume, who)

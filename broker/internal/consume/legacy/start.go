@@ -91,7 +91,8 @@ func (d *Definer) startOf(a *consume.Partition, q *wire.Consume, elsewhere []con
 // The partition remembers those streams, and tells the others. That is not replicated. After a new leader, the streams
 // that still lack the consumer count as later ones, which loses nothing.
 func (d *Definer) noteReach(a *consume.Partition, q *wire.Consume, elsewhere []consume.State, since int64) (first int64, holds bool) {
-	m, c := memoryOf(a), a.View(q.Consumer)
+	m := memoryOf(a)
+	c := a.View(q.Consumer)
 	m.forgetUnused(a)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,7 +100,8 @@ func (d *Definer) noteReach(a *consume.Partition, q *wire.Consume, elsewhere []c
 	var before []string
 	var made reach
 	if c != nil {
-		before, made = c.Config.Filters, m.madeFor[q.Consumer]
+		before = c.Config.Filters
+		made = m.madeFor[q.Consumer]
 	}
 	delete(m.madeFor, q.Consumer)
 	switch i := slices.IndexFunc(elsewhere, func(c consume.State) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {

@@ -60,7 +60,8 @@ func Batches(subject string, rec *wire.Record, origin []wire.Header, to *catalog
 	longKey := len(rec.Key) > wire.MaxBatch/4
 	ownKeys := longKey || to != nil && to.KeepLatest != 0
 	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
-		key, headers := rec.Key, slices.Concat(own, origin, []wire.Header{Header(PartHeader, which)})
+		key := rec.Key
+		headers := slices.Concat(own, origin, []wire.Header{Header(PartHeader, which)})
 		if ownKeys && which != firstPart {
 			key = []byte(Place(origin) + " " + which)
 			if !longKey {
@@ -111,7 +112,8 @@ func BatchOf(subject string, key, value []byte, headers []wire.Header, time int6
 
 func batchOf(large bool, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	var b wire.Builder
-	if b.Reset(nil, wire.MaxBatch); large {
+	b.Reset(nil, wire.MaxBatch)
+	if large {
 		b.AllowLarge()
 	}
 	if err := b.Append(subject, key, value, headers, time); err != nil {

@@ -60,7 +60,8 @@ func (bs *Budgets) Leave(s *Share) {
 		return
 	}
 	b := s.Budget
-	if b.shares--; b.shares == 0 {
+	b.shares--
+	if b.shares == 0 {
 		delete(bs.all, s.key)
 	}
 	b.mu.Lock()
@@ -68,7 +69,9 @@ func (bs *Budgets) Leave(s *Share) {
 	s.endTurn()
 	s.use(-s.used)
 	b.unsent -= s.unsent
-	b.line, b.served, s.state = without(b.line, s), without(b.served, s), left
+	b.line = without(b.line, s)
+	b.served = without(b.served, s)
+	s.state = left
 }
 
 // Sweep lets the line pass the turns that the last Sweep has seen too, for example because their disk hangs.
@@ -76,7 +79,8 @@ func (bs *Budgets) Sweep() {
 	for _, b := range bs.all {
 		b.mu.Lock()
 		for _, s := range slices.Clone(b.turns) {
-			if s.sweeps++; s.late() {
+			s.sweeps++
+			if s.late() {
 				s.reserve(0)
 				b.turns = without(b.turns, s)
 			}

@@ -59,7 +59,8 @@ func (s *Share) Claim(bytes int) (room int) {
 		s.waitFirst()
 		return 0
 	}
-	if s.state = claimed; !s.late() {
+	s.state = claimed
+	if !s.late() {
 		s.reserve(max(s.reserved, int64(bytes)))
 	}
 	return int(min(free, MostUnsent))
@@ -180,7 +181,8 @@ func (s *Share) reserve(bytes int64) {
 }
 
 func (s *Share) use(bytes int64) {
-	if s.used += bytes; !s.paused {
+	s.used += bytes
+	if !s.paused {
 		s.Budget.used += bytes
 	}
 }

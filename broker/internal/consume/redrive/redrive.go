@@ -123,9 +123,12 @@ func (s *Redriver) redriveHere(ctx context.Context, r *api.Redrive) (out redrive
 		out.Partitions = append(out.Partitions, p.Number)
 		left.Count = r.Count - out.Published
 		if err := s.redrive(ctx, consume.Of(p), &left, &out); err != nil {
-			out.Error, out.Code = err.Error(), wire.CodeInternal
+			out.Error = err.Error()
+			out.Code = wire.CodeInternal
 			if we := env.ToWire(err); we != nil {
-				out.Code, out.Bits, out.About = we.Code, we.Bits, we.About
+				out.Code = we.Code
+				out.Bits = we.Bits
+				out.About = we.About
 				if we == err {
 					out.Error = we.Message
 				}
@@ -157,11 +160,13 @@ func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Red
 	defer func() { held.Release() }()
 	for reserved := 0; reader.Position() < high; {
 		from := reader.Position()
-		if reader.Allow(reserved); reserved == 0 {
+		reader.Allow(reserved)
+		if reserved == 0 {
 			held.Release()
 		}
 		chunk, err := reader.Next(high, redriveBytes)
-		if reserved = memory.Needs(err); reserved > 0 {
+		reserved = memory.Needs(err)
+		if reserved > 0 {
 			held.Release()
 			if held, err = s.Memory.LargeCopy.Await(ctx, reserved); err == nil {
 				continue
@@ -201,7 +206,8 @@ func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Red
 					return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
 				}
 				published++
-				if out.Published++; len(l.batch) > wire.MaxBatch {
+				out.Published++
+				if len(l.batch) > wire.MaxBatch {
 					out.large += len(l.batch)
 				}
 				if published%redriveNotes == 0 {
@@ -227,7 +233,9 @@ type letter struct {
 
 // letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
 func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redrive) (*letter, error) {
-	l, consumer, part := &letter{offset: offset}, "", ""
+	l := &letter{offset: offset}
+	consumer := ""
+	part := ""
 	var headers []wire.Header
 	for h := range rec.Headers {
 		switch name := string(h.Name); {
@@ -255,14 +263,16 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 	key, value := rec.Key, rec.Value
 	if part != "" {
 		rest, err := secondHalf(p, offset, rec)
-		if l.wanted = rest != nil; !l.wanted {
+		l.wanted = rest != nil
+		if !l.wanted {
 			return l, err
 		}
 		value = slices.Concat(value, rest)
 	}
 	if part == letters.FirstPacked {
 		packed := replica.FirstRecord(value)
-		if l.wanted = packed != nil; !l.wanted {
+		l.wanted = packed != nil
+		if !l.wanted {
 			return l, nil
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
@@ -393,7 +403,9 @@ func (s *Redriver) endRedrive(ctx context.Context, r api.Redrive) {
 	if r.Check {
 		return
 	}
-	r.Check, r.Reason, r.Subject = true, "", ""
+	r.Check = true
+	r.Reason = ""
+	r.Subject = ""
 	if left, err := s.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
 		return
 	}

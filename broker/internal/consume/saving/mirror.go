@@ -176,7 +176,8 @@ func (m *mirroring) take(data []byte) error {
 		m.refuse(c.Name, m.WireError(err).Message)
 		return nil
 	}
-	a, standby := consume.Of(m.part), m.part.Stream().Standby()
+	a := consume.Of(m.part)
+	standby := m.part.Stream().Standby()
 	if standby && streamrules.RulesOf(m.part.Stream()).Follows() { // its segments end elsewhere than the source's, which is no loss
 		c.Floor = max(c.Floor, m.part.Start())
 	}

@@ -82,12 +82,14 @@ func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page Page, err err
 	names, err := a.NamesAfter(r.After)
 	size := 0
 	for _, name := range names {
-		if page.More = size >= savePageBytes; page.More {
+		page.More = size >= savePageBytes
+		if page.More {
 			break
 		}
 		if c, uses := a.Saved(name); c != nil {
 			data := c.Encode()
-			page.Consumers, size = append(page.Consumers, Consumer{name, *uses, data}), size+len(data)
+			page.Consumers = append(page.Consumers, Consumer{name, *uses, data})
+			size += len(data)
 		}
 	}
 	return page, err

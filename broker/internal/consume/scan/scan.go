@@ -48,7 +48,8 @@ func (c *Scanner) Oldest(ranges []consumers.Range) (ms int64) {
 	found := false
 	for _, r := range ranges {
 		c.read(r, 1, func(received int64, n uint64) bool {
-			ms, found = received, n > 0
+			ms = received
+			found = n > 0
 			return !found
 		})
 		if found {
@@ -78,7 +79,8 @@ func (c *Scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run,
 	reader := c.Part.Survey(r.Start, false)
 	defer reader.Close()
 	for *c.Budget > 0 && reader.Position() < r.End {
-		from, scanned := reader.Position(), reader.Scanned()
+		from := reader.Position()
+		scanned := reader.Scanned()
 		got, err := reader.Next(r.End, int(min(int64(chunk), *c.Budget)))
 		if err != nil {
 			c.closed = errors.Is(err, storage.ErrClosed)
@@ -162,7 +164,8 @@ func (c *Scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subje
 			}
 			it := b.Iterate(raw)
 			for rec := (wire.Record{}); it.Next(&rec); {
-				at, subject := baseOffset+uint64(rec.OffsetDelta), b.Subject
+				at := baseOffset + uint64(rec.OffsetDelta)
+				subject := b.Subject
 				if b.Mixed() {
 					subject = rec.Subject
 				}
@@ -171,7 +174,8 @@ func (c *Scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subje
 				}
 			}
 		}
-		baseOffset, rest = baseOffset+uint64(b.Span), rest[len(b.Bytes):]
+		baseOffset += uint64(b.Span)
+		rest = rest[len(b.Bytes):]
 	}
 	return true
 }
