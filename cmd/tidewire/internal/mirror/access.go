@@ -52,7 +52,8 @@ func describeRule(r *adminv1.Rule) string {
 func (s *Standby) copyAccess(ctx context.Context) {
 	var err error
 	follows := false
-	if s.update(func() { follows = s.Access && !s.promoted }); follows {
+	s.update(func() { follows = s.Access && !s.promoted })
+	if follows {
 		if err = s.addAccess(ctx); err != nil {
 			err = fmt.Errorf("the ACLs, quotas and revocations are not copied: %w", err)
 		}

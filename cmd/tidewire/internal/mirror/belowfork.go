@@ -32,16 +32,20 @@ type belowFork struct {
 
 func newBelowFork(ctx context.Context, h *holding, old, theirs history) (b *belowFork, err error) {
 	b = &belowFork{holding: h, old: old, theirs: theirs}
-	if b.lower, err = lowerAt(h.source, h.target); err != nil {
+	b.lower, err = lowerAt(h.source, h.target)
+	if err != nil {
 		return nil, err
 	}
-	if b.removed, err = h.from.removals(ctx, h.source); err != nil {
+	b.removed, err = h.from.removals(ctx, h.source)
+	if err != nil {
 		return nil, atSource(err)
 	}
-	if b.lost, err = h.from.losses(ctx, h.source); err != nil && !tooOld(err) { // the source of a plain mirror may be old
+	b.lost, err = h.from.losses(ctx, h.source)
+	if err != nil && !tooOld(err) { // the source of a plain mirror may be old
 		return nil, atSource(err)
 	}
-	if b.former, err = h.from.formerLimits(ctx, h.source); err != nil && !tooOld(err) {
+	b.former, err = h.from.formerLimits(ctx, h.source)
+	if err != nil && !tooOld(err) {
 		return nil, atSource(err)
 	}
 	return b, nil
@@ -106,7 +110,8 @@ func (b *belowFork) toSave(ctx context.Context, number int, fork uint64) (save o
 }
 
 func (b *belowFork) partition(ctx context.Context, number int, fork uint64) (p *sharedPartition, err error) {
-	now, skipped := b.theirs.Ranges[number], b.theirs.Skipped[number]
+	now := b.theirs.Ranges[number]
+	skipped := b.theirs.Skipped[number]
 	p = &sharedPartition{belowFork: b, fork: fork, start: now.Start, removed: b.removed[number]}
 	p.lost = offsets.Union(b.lost[number], offsets.Set(skipped))
 	under := func(settings *adminv1.Stream) *heldPartition {
@@ -136,16 +141,19 @@ func (p *sharedPartition) suspects(shared offsets.Range) offsets.Set {
 
 // survey finds out what saves needs to know.
 func (p *sharedPartition) survey(ctx context.Context, shared offsets.Range) (err error) {
-	if p.otherKept, err = p.other.keptFrom(ctx); err != nil {
+	p.otherKept, err = p.other.keptFrom(ctx)
+	if err != nil {
 		return err
 	}
-	if p.formerKept, err = p.former.keptFrom(ctx, p.own, p.theirs.Ranges[p.own.number].End); err != nil {
+	p.formerKept, err = p.former.keptFrom(ctx, p.own, p.theirs.Ranges[p.own.number].End)
+	if err != nil {
 		return err
 	}
 	if err := p.readCauses(ctx, shared); err != nil {
 		return err
 	}
-	if p.consumed, err = p.other.consumed(ctx); err != nil {
+	p.consumed, err = p.other.consumed(ctx)
+	if err != nil {
 		return err
 	}
 	p.endangered, err = p.endangeredBelow(ctx)
@@ -155,10 +163,12 @@ func (p *sharedPartition) survey(ctx context.Context, shared offsets.Range) (err
 // readCauses applies the rules of both sides to the records. Those of the target see its own records below the fork, of
 // which the source may have dropped some, and then those of the source.
 func (p *sharedPartition) readCauses(ctx context.Context, shared offsets.Range) (err error) {
-	if p.ownRules, err = rulesOf(p.target); err != nil {
+	p.ownRules, err = rulesOf(p.target)
+	if err != nil {
 		return atTarget(err)
 	}
-	if p.otherRules, err = rulesOf(p.source); err != nil {
+	p.otherRules, err = rulesOf(p.source)
+	if err != nil {
 		return atSource(err)
 	}
 	if p.lower.history {

@@ -88,7 +88,8 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 
 // positionOf returns where a consumer of the source belongs in a partition of the target.
 func (m *Mirror) positionOf(c *Consumer, number int) uint64 {
-	position, part := c.Positions[number], &m.partitions[number]
+	position := c.Positions[number]
+	part := &m.partitions[number]
 	if m.source.Consumed { // trim must not look like a loss
 		position = max(position, part.want.Start)
 	}
@@ -155,7 +156,8 @@ func (m *Mirror) createNative(ctx context.Context, c *Consumer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
 	var member io.Closer
-	filter, expire := c.Native.Filters[0], client.ExpireAfter(c.Native.Expire.AsDuration())
+	filter := c.Native.Filters[0]
+	expire := client.ExpireAfter(c.Native.Expire.AsDuration())
 	more := client.MoreFilters(c.Native.Filters[1:]...)
 	if q := c.Native.Queue; q == nil {
 		member, err = m.Target.Client.Consumer(ctx, c.Name, filter, more, client.FromFirst(), client.ManualCommit(), expire)

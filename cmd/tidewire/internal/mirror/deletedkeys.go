@@ -98,7 +98,8 @@ func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error
 			}
 			read[i] = r.End
 		}
-		if keys = check.Unconfirmed(time.Now().Add(expirySlack)); len(keys) == 0 {
+		keys = check.Unconfirmed(time.Now().Add(expirySlack))
+		if len(keys) == 0 {
 			return nil, nil
 		}
 	}

@@ -57,7 +57,8 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	if err != nil {
 		return nil, atTarget(err)
 	}
-	want, has := m.source.Ranges[0], offsets.Set{offsets.Range(ranges[0])}
+	want := m.source.Ranges[0]
+	has := offsets.Set{offsets.Range(ranges[0])}
 	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 || m.source.Rollups {
 		found, err := present(has, c.targetReader(ctx))
 		if err != nil {

@@ -65,7 +65,9 @@ func (c *Cluster) checkUpgraded(ctx context.Context, side func(error) error) err
 func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Leftover, err error) {
 	err = patiently(ctx, func() error {
 		v, err := s.survey(ctx)
-		if plan, left = nil, nil; err != nil || len(v.with(Promoted, Reversed)) > 0 && len(v.with(Superseded)) == 0 {
+		plan = nil
+		left = nil
+		if err != nil || len(v.with(Promoted, Reversed)) > 0 && len(v.with(Superseded)) == 0 {
 			return err
 		}
 		for _, p := range v.with(Superseded, Adoptable, Unrelated) {
@@ -128,7 +130,9 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	if err != nil {
 		return nil, nil, err
 	}
-	t.Records, t.Shared, t.Doubtful = d.Records, d.Shared, d.Doubtful
+	t.Records = d.Records
+	t.Shared = d.Shared
+	t.Doubtful = d.Doubtful
 	from, to := p.Source, p.Target
 	switch otherKeys := to.KeepLatest > 0 && (from.KeepLatest == 0 || from.Partitions != to.Partitions); {
 	case p.Relation == Adoptable:
@@ -213,7 +217,8 @@ func (s *Standby) takeOver(ctx context.Context, p *Pair, store objects.Store) (*
 	case t.Records > 0 && store == nil:
 		return nil, fmt.Errorf("only the target has %s, and %w", prose.Plural(t.Records, "record"), ErrUnsaved)
 	case t.Records > 0:
-		if t.File, t.Records, err = d.save(ctx, store, p.Name, generationOf(p.Source)); err != nil {
+		t.File, t.Records, err = d.save(ctx, store, p.Name, generationOf(p.Source))
+		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrUnsaved, err)
 		}
 	}

@@ -58,7 +58,8 @@ func (d *Divergence) parted() bool {
 
 // eachOwn calls f for the records of a partition that only the target has.
 func (d *Divergence) eachOwn(ctx context.Context, partition int, f func(offset uint64, r *wire.Record) error) error {
-	own, r := d.below[partition], d.old.Ranges[partition]
+	own := d.below[partition]
+	r := d.old.Ranges[partition]
 	if start := max(d.common[partition], r.Start); start < r.End {
 		own = offsets.Union(own, offsets.Set{{Start: start, End: r.End}})
 	}
@@ -100,7 +101,8 @@ func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stre
 		return nil, atTarget(err)
 	}
 	d := &Divergence{old: old, theirs: theirs, common: make([]uint64, len(old.Ranges)), below: make([]offsets.Set, len(old.Ranges))}
-	forked, counts := make([]uint64, len(old.Ranges)), make([]uint64, len(old.Ranges))
+	forked := make([]uint64, len(old.Ranges))
+	counts := make([]uint64, len(old.Ranges))
 	if source.Fork.GetOrigin() == old.Origin {
 		copy(forked, source.Fork.EndOffsets)
 	}
@@ -209,7 +211,8 @@ func lastUsed(read reader, start, end uint64) (uint64, error) {
 			if err != nil {
 				return 0, err
 			}
-			used, at = len(runs) > 0 && runs[0].Base < end, max(next, at+1)
+			used = len(runs) > 0 && runs[0].Base < end
+			at = max(next, at+1)
 		}
 		if used {
 			start = middle

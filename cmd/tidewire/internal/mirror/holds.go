@@ -164,14 +164,16 @@ const (
 )
 
 func fateOf(r *wire.Record, stored time.Time) fate {
-	ttl, end := time.Duration(r.TTL())*time.Millisecond, endsKey
+	ttl := time.Duration(r.TTL()) * time.Millisecond
+	end := endsKey
 	for h := range r.Headers {
 		switch value := string(h.Value); string(h.Name) {
 		case wire.DeletedHeader:
 			return endsKey
 		case "Nats-TTL":
 			end = expires
-			if ttl, _ = time.ParseDuration(value); ttl == 0 {
+			ttl, _ = time.ParseDuration(value)
+			if ttl == 0 {
 				ttl, _ = time.ParseDuration(value + "s") // 0 for "never"
 			}
 		}
@@ -204,7 +206,8 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 		return nil
 	}
 	kept, err := p.keptFrom(ctx)
-	if gaps = gaps.Without(offsets.Set{{End: kept}}); err != nil || len(gaps) == 0 {
+	gaps = gaps.Without(offsets.Set{{End: kept}})
+	if err != nil || len(gaps) == 0 {
 		return err
 	}
 	if p.source.KeepLatest == 0 {
@@ -222,7 +225,8 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 	held := make(newest)
 	var expiring offsets.Set
 	if err := eachFate(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read, func(offset uint64, r *wire.Record, f fate) error {
-		switch held.add(offset, r, p.source.KeepLatest); f {
+		held.add(offset, r, p.source.KeepLatest)
+		switch f {
 		case expires:
 			expiring.Append(offsets.Range{Start: offset, End: offset + 1})
 		case endsKey:
@@ -321,7 +325,8 @@ func (s *Standby) checkHolds(ctx context.Context, f *follower, p *Pair) error {
 	}
 	err := s.holding(p).check(ctx, true)
 	if err == nil || errors.Is(err, ErrDropped) {
-		f.compared, f.dropped = time.Now(), err
+		f.compared = time.Now()
+		f.dropped = err
 	}
 	return err
 }
@@ -371,7 +376,8 @@ func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 		}
 		return nil
 	})
-	if slices.Sort(unsure); unsure != nil {
+	slices.Sort(unsure)
+	if unsure != nil {
 		s.Note("if records of " + prose.SomeNames(unsure) + " were purged, erased or deleted only at the source, they are back; the command could not tell")
 	}
 }

@@ -34,7 +34,8 @@ func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error)
 	for _, g := range listed.Groups {
 		if g.ProtocolType != "share" { // a share group has no committed offsets
 			one := kmsg.NewOffsetFetchRequestGroup()
-			one.Group, one.Topics = g.Group, slices.Clone(asked)
+			one.Group = g.Group
+			one.Topics = slices.Clone(asked)
 			request.Groups = append(request.Groups, one)
 		}
 	}
@@ -92,7 +93,8 @@ func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
 // has no offset in a partition in which it has none at the source, and it can have offsets in other streams.
 func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
 	request := kmsg.NewPtrOffsetCommitRequest()
-	request.Group, request.Topics = c.GroupID, []kmsg.OffsetCommitRequestTopic{{Topic: m.Name}}
+	request.Group = c.GroupID
+	request.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: m.Name}}
 	for number := range c.Positions {
 		if _, exists := has.Positions[number]; !exists && number < len(m.partitions) {
 			one := kmsg.NewOffsetCommitRequestTopicPartition()

@@ -25,9 +25,15 @@ const (
 func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
 	led := &st.topic.partitions[partition]
 	one := kmsg.NewFetchRequestTopicPartition()
-	one.Partition, one.CurrentLeaderEpoch, one.FetchOffset, one.PartitionMaxBytes = led.Partition, led.LeaderEpoch, int64(from), fetchBytes
+	one.Partition = led.Partition
+	one.CurrentLeaderEpoch = led.LeaderEpoch
+	one.FetchOffset = int64(from)
+	one.PartitionMaxBytes = fetchBytes
 	request := kmsg.NewPtrFetchRequest()
-	request.IsolationLevel, request.MinBytes, request.MaxBytes, request.MaxWaitMillis = readCommitted, 1, fetchBytes, 500
+	request.IsolationLevel = readCommitted
+	request.MinBytes = 1
+	request.MaxBytes = fetchBytes
+	request.MaxWaitMillis = 500
 	request.Topics = []kmsg.FetchRequestTopic{{Topic: s.name, TopicID: st.topic.id, Partitions: []kmsg.FetchRequestTopicPartition{one}}}
 	answer, err := s.ask(ctx, s.client.Broker(int(led.Leader)), request)
 	if err != nil {
@@ -125,7 +131,8 @@ func (p *packer) add(r *kgo.Record) error {
 		if p.count == 0 {
 			p.builder.Reset(nil, wire.MaxBatch)
 			p.builder.AllowLarge()
-			p.open, p.compressed = wire.Run{Base: uint64(r.Offset)}, r.Attrs.CompressionType() != 0
+			p.open = wire.Run{Base: uint64(r.Offset)}
+			p.compressed = r.Attrs.CompressionType() != 0
 		}
 		err := p.converter.Append(&p.builder, p.topic, &record)
 		if err == nil {
@@ -151,7 +158,8 @@ func (p *packer) beginsBatch(offset int64) (begins bool) {
 	const head = 8 + 4 // the first offset, and the length of the rest
 	for len(p.batches) >= head && int64(binary.BigEndian.Uint64(p.batches)) <= offset {
 		size := head + uint64(binary.BigEndian.Uint32(p.batches[8:]))
-		p.batches, begins = p.batches[min(size, uint64(len(p.batches))):], true
+		p.batches = p.batches[min(size, uint64(len(p.batches))):]
+		begins = true
 	}
 	return begins
 }
@@ -159,7 +167,8 @@ func (p *packer) beginsBatch(offset int64) (begins bool) {
 // finish ends the open batch, and returns all runs.
 func (p *packer) finish() []wire.Run {
 	if p.count > 0 {
-		p.open.Batches, p.count = p.builder.Finish(0, p.compressed), 0
+		p.open.Batches = p.builder.Finish(0, p.compressed)
+		p.count = 0
 		p.runs = append(p.runs, p.open)
 	}
 	return p.runs

@@ -108,10 +108,12 @@ func (s *kafkaSource) locate(ctx context.Context) (*topic, error) {
 // offsets returns the earliest or the latest offset of each partition.
 func (s *kafkaSource) offsets(ctx context.Context, t *topic, which int64, isolation int8) ([]uint64, error) {
 	request := kmsg.NewPtrListOffsetsRequest()
-	request.IsolationLevel, request.Topics = isolation, []kmsg.ListOffsetsRequestTopic{{Topic: s.name}}
+	request.IsolationLevel = isolation
+	request.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: s.name}}
 	for _, p := range t.partitions {
 		one := kmsg.NewListOffsetsRequestTopicPartition()
-		one.Partition, one.Timestamp = p.Partition, which
+		one.Partition = p.Partition
+		one.Timestamp = which
 		request.Topics[0].Partitions = append(request.Topics[0].Partitions, one)
 	}
 	got, err := request.RequestWith(ctx, s)
@@ -156,7 +158,8 @@ func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 			values[c.Name] = *c.Value
 		}
 	}
-	st, policy := &adminv1.Stream{Subjects: []string{s.name}, Retention: new(adminv1.Retention)}, cmp.Or(values["cleanup.policy"], "delete")
+	st := &adminv1.Stream{Subjects: []string{s.name}, Retention: new(adminv1.Retention)}
+	policy := cmp.Or(values["cleanup.policy"], "delete")
 	st.KafkaSettings = copiedConfigs(got.Resources[0].Configs)
 	st.MaxRecordBytes = uint32(kafkatopic.RecordLimit(values[kafkatopic.MaxMessageBytes]))
 	if strings.Contains(policy, "compact") {

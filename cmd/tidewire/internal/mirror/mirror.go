@@ -171,7 +171,11 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 		return false, nil
 	}
 	want := proto.CloneOf(st.Settings)
-	want.Name, want.Partitions, want.Replicas, want.Sealed, want.Restoring = m.Name, uint32(len(st.Ranges)), uint32(replicas), false, true
+	want.Name = m.Name
+	want.Partitions = uint32(len(st.Ranges))
+	want.Replicas = uint32(replicas)
+	want.Sealed = false
+	want.Restoring = true
 	want.MaxRecordBytes = 0 // see adaptLimit
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
 	// An older node ignores the field mirror, and would create a stream that waits for a backup.
@@ -185,7 +189,8 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 		return false, fmt.Errorf("%w: its version of Tidewire has no mirrors: upgrade it first", ErrRefused)
 	}
 	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), RequestId: rand.Text()})
-	m.target, m.fresh = made.GetStream(), true
+	m.target = made.GetStream()
+	m.fresh = true
 	return err == nil, atTarget(err)
 }
 
@@ -215,7 +220,8 @@ func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) err
 	defer m.startReports(ctx)()
 	for failures := 0; ; {
 		err := m.Round(ctx)
-		if failures++; !lasting(err) {
+		failures++
+		if !lasting(err) {
 			failures = 0
 		}
 		switch {
@@ -254,7 +260,8 @@ func (m *Mirror) Once(ctx context.Context) error {
 // Round copies what the source has at this moment.
 func (m *Mirror) Round(ctx context.Context) (err error) {
 	defer func() {
-		if m.update(func() { m.progress.Err = err }); err != nil {
+		m.update(func() { m.progress.Err = err })
+		if err != nil {
 			m.checked = ""
 		}
 	}()
@@ -281,7 +288,8 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	if err := copyConsumers(); err != nil {
 		return err
 	}
-	if m.noteComplete(asked); m.source.Consumed {
+	m.noteComplete(asked)
+	if m.source.Consumed {
 		return m.trim(ctx)
 	}
 	return m.checkKeys(ctx)
@@ -301,7 +309,8 @@ func (m *Mirror) copyRecords(ctx context.Context, st *Stream, began time.Time) e
 		m.checked = ""
 		return err
 	}
-	m.checked, m.fresh = session, false
+	m.checked = session
+	m.fresh = false
 	m.update(func() { m.progress.AsOf = began })
 	return nil
 }
@@ -318,7 +327,8 @@ func (m *Mirror) look(ctx context.Context, st *Stream) error {
 			if i == len(m.partitions) {
 				m.partitions = append(m.partitions, partition{})
 			}
-			m.partitions[i].want, m.partitions[i].skipped = r, st.Skipped[i]
+			m.partitions[i].want = r
+			m.partitions[i].skipped = st.Skipped[i]
 		}
 	})
 	if !m.target.Mirror.Standby && digest(st) != m.target.Mirror.Settings {
@@ -358,7 +368,8 @@ func (m *Mirror) adapt(ctx context.Context) error {
 		return err
 	}
 	m.giveWay(ctx)
-	if m.overlaps++; m.overlaps <= stubborn { // it does not count as lasting yet, because the other stream may give way too
+	m.overlaps++
+	if m.overlaps <= stubborn { // it does not count as lasting yet, because the other stream may give way too
 		return errors.New(err.Error())
 	}
 	return err

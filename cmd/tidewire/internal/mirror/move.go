@@ -92,7 +92,8 @@ func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(strin
 			}
 		}
 		names, err := s.handOver(ctx)
-		if promoted = append(promoted, names...); err != nil {
+		promoted = append(promoted, names...)
+		if err != nil {
 			return promoted, err
 		}
 	}
@@ -240,7 +241,8 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 	}
 	ends := make([][]uint64, len(pairs))
 	if err := forEach(pairs, func(p *Pair) (err error) {
-		if p.Target, err = s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: p.Target.Mirror}, "mirror"); err == nil {
+		p.Target, err = s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: p.Target.Mirror}, "mirror")
+		if err == nil {
 			_, err = s.Target.settle(ctx, p.Target)
 		}
 		if err != nil {
@@ -269,9 +271,12 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 // promoteAll promotes the standbys that still have their etags. One whose source is sealed gets the seal.
 func (s *Standby) promoteAll(ctx context.Context, pairs []*Pair) (promoted []string, err error) {
 	err = forEach(pairs, func(p *Pair) error {
-		to, paths := new(adminv1.Stream), []string{"restoring"}
+		to := new(adminv1.Stream)
+		paths := []string{"restoring"}
 		if p.Source.GetSealed() && !p.Target.Sealed {
-			to.Sealed, to.Retention, paths = true, p.Source.Retention, append(paths, "sealed", "retention")
+			to.Sealed = true
+			to.Retention = p.Source.Retention
+			paths = append(paths, "sealed", "retention")
 		}
 		_, err := s.Target.update(ctx, p.Target, to, paths...)
 		if err == nil {
@@ -324,7 +329,8 @@ func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
 		return atTarget(err)
 	}
 	for _, p := range pairs {
-		switch p.Target = targets.all[p.Name]; relate(s.Source.clusterOrigin(), s.Target.clusterOrigin(), p.Source, p.Target) {
+		p.Target = targets.all[p.Name]
+		switch relate(s.Source.clusterOrigin(), s.Target.clusterOrigin(), p.Source, p.Target) {
 		case Following:
 		case Promoted:
 			return fmt.Errorf("stream %s: %w", p.Name, ErrTooLate)

@@ -50,11 +50,13 @@ func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err 
 		if err := forEach(v.with(Promoted), func(p *Pair) error { return s.checkMoved(ctx, p) }); err != nil {
 			return err
 		}
-		plan, promoted = nil, len(v.with(Promoted))
+		plan = nil
+		promoted = len(v.with(Promoted))
 		s.noteSplitConsumers(ctx, v.with(Following, Missing, Discarded))
 		for _, p := range v.with(moving...) {
 			m := moveOf(p)
-			if m.Behind, err = s.behind(ctx, p); err != nil {
+			m.Behind, err = s.behind(ctx, p)
+			if err != nil {
 				return fmt.Errorf("stream %s: %w", p.Name, err)
 			}
 			plan = append(plan, m)
@@ -133,7 +135,8 @@ func (c *Cluster) eachConsumer(ctx context.Context, do func(*adminv1.Consumer) e
 		for i := 0; i < len(page.GetConsumers()) && err == nil; i++ {
 			err = do(page.Consumers[i])
 		}
-		if request.PageToken = page.GetNextPageToken(); err != nil || request.PageToken == "" {
+		request.PageToken = page.GetNextPageToken()
+		if err != nil || request.PageToken == "" {
 			return err
 		}
 	}

@@ -77,7 +77,8 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		Ranges:    []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
 		Settings:  &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))},
 		JetStream: config, Rollups: given.Rollups, Messages: info.State.Messages, LastTime: info.State.LastTime.UnixMilli()}
-	if s.limit = s.conn.MaxPayload(); given.MaxSize > 0 {
+	s.limit = s.conn.MaxPayload()
+	if given.MaxSize > 0 {
 		s.limit = min(s.limit, given.MaxSize)
 	}
 	if s.limit > wire.MaxBatch || s.limit == given.MaxSize && s.limit < wire.MaxBatch { // otherwise the default
@@ -171,10 +172,13 @@ func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run
 	}
 	grow := stride == s.stride
 	for i, l := range all {
-		runs, next = append(runs, l.runs...), max(next, l.next)
+		runs = append(runs, l.runs...)
+		next = max(next, l.next)
 		grow = grow && len(l.runs) < laneMessages/2
 		if l.next < endOf(i) {
-			s.stride, next, grow = max((l.next-from-uint64(i)*stride)/2, 1), l.next, false
+			s.stride = max((l.next-from-uint64(i)*stride)/2, 1)
+			next = l.next
+			grow = false
 			break
 		}
 	}
@@ -217,10 +221,13 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 		l.largest = max(l.largest, len(m.Hdrs)+len(m.Data))
 		run, err := runOf(m.Seq, m.Time, m.Subject, headers, m.Data)
 		if err != nil {
-			l.next, l.unfit = m.Seq-1, err
+			l.next = m.Seq - 1
+			l.unfit = err
 			return nil
 		}
-		l.runs, l.next, size = append(l.runs, run), m.Seq, size+len(run.Batches)
+		l.runs = append(l.runs, run)
+		l.next = m.Seq
+		size += len(run.Batches)
 	}
 	return nil
 }
@@ -268,7 +275,8 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			}
 			all = append(all, Consumer{Name: importnames.ConsumerName(importnames.StreamName(s.name), given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
 		}
-		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
+		offset += len(page.Consumers)
+		if offset >= page.Total || len(page.Consumers) == 0 {
 			return all, nil
 		}
 	}

@@ -47,7 +47,8 @@ func (m *Mirror) removeOldNames(ctx context.Context) error {
 
 // objectNames returns the descriptions by subject, and the offset of the newest one by the id of the chunks.
 func (m *Mirror) objectNames(ctx context.Context, filter string) (names map[string]objectName, newest map[string]uint64, err error) {
-	names, newest = make(map[string]objectName), make(map[string]uint64)
+	names = make(map[string]objectName)
+	newest = make(map[string]uint64)
 	for from := client.FromFirst(); ; {
 		asking, cancel := context.WithTimeout(ctx, requestTime)
 		got, err := m.Target.Client.Fetch(asking, m.Name, 0, from, client.Matching(filter), client.Linearizable())
@@ -58,7 +59,8 @@ func (m *Mirror) objectNames(ctx context.Context, filter string) (names map[stri
 		for _, r := range got.Records {
 			n := objectName{offset: r.Offset}
 			_ = json.Unmarshal(r.Value, &n) // any other record names no chunks, and stays
-			names[r.Subject], newest[n.Chunks] = n, r.Offset
+			names[r.Subject] = n
+			newest[n.Chunks] = r.Offset
 		}
 		if got.Next >= got.HighWatermark {
 			return names, newest, nil

@@ -88,7 +88,8 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 	}
 	start, end := max(source.Start, ranges[0].Start), min(source.End, c.at)
 	for width := uint64(1); start < end; width *= 2 {
-		from, found := end-min(width, end-start), false
+		from := end - min(width, end-start)
+		found := false
 		err := eachRecord(offsets.Set{{Start: from, End: end}}, c.sourceReader(ctx, st), func(offset uint64, theirs *wire.Record) error {
 			switch ours, err := c.copyAt(ctx, offset); {
 			case err != nil || ours == nil:

@@ -127,7 +127,8 @@ func (m *Mirror) storeOversize(ctx context.Context) error {
 
 // saved returns where the records are that no stream can store; "" if the target lacks none.
 func (m *Mirror) saved(ctx context.Context) (place string, err error) {
-	if place = m.target.Mirror.GetOversize(); place != "" || m.Oversize == nil || m.source == nil {
+	place = m.target.Mirror.GetOversize()
+	if place != "" || m.Oversize == nil || m.source == nil {
 		return place, nil
 	}
 	for _, err := range m.Oversize.List(ctx, m.savedPrefix(), "") { // the target may be too old to remember it

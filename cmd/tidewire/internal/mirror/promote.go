@@ -101,7 +101,8 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	if _, err := m.Find(ctx); err != nil {
 		return p, err
 	}
-	if p.Saved, err = m.saved(ctx); err != nil {
+	p.Saved, err = m.saved(ctx)
+	if err != nil {
 		return p, err
 	}
 	if err := m.removeOldNames(ctx); err != nil { // this must not prevent a failover
@@ -110,9 +111,11 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	// A publisher may come as soon as the mirror has ended, so the ends must be known before. A mirror that still runs can only add to them.
 	ends, _, unknown := m.Target.ranges(ctx, m.target)
 	unknown = atTarget(unknown)
-	origin, paths := m.origin(), []string{"restoring"}
+	origin := m.origin()
+	paths := []string{"restoring"}
 	if unknown == nil && m.source != nil && m.source.Settings.Sealed && missing(m.source, ends) == 0 {
-		p.Sealed, paths = true, append(paths, "sealed")
+		p.Sealed = true
+		paths = append(paths, "sealed")
 	}
 	if err := m.change(ctx, &adminv1.Stream{Sealed: p.Sealed}, paths...); err != nil {
 		return p, err

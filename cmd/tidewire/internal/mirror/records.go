@@ -133,7 +133,8 @@ func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) erro
 
 // readPage reads the next records, and adapts the page to the time that this took.
 func (c *copier) readPage(ctx context.Context) (runs []wire.Run, next uint64, err error) {
-	from, asked := max(c.at, c.want.Start), time.Now()
+	from := max(c.at, c.want.Start)
+	asked := time.Now()
 	if from >= c.want.End {
 		return nil, c.want.End, nil
 	}
@@ -277,9 +278,13 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 			c.keys.agree.Store(false)
 		}
 		request := &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: message, EndOffset: end, StartOffset: start}
-		count, last := records, time.UnixMilli(int64(latest))
+		count := records
+		last := time.UnixMilli(int64(latest))
 		err := c.pipe.Send(request, end, func(at uint64) { c.stored(at, count, last) })
-		c.at, message, records, start = c.pipe.End(), nil, 0, 0
+		c.at = c.pipe.End()
+		message = nil
+		records = 0
+		start = 0
 		return err
 	}
 	err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
@@ -293,7 +298,10 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 			}
 			message = make([]byte, 0, messageBytes)
 		}
-		message, records, latest, reach = one.AppendTo(message), records+uint64(b.Count), one.Time, end
+		message = one.AppendTo(message)
+		records += uint64(b.Count)
+		latest = one.Time
+		reach = end
 		return c.admitAll(ctx, b)
 	})
 	if err != nil {
@@ -305,7 +313,8 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 // stored notes that the partition ends at an offset after a call with so many records. last is the time of the last one.
 func (c *copier) stored(at, records uint64, last time.Time) {
 	c.update(func() {
-		c.partitions[c.number].at, c.progress.Known = at, true
+		c.partitions[c.number].at = at
+		c.progress.Known = true
 		c.progress.Copied += records
 		if records > 0 && len(c.partitions) == 1 && last.After(c.progress.AsOf) && last.Before(time.Now()) {
 			c.progress.AsOf = last

@@ -213,7 +213,9 @@ func (c *Cluster) list(ctx context.Context, chooses func(string) bool) (listing,
 				l.unmirrored[name] = why
 			}
 		}
-		if l.partial, request.PageToken = l.partial || page.Partial, page.NextPageToken; request.PageToken == "" {
+		l.partial = l.partial || page.Partial
+		request.PageToken = page.NextPageToken
+		if request.PageToken == "" {
 			return l, nil
 		}
 	}

@@ -53,7 +53,8 @@ func (d *Divergence) write(ctx context.Context, to io.Writer, stream string) (si
 	for i := range d.old.Ranges {
 		if err := d.eachOwn(ctx, i, func(offset uint64, r *wire.Record) error {
 			line = appendLine(line[:0], stream, i, offset, r)
-			size, records = size+int64(len(line)), records+1
+			size = size + int64(len(line))
+			records++
 			_, err := out.Write(line)
 			return err
 		}); err != nil {

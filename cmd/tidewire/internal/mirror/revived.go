@@ -139,7 +139,9 @@ type causes struct {
 func causesOf(st *adminv1.Stream) (*causes, error) {
 	c, err := rulesOf(st)
 	if err == nil && countsMessages(st) && st.RemovesFinished != "" { // it has no limits
-		c.perKey, c.maxRecords, c.maxSize = 0, 0, 0
+		c.perKey = 0
+		c.maxRecords = 0
+		c.maxSize = 0
 	}
 	return c, atSource(err)
 }
@@ -159,7 +161,8 @@ func rulesOf(st *adminv1.Stream) (*causes, error) {
 	c.thins = limited && st.KeepLatest > 1 && limits.Discard != "new" && !st.Sealed
 	c.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
 	if !st.KeepsWhenFull && !st.Sealed {
-		c.maxRecords, c.maxSize = st.Retention.GetMaxRecords(), st.Retention.GetMaxBytes()
+		c.maxRecords = st.Retention.GetMaxRecords()
+		c.maxSize = st.Retention.GetMaxBytes()
 	}
 	return c, nil
 }

@@ -47,9 +47,11 @@ func (h *holding) checkRoom(ctx context.Context) error {
 		return err
 	}
 	var extra, records, bytes uint64
-	perSubject, full := make(map[string]int64), false
+	perSubject := make(map[string]int64)
+	full := false
 	err = eachRecord(offsets.Set{{Start: held[0].Start, End: all.End}}, ours.reader(ctx, 0, atTarget), func(offset uint64, r *wire.Record) error {
-		if records++; !held.Has(offset) {
+		records++
+		if !held.Has(offset) {
 			extra++
 		}
 		bytes += uint64(natssize.Record(r))

@@ -80,7 +80,8 @@ func (c *Cluster) saveConsumers(ctx context.Context, routes ...route) (*snapshot
 		}
 		got, err := adminv1.NewMirrorServiceClient(c.Admin).SaveConsumers(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 		if status.Code(err) == codes.Unimplemented { // version 0.2.0 saves one partition in a call
-			got, err = &adminv1.SaveConsumersResponse{Partitions: []*adminv1.SavedConsumers{{}}}, nil
+			got = &adminv1.SaveConsumersResponse{Partitions: []*adminv1.SavedConsumers{{}}}
+			err = nil
 		}
 		for i := 0; i < len(got.GetPartitions()) && err == nil; i++ {
 			err = c.savePages(ctx, left[i], got.Partitions[i])
@@ -113,7 +114,8 @@ func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *admin
 		if page.GetConsumed() != nil {
 			p.consumed = page.Consumed
 		}
-		if p.removals, p.deletions = page.GetRemovals(), page.GetDeletions(); page.GetWithheld() {
+		p.removals, p.deletions = page.GetRemovals(), page.GetDeletions()
+		if page.GetWithheld() {
 			p.err = atSource(errWithheld)
 		}
 		if page != nil && page.NextPageToken == "" {
@@ -168,7 +170,8 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 			last = &sentPartition{refused: make(map[string]string)}
 		}
 		for _, part := range p.requests(last, mode) {
-			parts, of = append(parts, part), append(of, p)
+			parts = append(parts, part)
+			of = append(of, p)
 		}
 		sent[p.ref()] = last
 	}
@@ -186,7 +189,8 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 		for i, result := range got.Partitions {
 			r.take(of[i], result, sent[of[i].ref()])
 		}
-		parts, of = parts[n:], of[n:]
+		parts = parts[n:]
+		of = of[n:]
 	}
 	for _, p := range s.partitions {
 		if p.err != nil {
@@ -208,28 +212,38 @@ func (p *savedPartition) ref() wire.PartitionRef {
 func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts []*adminv1.MirroredConsumers) {
 	add := func() *adminv1.MirroredConsumers {
 		part := &adminv1.MirroredConsumers{Id: p.target.Id, Partition: p.number}
-		if parts = append(parts, part); p.target.Mirror.Standby {
+		parts = append(parts, part)
+		if p.target.Mirror.Standby {
 			part.Etag = p.target.Etag
 		}
 		return part
 	}
-	names, sums, size := slices.Sorted(maps.Keys(p.consumers)), make(map[string][sha256.Size]byte), 0
+	names := slices.Sorted(maps.Keys(p.consumers))
+	sums := make(map[string][sha256.Size]byte)
+	size := 0
 	for _, name := range names {
 		data := p.consumers[name]
-		if sums[name] = sha256.Sum256(data); sums[name] == last.sums[name] {
+		sums[name] = sha256.Sum256(data)
+		if sums[name] == last.sums[name] {
 			continue
 		}
-		if size += len(data); len(parts) == 0 || size > messageBytes {
+		size += len(data)
+		if len(parts) == 0 || size > messageBytes {
 			add()
 			size = len(data)
 		}
 		delete(last.refused, name)
 		parts[len(parts)-1].Consumers = append(parts[len(parts)-1].Consumers, data)
 	}
-	if last.sums = sums; last.compared.IsZero() || p.target.Mirror.Standby && !bytes.Equal(p.consumed, last.consumed) {
+	last.sums = sums
+	if last.compared.IsZero() || p.target.Mirror.Standby && !bytes.Equal(p.consumed, last.consumed) {
 		part := add()
-		part.Compare, part.SourceNames, part.RemoveOthers, part.Consumed = true, names, mode == exactly, p.consumed
-		last.compared, last.consumed = cmp.Or(last.compared, time.Now()), p.consumed
+		part.Compare = true
+		part.SourceNames = names
+		part.RemoveOthers = mode == exactly
+		part.Consumed = p.consumed
+		last.compared = cmp.Or(last.compared, time.Now())
+		last.consumed = p.consumed
 	}
 	return parts
 }
@@ -265,7 +279,8 @@ func (s *snapshot) outcome() (errs map[string]error, consumers int) {
 	errs = make(map[string]error)
 	names := make(map[string]bool)
 	for _, p := range s.partitions {
-		if errs[p.name] = cmp.Or(errs[p.name], p.err); p.err != nil {
+		errs[p.name] = cmp.Or(errs[p.name], p.err)
+		if p.err != nil {
 			continue
 		}
 		for name := range p.consumers {
@@ -297,7 +312,8 @@ func (m *Mirror) planConsumers(ctx context.Context) (copyThem func() error) {
 		if err = atSource(err); err == nil {
 			err = atTarget(m.restorer.restore(ctx, s, m.restoreMode))
 		}
-		if m.joins = errors.Is(err, errTooOld); m.joins {
+		m.joins = errors.Is(err, errTooOld)
+		if m.joins {
 			m.restorer = nil
 			return m.planConsumers(ctx)()
 		} else if err != nil {

@@ -15,7 +15,8 @@ import (
 func standbySettings(source *adminv1.Stream) *adminv1.Stream {
 	want := proto.CloneOf(source)
 	if want.Sealed {
-		want.Sealed, want.Retention = false, nil
+		want.Sealed = false
+		want.Retention = nil
 	}
 	return want
 }
@@ -36,7 +37,8 @@ func (m *Mirror) noteDifferences() {
 // giveWay frees the subjects that the source has lost, because two standbys may wait for each other's. A stream needs a
 // subject, so it may get one that the source has had in between. If none is free, the caller's error stays.
 func (m *Mirror) giveWay(ctx context.Context) {
-	has, wants := m.target.Subjects, m.source.Settings
+	has := m.target.Subjects
+	wants := m.source.Settings
 	choices := [][]string{slices.DeleteFunc(slices.Clone(has), func(f string) bool { return !slices.Contains(wants.Subjects, f) })}
 	if len(choices[0]) == 0 {
 		between := slices.DeleteFunc(slices.Concat(wants.Subjects, wants.FormerSubjects), func(f string) bool { return slices.Contains(has, f) })
@@ -53,7 +55,8 @@ func (m *Mirror) giveWay(ctx context.Context) {
 func (m *Mirror) followSettings(ctx context.Context) error {
 	has, want := m.target, standbySettings(m.source.Settings)
 	if has.Sealed {
-		want.Sealed, want.Retention = true, has.Retention
+		want.Sealed = true
+		want.Retention = has.Retention
 	}
 	var paths []string
 	for _, s := range streamsettings.All {
@@ -66,7 +69,8 @@ func (m *Mirror) followSettings(ctx context.Context) error {
 		paths = append(paths, "protocol_settings")
 	}
 	if has.Mirror.Generation != m.source.generation {
-		want.Mirror, paths = proto.CloneOf(has.Mirror), append(paths, "mirror")
+		want.Mirror = proto.CloneOf(has.Mirror)
+		paths = append(paths, "mirror")
 		want.Mirror.Generation = m.source.generation
 	}
 	if len(paths) == 0 {

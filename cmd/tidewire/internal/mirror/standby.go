@@ -115,13 +115,15 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) er
 	for failures := 0; ctx.Err() == nil; {
 		began := time.Now()
 		err := s.advance(ctx, false)
-		if failures++; !lasting(err) {
+		failures++
+		if !lasting(err) {
 			failures = 0
 		}
 		if errors.Is(err, ErrPromoted) || errors.Is(err, errReversed) || failures == stubborn {
 			return err
 		}
-		if after(); err != nil {
+		after()
+		if err != nil {
 			sleep(ctx, failedPause)
 		} else {
 			startAccess()
@@ -198,10 +200,13 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.surveying, s.failure = (time.Time{}), err; err != nil {
+	s.surveying = time.Time{}
+	s.failure = err
+	if err != nil {
 		return err
 	}
-	switch s.promoted = len(v.with(Promoted, Reversed)) > 0; {
+	s.promoted = len(v.with(Promoted, Reversed)) > 0
+	switch {
 	case len(v.with(Following)) > 0, s.finishing:
 	case len(v.with(Promoted)) > 0, s.promoted && len(s.followers) > 0: // a failback may have followed at once
 		return ErrPromoted
@@ -210,7 +215,8 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	case len(v.pairs) == len(v.with(TargetOnly)) && !slices.Contains(s.Patterns, "*"):
 		s.note("none", "no stream of the source matches --streams yet")
 	}
-	if s.surveyed, s.orphans = v.began, v.with(Orphaned); v.partial {
+	s.surveyed, s.orphans = v.began, v.with(Orphaned)
+	if v.partial {
 		s.note("partial", "the source has streams that you may not see, and they are not mirrored")
 	}
 	for _, p := range s.orphans {
@@ -275,23 +281,32 @@ func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower
 
 // round creates the standby of a stream if needed, and copies its records.
 func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
-	m, copied := f.mirror, false
+	m := f.mirror
+	copied := false
 	st, err := m.Source.(*tidewireSource).describe(ctx, p.Source, v.led[p.Name])
 	if err = cmp.Or(p.obstacle(), atSource(err)); err == nil {
-		if m.target = p.Target; p.Relation != Following {
+		m.target = p.Target
+		if p.Relation != Following {
 			err = s.create(ctx, m, st, p.Target)
 		}
 	}
 	if err == nil {
 		s.update(func() { f.route.target, f.route.partitions = m.target, min(len(st.Ranges), int(m.target.Partitions)) })
 		err = m.copyRecords(ctx, st, v.began)
-		if copied = err == nil; copied {
+		copied = err == nil
+		if copied {
 			err = cmp.Or(s.checkHolds(ctx, f, p), m.checkKeys(ctx))
 		}
 	}
 	s.update(func() {
-		if f.busy, f.ended, f.err = false, time.Now(), err; copied {
-			f.records, f.source, f.route.target, f.route.partitions = v.began, st, m.target, len(st.Ranges)
+		f.busy = false
+		f.ended = time.Now()
+		f.err = err
+		if copied {
+			f.records = v.began
+			f.source = st
+			f.route.target = m.target
+			f.route.partitions = len(st.Ranges)
 		}
 	})
 }
@@ -312,15 +327,19 @@ func (s *Standby) create(ctx context.Context, m *Mirror, st *Stream, old *adminv
 			}
 		}
 	}
-	want.Name, want.Partitions, want.Replicas = m.Name, uint32(len(st.Ranges)), cmp.Or(uint32(s.Replicas), want.Replicas)
-	want.Restoring, want.Mirror = true, s.mirrorOf(st.Origin, st.generation)
+	want.Name = m.Name
+	want.Partitions = uint32(len(st.Ranges))
+	want.Replicas = cmp.Or(uint32(s.Replicas), want.Replicas)
+	want.Restoring = true
+	want.Mirror = s.mirrorOf(st.Origin, st.generation)
 	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, RequestId: rand.Text()})
 	if status.Code(err) == codes.AlreadyExists {
 		return errors.New("another process has just created the stream") // the next survey decides
 	} else if err != nil {
 		return atTarget(err)
 	}
-	m.target, m.fresh = made.Stream, true
+	m.target = made.Stream
+	m.fresh = true
 	return nil
 }
 
@@ -335,7 +354,8 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	s.update(func() {
 		for _, f := range s.followers {
 			if f.route.target != nil && (!lasting(f.err) || errors.Is(f.err, ErrDropped)) {
-				routes, followers = append(routes, f.route), append(followers, f)
+				routes = append(routes, f.route)
+				followers = append(followers, f)
 			}
 		}
 	})
@@ -356,7 +376,8 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 		errs, s.consumers = snapshot.outcome()
 	}
 	for i, f := range followers {
-		if f.consumersErr = cmp.Or(err, errs[f.route.name]); f.consumersErr != nil {
+		f.consumersErr = cmp.Or(err, errs[f.route.name])
+		if f.consumersErr != nil {
 			continue
 		}
 		if whole := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions; whole && !errors.Is(f.err, ErrDropped) {
@@ -400,7 +421,8 @@ func (s *Standby) lacksConsumers(since time.Time) error {
 // awaitRecords waits until lacksRecords returns nil. If that takes long, the reports say why.
 func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Duration) error {
 	for err := s.lacksRecords(at); err != nil && ctx.Err() == nil; err = s.lacksRecords(at) {
-		if sleep(ctx, poll/2); time.Since(at) > reportEvery {
+		sleep(ctx, poll/2)
+		if time.Since(at) > reportEvery {
 			s.update(func() {
 				for _, f := range s.followers {
 					f.consumersErr = err
@@ -426,7 +448,8 @@ func (s *Standby) Streams() map[string]Progress {
 	all := make(map[string]Progress, len(s.followers))
 	for name, f := range s.followers {
 		p := f.mirror.Progress()
-		p.Complete, p.Err = f.complete, cmp.Or(s.surveyErrorLocked(), f.err, f.consumersErr, s.denied)
+		p.Complete = f.complete
+		p.Err = cmp.Or(s.surveyErrorLocked(), f.err, f.consumersErr, s.denied)
 		all[name] = p
 	}
 	return all

@@ -88,7 +88,8 @@ func (m *Mirror) register(ctx context.Context) {
 	_, err := adminv1.NewBackupServiceClient(source.Admin).AddCopy(ctx,
 		&adminv1.AddCopyRequest{Id: m.source.Settings.Id, Copy: &adminv1.Copy{Kind: "mirror", Place: m.TargetAddress}})
 	old := status.Code(err) == codes.Unimplemented // the source may be upgraded later
-	if m.registered = err == nil || lasting(err) && !old; err != nil && !old {
+	m.registered = err == nil || lasting(err) && !old
+	if err != nil && !old {
 		m.note("register", "an erasure at the source may not name this mirror: %s", textOf(err))
 	}
 }
@@ -112,7 +113,8 @@ func (c *Cluster) rangesOf(st *adminv1.Stream, led *client.Stream) (ranges []Ran
 		if p.Leader == 0 {
 			return nil, nil, cmp.Or(c.Client.Unreachable(), fmt.Errorf("partition %d has no leader", p.Number))
 		}
-		ranges, epochs = append(ranges, Range{p.LogStart, p.HighWatermark}), append(epochs, p.Epoch)
+		ranges = append(ranges, Range{p.LogStart, p.HighWatermark})
+		epochs = append(epochs, p.Epoch)
 	}
 	return ranges, epochs, nil
 }
@@ -200,7 +202,8 @@ func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []str
 		for _, one := range page.Consumers {
 			names = append(names, one.Name)
 		}
-		if token = page.NextPageToken; token == "" {
+		token = page.NextPageToken
+		if token == "" {
 			return names, nil
 		}
 	}
