@@ -82,7 +82,8 @@ func Start(t testing.TB, options ...Option) *Cluster {
 	}
 	await(t, "the nodes do not find each other", c.completeLocked)
 	var err error
-	if c.client, err = client.Connect(ctx, c.Address(), s.client...); err != nil {
+	c.client, err = client.Connect(ctx, c.Address(), s.client...)
+	if err != nil {
 		t.Fatalf("brokertest: the client does not connect: %v", err)
 	}
 	return c
@@ -111,7 +112,8 @@ func (s *settings) configs(t testing.TB, log *zap.Logger) []broker.Config {
 		for _, change := range s.changes {
 			change(cfg)
 		}
-		cfg.DataDir, cfg.Logger = filepath.Join(dir, name), log.Named(name)
+		cfg.DataDir = filepath.Join(dir, name)
+		cfg.Logger = log.Named(name)
 		if s.nodes > 1 {
 			cfg.Secret = secret
 		}
@@ -205,7 +207,8 @@ func (c *Cluster) leaderLocked(stream string, partition uint32) (leader int, err
 		if int(partition) >= len(st.Partitions) {
 			return -1, fmt.Errorf("the stream %q has no partition %d, only 0 to %d", stream, partition, len(st.Partitions)-1)
 		}
-		placed, err = st.Partitions[partition].Nodes, nil
+		placed = st.Partitions[partition].Nodes
+		err = nil
 		if p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: partition}]; p != nil && p.Raft.IsLeader() {
 			leader = i
 		}

@@ -29,8 +29,10 @@ func (l *logTail) logger() *zap.Logger {
 func (l *logTail) Write(entry []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.lines = append(l.lines, string(entry)); len(l.lines) > logLines {
-		l.lines, l.dropped = l.lines[1:], l.dropped+1
+	l.lines = append(l.lines, string(entry))
+	if len(l.lines) > logLines {
+		l.lines = l.lines[1:]
+		l.dropped++
 	}
 	return len(entry), nil
 }

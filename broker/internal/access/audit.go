@@ -141,19 +141,26 @@ func (a *Audit) Acted(id *auth.Identity, action, resource, request string, err e
 
 // entryOf completes an entry.
 func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
-	e.Time, e.Who, e.Method, e.Token, e.From = time.Now().UTC(), id.String(), id.Method, id.Token, id.Remote.String()
+	e.Time = time.Now().UTC()
+	e.Who = id.String()
+	e.Method = id.Method
+	e.Token = id.Token
+	e.From = id.Remote.String()
 	e.Via = id.Via
 	if !id.Remote.IsValid() { // the node itself
 		e.From = ""
 	}
-	e.Resource, e.Request, e.Error = shorten(e.Resource), shorten(e.Request), shorten(e.Error)
+	e.Resource = shorten(e.Resource)
+	e.Request = shorten(e.Request)
+	e.Error = shorten(e.Error)
 	return e
 }
 
 // shorten cuts a text that a client has chosen, so that the size of the queue has a bound. It also hides the tokens in it.
 func shorten(s string) string {
 	const most = 1 << 10
-	if s = creds.HideTokens(s[:min(len(s), 2*most)]); len(s) <= most {
+	s = creds.HideTokens(s[:min(len(s), 2*most)])
+	if len(s) <= most {
 		return s
 	}
 	return strings.ToValidUTF8(s[:most], "") + "…"
@@ -181,7 +188,8 @@ func (a *Audit) counted() (all []AuditEntry) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for e, count := range a.floods {
-		e.Time, e.Count = time.Now().UTC(), count
+		e.Time = time.Now().UTC()
+		e.Count = count
 		all = append(all, e)
 	}
 	clear(a.floods)
@@ -213,7 +221,8 @@ func (a *Audit) write(entries []AuditEntry) {
 		if err != nil && !a.failing {
 			a.log.Error("the file of the audit log cannot be written, so its lines go to this log", zap.Error(err))
 		}
-		if a.failing = err != nil; !a.failing {
+		a.failing = err != nil
+		if !a.failing {
 			return
 		}
 		a.Dropped.Add(uint64(len(entries)))

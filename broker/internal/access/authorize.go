@@ -66,7 +66,8 @@ func (gd *Guard) AccessChanged() {
 	}
 	a := &Rules{Access: now}
 	var err error
-	if a.policy, err = auth.NewPolicy(now.Version, now.Rules); err != nil {
+	a.policy, err = auth.NewPolicy(now.Version, now.Rules)
+	if err != nil {
 		gd.Log.Error("the ACLs in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
 		a.policy, _ = auth.NewPolicy(now.Version, nil)
 	}
@@ -167,11 +168,14 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 	need, named := auth.RightAdmin, false // named: the client has named the subjects, so the error may repeat them
 	switch action {
 	case auth.Publish:
-		need, named = auth.RightPublish, true
+		need = auth.RightPublish
+		named = true
 	case auth.Read:
-		need, named = auth.RightRead, true
+		need = auth.RightRead
+		named = true
 	case auth.CreateStream:
-		need, named = auth.RightCreate, !strings.HasPrefix(resource, "#")
+		need = auth.RightCreate
+		named = !strings.HasPrefix(resource, "#")
 	case auth.UpdateStream, auth.DeleteStream:
 		need = auth.RightCreate
 	case auth.TransferLeadership, auth.EraseRecords:

@@ -30,7 +30,8 @@ func (gd *Guard) OpenCerts() (err error) {
 	if err := ca.EnsureNode(path, cfg.Hosts()); err != nil {
 		return env.CertsError(err)
 	}
-	if gd.Certs, err = creds.Open(path, creds.Node); err != nil {
+	gd.Certs, err = creds.Open(path, creds.Node)
+	if err != nil {
 		gd.Certs = nil
 		if errors.Is(err, creds.ErrExpired) && cfg.JoinsWithToken() && cfg.UsesOwnCerts() {
 			gd.Log.Warn("the node asks for new certificates with its token", zap.Error(err))

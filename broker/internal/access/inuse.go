@@ -55,7 +55,8 @@ func (u *used) note(id *auth.Identity, life *diagnose.Certificate, hash []byte) 
 		one = &use{Certificate: *life, User: id.Name, Token: id.Token, hash: hash}
 		u.all[idOf(id)] = one
 	}
-	one.Host, one.last = id.Remote.Addr(), time.Now()
+	one.Host = id.Remote.Addr()
+	one.last = time.Now()
 }
 
 func (gd *Guard) noteToken(from *auth.Identity, t *catalog.Token) {
@@ -111,9 +112,11 @@ func (u *used) current(cat *catalog.Catalog) (all []diagnose.Credential) {
 	}
 	u.mu.Unlock()
 	a := cat.State().CurrentAccess() // not older than seen
-	tokens, newest := make(map[string]bool, len(a.Tokens)), int64(0)
+	tokens := make(map[string]bool, len(a.Tokens))
+	newest := int64(0)
 	for i := range a.Tokens {
-		tokens[a.Tokens[i].ID], newest = true, max(newest, a.Tokens[i].Created)
+		tokens[a.Tokens[i].ID] = true
+		newest = max(newest, a.Tokens[i].Created)
 	}
 	for id, one := range seen {
 		one.Ago = time.Since(one.last)

@@ -37,7 +37,8 @@ func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, er
 		return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailNeedsUpgrade,
 			Message: "the cluster does not accept the tokens of issuers yet: " + err.Error()}
 	}
-	holder.Remote, holder.Key = id.Remote, id.Key
+	holder.Remote = id.Remote
+	holder.Key = id.Key
 	if err := gd.shutOut(state.CurrentAccess(), &holder); err != nil {
 		return err
 	}
@@ -89,7 +90,8 @@ func (gd *Guard) ToStore(id auth.Identity) auth.Identity { return gd.lasting(id,
 func (gd *Guard) AsCreator(id auth.Identity) auth.Identity { return gd.lasting(id, auth.Shorten) }
 
 func (gd *Guard) lasting(id auth.Identity, shorten func(string, []auth.Rule, []auth.Quota) string) auth.Identity {
-	if id = issuers.Relayed(id); len(id.WithGroups) > mostStored {
+	id = issuers.Relayed(id)
+	if len(id.WithGroups) > mostStored {
 		a := gd.Catalog.State().CurrentAccess()
 		id.WithGroups = shorten(id.WithGroups, a.Rules, a.Quotas)
 	}

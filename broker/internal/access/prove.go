@@ -63,7 +63,8 @@ func (gd *Guard) HelloLimit() int {
 // proofIn returns the proof in an Authorization header. It has no mechanism if the header has no bearer token.
 func (gd *Guard) proofIn(header string) (Proof, error) {
 	scheme, text, _ := strings.Cut(header, " ")
-	switch text = creds.Trim(text); {
+	text = creds.Trim(text)
+	switch {
 	case !strings.EqualFold(scheme, "bearer"):
 		return Proof{}, nil
 	case creds.IsJWT(text):

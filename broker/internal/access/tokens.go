@@ -136,7 +136,9 @@ func (gd *Guard) Accepts(id *auth.Identity) error {
 // Certified makes id that of the holder of a certificate, which a TLS handshake has verified.
 func Certified(id *auth.Identity, cert *x509.Certificate) {
 	holder, _ := creds.HolderOf(cert) // the handshake has failed if it has none
-	id.Name, id.Method, id.Node = holder.Name, "certificate", holder.Role == creds.Node
+	id.Name = holder.Name
+	id.Method = "certificate"
+	id.Node = holder.Role == creds.Node
 	id.Expires, id.Key = cert.NotAfter, creds.KeyID(cert)
 }
 

@@ -60,7 +60,9 @@ func NewDeleteTime(wall func() time.Time, log *zap.Logger) *DeleteTime {
 // was stored with its times since. So the clock is in doubt if it is maxAbsence ahead of the note, or half the grace time if that is
 // shorter.
 func (d *DeleteTime) Start(last ClockNote, grace time.Duration) {
-	d.lastWall, d.Last, d.noted = d.wall().Round(0), d.steady(), last
+	d.lastWall = d.wall().Round(0)
+	d.Last = d.steady()
+	d.noted = last
 	ahead := d.lastWall.Sub(last.seen)
 	switch {
 	case last.doubted:
@@ -75,7 +77,8 @@ func (d *DeleteTime) Start(last ClockNote, grace time.Duration) {
 func (d *DeleteTime) Look() time.Time {
 	wall, now := d.wall().Round(0), d.steady() // Round removes the monotonic reading
 	jump := wall.Sub(d.lastWall) - (now - d.Last)
-	d.lastWall, d.Last = wall, now
+	d.lastWall = wall
+	d.Last = now
 	if jump.Abs() > maxDrift {
 		d.doubt(fmt.Sprintf("the clock jumped by %s", jump.Round(time.Second)))
 	}
@@ -95,7 +98,8 @@ func (d *DeleteTime) EndDoubt() {
 }
 
 func (d *DeleteTime) doubt(why string) {
-	d.doubted, d.since = true, d.Last
+	d.doubted = true
+	d.since = d.Last
 	d.log.Warn(why+": nothing is deleted for its age until the clock has been steady for a while; correct the clock if it is wrong",
 		zap.Time("clock", d.lastWall))
 }

@@ -52,7 +52,9 @@ type Disk struct {
 func New(nodeEnv *env.Env) *Disk {
 	dk := &Disk{Env: nodeEnv, ManyOpened: make(chan struct{}, 1)}
 	cfg := dk.Config()
-	dk.Syncs, dk.Hot, dk.Budget = storage.NewSyncLimit(concurrentSyncs), storage.NewMemory(cfg.HotMemory), raft.NewBudget(cfg.PublishMemory)
+	dk.Syncs = storage.NewSyncLimit(concurrentSyncs)
+	dk.Hot = storage.NewMemory(cfg.HotMemory)
+	dk.Budget = raft.NewBudget(cfg.PublishMemory)
 	return dk
 }
 
@@ -62,7 +64,8 @@ const concurrentSyncs = 16
 // Open opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
 func (dk *Disk) Open() (_ *raft.Stable, err error) {
 	dk.LogFiles, dk.WAL = dk.newLogFiles(), dk.newWAL()
-	if dk.Pool, err = storage.NewPool(dk.LogFiles, "pool", dk.Config().PoolBytes); err != nil {
+	dk.Pool, err = storage.NewPool(dk.LogFiles, "pool", dk.Config().PoolBytes)
+	if err != nil {
 		return nil, fmt.Errorf("segment pool: %w", err)
 	}
 	if err := dk.openSpace(); err != nil {
@@ -85,10 +88,12 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 		dk.Log.Warn("a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
-	if dk.Stable, err = raft.OpenStableRetrying(dk.Data.Path("stable.db"), mended, dk.Data.reserve.retry); err != nil {
+	dk.Stable, err = raft.OpenStableRetrying(dk.Data.Path("stable.db"), mended, dk.Data.reserve.retry)
+	if err != nil {
 		return nil, err
 	}
-	if dk.catalogStable, err = raft.OpenCatalogStableRetrying(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry); err != nil {
+	dk.catalogStable, err = raft.OpenCatalogStableRetrying(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry)
+	if err != nil {
 		return nil, err
 	}
 	stable, err := dk.catalogStable.Group(catalog.CatalogGroup)
@@ -99,7 +104,8 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 		return nil, dk.Data.Missing("catalog", "the list of streams")
 	}
 	catalogOptions := LogOptions{Dir: "catalog", Group: catalog.CatalogGroup, Votes: stable, Replicated: true, Written: new(atomic.Int64)}
-	if dk.CatalogLog, err = dk.OpenLog(catalogOptions, dk.Log.Named("catalog")); err != nil {
+	dk.CatalogLog, err = dk.OpenLog(catalogOptions, dk.Log.Named("catalog"))
+	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	return stable, dk.compareCatalog(stable.InDoubt())

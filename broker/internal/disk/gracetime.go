@@ -85,5 +85,6 @@ func (g *GraceTime) Save() {
 	if err != nil && !g.saveFailed {
 		g.log.Warn("the grace times of deleted streams could not be stored for the next start", zap.Error(err))
 	}
-	g.unsaved, g.saveFailed = 0, err != nil
+	g.unsaved = 0
+	g.saveFailed = err != nil
 }

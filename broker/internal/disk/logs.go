@@ -55,10 +55,12 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 		Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, o.Written, &dk.SyncTimes},
 	}
 	if o.Group != catalog.CatalogGroup { // the catalog cannot skip a command, and is rarely written
-		cfg.KeepCorrupt, cfg.WAL = true, dk.WAL
+		cfg.KeepCorrupt = true
+		cfg.WAL = dk.WAL
 	}
 	if dk.Clustered {
-		cfg.Torn, cfg.KeepTorn = o.Votes.NoteTorn, o.Replicated
+		cfg.Torn = o.Votes.NoteTorn
+		cfg.KeepTorn = o.Replicated
 	}
 	l, err := storage.Open(cfg)
 	if err != nil {
@@ -97,9 +99,11 @@ func (dk *Disk) RemoveLog(dir string, group uint64) error {
 // reportRecovery logs what recovery found when it opened a log, if there is anything to say.
 func reportRecovery(log *zap.Logger, r storage.Report) {
 	if r.CutBytes > 0 {
-		say, why := log.Info, "no later write proves that these bytes were synced, so their records were never acknowledged"
+		say := log.Info
+		why := "no later write proves that these bytes were synced, so their records were never acknowledged"
 		if r.CutNonZero {
-			say, why = log.Warn, "the last write was not synced when the node ended, or it is corrupt"
+			say = log.Warn
+			why = "the last write was not synced when the node ended, or it is corrupt"
 		}
 		say("a torn tail was cut", zap.Int64("bytes", r.CutBytes), zap.Uint64("offset", uint64(r.CutOffset)), zap.Uint64("index", uint64(r.CutIndex)),
 			zap.String("file", r.CutPath), zap.Int64("position", r.CutPosition), zap.String("why", why))

@@ -137,14 +137,16 @@ func allocate(f storage.File, size, piece int64) {
 // keepReserve makes the reserve whole if there is plenty of space, and logs that it is in use. Only one goroutine at a
 // time may call it.
 func (dk *Disk) keepReserve() error {
-	d, r := dk.State(), dk.Data.reserve
+	d := dk.State()
+	r := dk.Data.reserve
 	size, wal := min(reserveBytes, d.Floor/2), dk.WAL.Stats() // a small disk has a small reserve
 	have, err := r.fs.Size(reserveFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	told := dk.onReserve
-	if dk.onReserve = r.drawn.Load(); dk.onReserve && !told {
+	dk.onReserve = r.drawn.Load()
+	if dk.onReserve && !told {
 		dk.Log.Warn("the disk is full: the node writes into its reserve, and exits when that is used up. Free space, or purge streams",
 			zap.Int64("left", have))
 	}

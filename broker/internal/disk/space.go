@@ -132,7 +132,8 @@ func (s *Space) endLook(began looking, free, total, floor, admitted int64) (room
 	s.floor.Store(floor)
 	s.released -= began.released
 	s.room = free - floor - admitted
-	if room = s.spareLocked(); room >= floor/resumeShare {
+	room = s.spareLocked()
+	if room >= floor/resumeShare {
 		s.borrowed = 0
 	}
 	s.resume.Store(free - room + floor/resumeShare)
@@ -205,7 +206,8 @@ func (s *Space) state() DiskState {
 func (dk *Disk) openSpace() (err error) {
 	dk.Space.look = make(chan struct{}, 1)
 	dk.Data.reserve.space.Store(&dk.Space)
-	if dk.Space.identity, err = os.Stat(dk.Data.Dir); err != nil {
+	dk.Space.identity, err = os.Stat(dk.Data.Dir)
+	if err != nil {
 		return err
 	}
 	if err := dk.lookAtDisk(); err != nil {

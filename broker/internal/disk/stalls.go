@@ -30,7 +30,8 @@ func (s *Stalls) Read() (stall, stalled time.Duration) {
 func (s *Stalls) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running++; s.running == 1 {
+	s.running++
+	if s.running == 1 {
 		s.since = time.Now()
 	}
 }
@@ -39,9 +40,11 @@ func (s *Stalls) begin() {
 func (s *Stalls) end(synced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running--; synced || s.running == 0 {
+	s.running--
+	if synced || s.running == 0 {
 		stall := time.Since(s.since)
-		s.since, s.lost = s.since.Add(stall), s.lost+health.StallLoss(stall)
+		s.since = s.since.Add(stall)
+		s.lost += health.StallLoss(stall)
 	}
 }
 

@@ -19,7 +19,8 @@ const walRetry = time.Minute
 // markWAL implements storage.WALConfig.Mark.
 func (d *Dir) markWAL(wal uint32) error {
 	return d.editIdentity(func(id *env.Identity) {
-		if id.WAL = wal; wal != 0 {
+		id.WAL = wal
+		if wal != 0 {
 			id.Format = max(id.Format, walIdentityFormat)
 		} else if id.Format == walIdentityFormat {
 			id.Format = IdentityFormat
@@ -64,7 +65,8 @@ func (dk *Disk) sameWAL() error {
 // newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory, and its files a small part
 // of the disk. Tiny segments are sealed too often to gain from a large one.
 func (dk *Disk) newWAL() *storage.WAL {
-	cfg, size := dk.Config(), int64(32<<20)
+	cfg := dk.Config()
+	size := int64(32 << 20)
 	_, total, _ := dk.Data.Fs.Space() // openSpace reports an error
 	for _, limit := range []int64{cfg.MemoryLimit / 32, total / 128, 16 * cfg.SegmentBytes} {
 		if limit > 0 {

@@ -60,7 +60,9 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 		return nil, nil, err
 	}
 	next := *n.Config()
-	holds, given, said := reflect.ValueOf(&next).Elem(), reflect.ValueOf(&cfg).Elem(), reflect.ValueOf(whole)
+	holds := reflect.ValueOf(&next).Elem()
+	given := reflect.ValueOf(&cfg).Elem()
+	said := reflect.ValueOf(whole)
 	for i := range holds.NumField() {
 		name := holds.Type().Field(i).Name
 		switch holds.Field(i).Kind() {

@@ -106,7 +106,8 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 	if err != nil {
 		return nil, nil, err
 	}
-	switch me = state.Nodes[id.Node]; {
+	me = state.Nodes[id.Node]
+	switch {
 	case dropped > 0 && (len(state.Nodes) < 2 || me == nil):
 		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
 			Reason: "its catalog is corrupt before it names the nodes: name the directory of another node, or restore a backup"}
@@ -136,7 +137,8 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 					return nil, nil, fmt.Errorf("stream %q, partition %d: %w", st.Name, i, err)
 				}
 			}
-			if p.Next = p.End; !p.Only && !st.Restoring && me.Formats >= catalog.FormatKnownLosses {
+			p.Next = p.End
+			if !p.Only && !st.Restoring && me.Formats >= catalog.FormatKnownLosses {
 				p.Next = at.ResumeOffset(p.End, catalog.LostInClusterRecovery)
 			}
 			plan.Partitions = append(plan.Partitions, p)
@@ -155,7 +157,9 @@ func (p *RecoveredPartition) inspect(fsys storage.FS) error {
 	}
 	defer log.Close() // nothing was written
 	b := log.Bounds()
-	p.Held, p.End, p.Damaged = b.Last > 0, uint64(b.End), len(log.Recovered().Damaged)
+	p.Held = b.Last > 0
+	p.End = uint64(b.End)
+	p.Damaged = len(log.Recovered().Damaged)
 	if b.End > b.Start {
 		_ = log.EntryAt(b.End-1, func(e storage.Entry) error { // the time stays unknown if the record is damaged or gone
 			p.Last = time.UnixMilli(e.Time)

@@ -181,7 +181,8 @@ func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
 			return
 		}
 		groups := electing
-		if electing = nil; i < len(turns) {
+		electing = nil
+		if i < len(turns) {
 			groups = append(groups, turns[i]...)
 		}
 		for _, g := range groups {

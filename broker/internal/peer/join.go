@@ -251,7 +251,8 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	met := make(chan error, 1)
 	ps.Requests.Go(func() { met <- ps.meet(ps.Config().Others()) })
 	me := ps.Member()
-	told, wait := time.Now(), time.Second
+	told := time.Now()
+	wait := time.Second
 	for {
 		try, cancel := context.WithTimeout(ctx, wait)
 		err := ps.Catalog.Announce(try, me)

@@ -26,7 +26,9 @@ func (ps *Peers) WatchElections() {
 			clear(since)
 			continue
 		}
-		now, up, still := time.Now(), d.peers.ConnectedServers(), make(map[*raft.Group]time.Time)
+		now := time.Now()
+		up := d.peers.ConnectedServers()
+		still := make(map[*raft.Group]time.Time)
 		for _, g := range d.peers.Groups.Groups() {
 			if g.Leader() != "" {
 				continue

@@ -105,7 +105,8 @@ func (m *Monitor) hear(from raft.ServerID, encoded []byte) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.beats[from] = b; len(b.Links) > 0 || b.DiskHangs > 0 {
+	m.beats[from] = b
+	if len(b.Links) > 0 || b.DiskHangs > 0 {
 		env.Signal(m.news)
 	}
 }
@@ -118,13 +119,15 @@ func (m *Monitor) forget(server raft.ServerID) {
 }
 
 func (m *Monitor) run(ctx context.Context) {
-	sleep, slept := health.MinBeat, time.Now()
+	sleep := health.MinBeat
+	slept := time.Now()
 	timer := time.NewTimer(sleep)
 	defer timer.Stop()
 	for {
 		select {
 		case <-timer.C:
-			now, step := time.Now(), sleep
+			now := time.Now()
+			step := sleep
 			sleep = m.beat(health.Sample{Slept: step, Late: max(now.Sub(slept)-step, 0)})
 			slept = now
 			timer.Reset(sleep - time.Since(now))
@@ -142,9 +145,11 @@ const aloneFactor = 5
 
 // beat completes a sample, tells the other nodes the result, and returns when the next one is due.
 func (m *Monitor) beat(s health.Sample) (next time.Duration) {
-	ps, links := m.peers, m.peers.Links()
+	ps := m.peers
+	links := m.peers.Links()
 	s.Stall, s.Stalled = ps.disk.Data.Stalls.Read()
-	s.Sync, s.Links = ps.disk.SyncTimes.Median(time.Now()), make(map[uint64]health.LinkSample, len(links))
+	s.Sync = ps.disk.SyncTimes.Median(time.Now())
+	s.Links = make(map[uint64]health.LinkSample, len(links))
 	s.Excused = !ps.Started.Load() || ps.Draining.Load()
 	for _, l := range links {
 		silence, roundTrip := ps.Mux.Silence(l.To)
@@ -157,7 +162,8 @@ func (m *Monitor) beat(s health.Sample) (next time.Duration) {
 	m.mu.Unlock()
 
 	m.tell()
-	switch next = health.MinBeat + rand.N(health.MaxBeat-health.MinBeat); {
+	next = health.MinBeat + rand.N(health.MaxBeat-health.MinBeat)
+	switch {
 	case len(links) == 0:
 		return aloneFactor * next
 	case hurry:
@@ -172,7 +178,8 @@ func (m *Monitor) tell() {
 	own := m.own
 	m.mu.Unlock()
 	var encoded []byte
-	if own.Stopping = m.peers.Draining.Load(); !own.IsZero() {
+	own.Stopping = m.peers.Draining.Load()
+	if !own.IsZero() {
 		encoded, _ = json.Marshal(own) // its numbers are finite
 	}
 	for _, l := range m.peers.Links() {

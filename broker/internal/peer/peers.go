@@ -393,7 +393,8 @@ func (ps *Peers) disconnected(server raft.ServerID) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if r := ps.runs[server]; r != nil {
-		if r.connections--; r.connections == 0 {
+		r.connections--
+		if r.connections == 0 {
 			delete(ps.runs, server)
 		}
 	}

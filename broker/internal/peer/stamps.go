@@ -73,7 +73,8 @@ func (s *stamps) answer(_ context.Context, news stampNews) (Nothing, error) {
 
 // CountStart counts this start, and reads the stamps of the other nodes. Call it after Disk.Open.
 func (ps *Peers) CountStart() (err error) {
-	if ps.starts, err = ps.disk.Data.CountStart(ps.run); err != nil {
+	ps.starts, err = ps.disk.Data.CountStart(ps.run)
+	if err != nil {
 		return err
 	}
 	ps.Boot = ps.starts.Now().Count
@@ -92,7 +93,8 @@ func (ps *Peers) Upgrading() bool { return ps.starts.Upgrading() }
 func (ps *Peers) KeepStamps() {
 	tick := time.NewTicker(stampEvery)
 	defer tick.Stop()
-	stored, rarely := 0, rate.Sometimes{Interval: time.Minute}
+	stored := 0
+	rarely := rate.Sometimes{Interval: time.Minute}
 	for running := true; running; {
 		select {
 		case <-tick.C:

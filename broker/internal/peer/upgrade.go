@@ -19,7 +19,8 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 	if err := ps.Catalog.Confirm(ctx); err != nil {
 		return 0, err
 	}
-	if before = ps.Catalog.State().Format; before == catalog.NewestFormat {
+	before = ps.Catalog.State().Format
+	if before == catalog.NewestFormat {
 		return before, nil
 	}
 	if err := ps.Catalog.Upgrade(ctx, catalog.CheckOnly()); err != nil {

@@ -41,7 +41,9 @@ func (r reach) to(server raft.ServerID) (from []raft.ServerID) {
 func (pl *Placer) KeepBridged() {
 	var due map[raft.ServerID]time.Time // by lost server: from when on a bridge to it counts
 	for range pl.Every(peer.WatchEvery) {
-		links, found, still := pl.peers.Links(), make(bridges), make(map[raft.ServerID]time.Time)
+		links := pl.peers.Links()
+		found := make(bridges)
+		still := make(map[raft.ServerID]time.Time)
 		reached := sync.OnceValue(pl.askLinks)
 		for _, l := range links {
 			if l.Up {
@@ -107,7 +109,8 @@ const apart = health.Losing
 
 // fitnessIn returns how well another server would lead a group with these members.
 func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members []raft.Member) health.Fitness {
-	f, others := pl.peers.Monitor.Fitness(state, pl.NodeOf(server)), *pl.othersReach.Load()
+	f := pl.peers.Monitor.Fitness(state, pl.NodeOf(server))
+	others := *pl.othersReach.Load()
 	reached, known := others[server]
 	lost := func(m raft.Member) bool {
 		_, answers := others[m.Server]
@@ -121,7 +124,8 @@ func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members 
 
 // wouldKeep reports whether a bridge would keep the leadership of a group. It does not if it may not lead, or if its replica moves away.
 func (pl *Placer) wouldKeep(server raft.ServerID, g *raft.Group) bool {
-	state, node := pl.Catalog.State(), pl.MemberOf(server)
+	state := pl.Catalog.State()
+	node := pl.MemberOf(server)
 	if node == nil || pl.peers.Monitor.Fitness(state, node.ID) > apart {
 		return false
 	}

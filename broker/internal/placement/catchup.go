@@ -33,7 +33,8 @@ func (pl *Placer) AwaitReplicas() {
 	began := time.Now()
 	high := make(map[uint64]uint64) // by group, what the leader had at the last look
 	for {
-		if high = pl.compareReplicas(high); pl.behind.Load() == 0 {
+		high = pl.compareReplicas(high)
+		if pl.behind.Load() == 0 {
 			return
 		}
 		if !pl.Pause(min(max(time.Since(began)/10, catchUpAgain), catchUpLimit)) {
@@ -45,7 +46,8 @@ func (pl *Placer) AwaitReplicas() {
 // compareReplicas counts the replicas here that lack records which their leader had at the last look. It returns what the leaders have now. A replica
 // without a leader that answers counts as well, unless so many replicas are down or lost that there can be none.
 func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
-	state, own := pl.Catalog.State(), pl.Identity.Node
+	state := pl.Catalog.State()
+	own := pl.Identity.Node
 	statuses := pl.Statuses(pl.Ctx, state)
 	replicas := ReplicasOf(statuses)
 	high = make(map[uint64]uint64)

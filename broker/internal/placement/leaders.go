@@ -87,7 +87,8 @@ const (
 // followLead has this node lead the partition, or stop leading it, as the catalog wants. It does not block. It returns whether it has to be
 // called again soon.
 func (pl *Placer) followLead(state *catalog.State, p *replica.Partition, at *catalog.Partition) (again bool) {
-	l, now := &p.Lead, time.Now()
+	l := &p.Lead
+	now := time.Now()
 	if !pl.fit(state, pl.Identity.Node) {
 		l.Preferred, l.Wanted = 0, false // as after a start, once the node may lead again
 		l.Lost.Store(false)
@@ -98,12 +99,16 @@ func (pl *Placer) followLead(state *catalog.State, p *replica.Partition, at *cat
 	}
 	mine := at.Nodes[0] == pl.Identity.Node
 	if l.Preferred != at.Nodes[0] || state.Rebalance && !l.Wanted {
-		l.Preferred, l.Wanted, l.Next = at.Nodes[0], true, now
+		l.Preferred = at.Nodes[0]
+		l.Wanted = true
+		l.Next = now
 	}
 	if l.Lost.Swap(false) {
-		l.Wanted, l.Next = true, now.Add(claimAfter)
+		l.Wanted = true
+		l.Next = now.Add(claimAfter)
 	}
-	if l.Wanted = l.Wanted && mine && !p.Raft.IsLeader(); !l.Wanted {
+	l.Wanted = l.Wanted && mine && !p.Raft.IsLeader()
+	if !l.Wanted {
 		return false
 	}
 	if pl.Draining.Load() {
@@ -158,8 +163,10 @@ func (pl *Placer) giveUp(state *catalog.State, g *raft.Group, preferred uint64, 
 	taken := pl.Requests.Go(func() {
 		defer l.Changes.Store(false)
 		pl.leading <- struct{}{}
-		began, err := time.Now(), pl.TransferGroup(pl.Ctx, g, to)
-		if <-pl.leading; err != nil && pl.Ctx.Err() == nil {
+		began := time.Now()
+		err := pl.TransferGroup(pl.Ctx, g, to)
+		<-pl.leading
+		if err != nil && pl.Ctx.Err() == nil {
 			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet", zap.Uint64("group", g.ID()), zap.Error(err))
 			pl.Pause(time.Since(began)) // publishes have waited that long
 		}
@@ -180,7 +187,9 @@ const heirLag = 64
 
 // heir returns the other voter that would lead the group best, or "" if none can take over now.
 func (pl *Placer) heir(state *catalog.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
-	up, applied, members := pl.peers.LinkedServers(), g.Applied(), g.Members()
+	up := pl.peers.LinkedServers()
+	applied := g.Applied()
+	members := g.Members()
 	able := slices.DeleteFunc(slices.Clone(members), func(m raft.Member) bool {
 		node := pl.NodeOf(m.Server)
 		connected := state.Nodes[node] != nil && slices.Contains(up, m.Server)

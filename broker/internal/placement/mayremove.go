@@ -85,9 +85,11 @@ func (s *immovable) check(state *catalog.State, st *catalog.Stream, number int, 
 	switch {
 	case len(down) == 0 || len(voters)-len(down) > len(voters)/2:
 	case len(voters) == 1:
-		s.lost, s.lostOn = append(s.lost, st.Name), append(s.lostOn, down...)
+		s.lost = append(s.lost, st.Name)
+		s.lostOn = append(s.lostOn, down...)
 	default:
-		s.waiting, s.waitsOn = append(s.waiting, st.Name), append(s.waitsOn, down...)
+		s.waiting = append(s.waiting, st.Name)
+		s.waitsOn = append(s.waitsOn, down...)
 	}
 }
 

@@ -44,8 +44,10 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	pl.othersReach.Store(new(reach))
 	pl.observed.Store(new(observed))
 	pl.removed.Store(new(time.Time))
-	pl.membersChanged, pl.planChanged = make(chan struct{}, 1), make(chan struct{}, 1)
-	pl.changes, pl.leading = make(chan struct{}, membersParallel), make(chan struct{}, claimParallel)
+	pl.membersChanged = make(chan struct{}, 1)
+	pl.planChanged = make(chan struct{}, 1)
+	pl.changes = make(chan struct{}, membersParallel)
+	pl.leading = make(chan struct{}, claimParallel)
 
 	peer.Handle(pl.peers, peer.AskTransfer, func(ctx context.Context, r transferRequest) (peer.Nothing, error) {
 		g := pl.replicas.Group(r.Group)

@@ -96,7 +96,8 @@ func (pl *Placer) candidates(ctx context.Context, state *catalog.State, at *cata
 			absent = append(absent, id)
 			continue
 		}
-		server, c := pl.Self, replica.Candidate{}
+		server := pl.Self
+		c := replica.Candidate{}
 		if n := state.Nodes[id]; n != nil { // a lone node is not in the catalog
 			server = n.Server()
 		}

@@ -134,7 +134,8 @@ func (g GroupReplicas) Leader() (leader raft.ServerID) {
 	term := uint64(0)
 	for _, r := range g {
 		if r.Leader != "" && r.Term >= term {
-			leader, term = r.Leader, r.Term
+			leader = r.Leader
+			term = r.Term
 		}
 	}
 	return leader
@@ -158,7 +159,9 @@ func (g GroupReplicas) progress(p *catalog.Partition, node uint64) (size, copied
 	var first, end uint64 // of the largest replica
 	for _, r := range g {
 		if r.Votes && r.Bytes >= size {
-			size, first, end = r.Bytes, r.Start, r.End
+			size = r.Bytes
+			first = r.Start
+			end = r.End
 		}
 	}
 	if r := g[node]; r.End > first && end > first { // by records, because the files of two replicas differ in size

@@ -41,7 +41,8 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 	for _, s := range statuses {
 		for _, p := range s.Replicas {
 			if p.Leader != "" && p.Term >= terms[p.Group] {
-				leaders[p.Group], terms[p.Group] = p.Leader, p.Term
+				leaders[p.Group] = p.Leader
+				terms[p.Group] = p.Term
 			}
 		}
 	}

@@ -160,7 +160,8 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 	if at == nil || asWanted(state, p, at) {
 		return true, nil
 	}
-	group, wanted := p.Raft.Group(), ServersOf(state, at)
+	group := p.Raft.Group()
+	wanted := ServersOf(state, at)
 	if voters, learners, paused := pausedMembers(state, at, group.Members()); paused {
 		_, err := group.Reconcile(ctx, voters, learners)
 		return true, err
@@ -188,7 +189,8 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 
 // waitsForNode reports whether a server that shall vote in the group is not connected, so that it cannot catch up.
 func (pl *Placer) waitsForNode(g *raft.Group, wanted []raft.ServerID) bool {
-	up, members := pl.peers.ConnectedServers(), g.Members()
+	up := pl.peers.ConnectedServers()
+	members := g.Members()
 	return slices.ContainsFunc(wanted, func(id raft.ServerID) bool {
 		votes := slices.ContainsFunc(members, func(m raft.Member) bool { return m.Server == id && m.Voter })
 		return !votes && !slices.Contains(up, id)

@@ -28,13 +28,15 @@ func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	if !p.Joining.Load() {
 		return false
 	}
-	a, now := &p.arrival, time.Now()
+	a := &p.arrival
+	now := time.Now()
 	if since := now.Sub(a.measured); since >= measureEvery {
 		bytes := p.Raft.Log().Bounds().Bytes
 		if !a.measured.IsZero() {
 			p.arriving.Store(uint64(float64(max(bytes-a.bytes, 0)) / since.Seconds()))
 		}
-		a.measured, a.bytes = now, bytes
+		a.measured = now
+		a.bytes = bytes
 	}
 	switch {
 	case !rs.Holds(at) || slices.Contains(at.Joining, rs.Identity.Node):

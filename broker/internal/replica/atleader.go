@@ -81,7 +81,8 @@ func (rs *Replicas) Leaders(ctx context.Context, keys ...Key) map[Key]raft.Serve
 		missing int    // answers until a majority has answered
 		term    uint64 // of the newest leader so far
 	}
-	leaders, polls := make(map[Key]raft.ServerID), make(map[uint64]*poll)
+	leaders := make(map[Key]raft.ServerID)
+	polls := make(map[uint64]*poll)
 	groups := make(map[raft.ServerID][]uint64)
 	for _, key := range keys {
 		if p := rs.Partitions.All()[key]; p != nil && !p.Gone.Load() && !p.Joining.Load() {
@@ -105,9 +106,11 @@ func (rs *Replicas) Leaders(ctx context.Context, keys ...Key) map[Key]raft.Serve
 				continue
 			}
 			if s.Leader != "" && s.Term >= p.term {
-				leaders[p.key], p.term = s.Leader, s.Term
+				leaders[p.key] = s.Leader
+				p.term = s.Term
 			}
-			if p.missing--; p.missing <= 0 && leaders[p.key] != "" {
+			p.missing--
+			if p.missing <= 0 && leaders[p.key] != "" {
 				delete(polls, s.Group)
 			}
 		}

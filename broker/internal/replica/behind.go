@@ -72,7 +72,8 @@ func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
 	for _, s := range states {
 		high[s.Group] = s.High
 	}
-	if <-ctx.Done(); rs.Ctx.Err() != nil {
+	<-ctx.Done()
+	if rs.Ctx.Err() != nil {
 		return
 	}
 	stranded := false

@@ -45,7 +45,9 @@ func (c *Candidate) Complete(at *catalog.Partition) bool {
 func (c *Candidate) Votes() bool { return slices.Contains(c.Voters, c.Server) }
 
 func (p *Partition) candidate() Candidate {
-	rs, g, b := p.replicas, p.Raft.Group(), p.Raft.Log().Bounds()
+	rs := p.replicas
+	g := p.Raft.Group()
+	b := p.Raft.Log().Bounds()
 	c := Candidate{Server: rs.Self, Led: slices.Contains(rs.peers.ConnectedServers(), g.Leader()),
 		Term: uint64(b.LastTerm), Index: uint64(b.Last), End: uint64(b.End), Time: p.Raft.LastTime(),
 		Verified: p.verified.ended.Load(), Damaged: len(p.Damage.Kept(p.Raft.LocalStart()))}

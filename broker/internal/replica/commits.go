@@ -28,7 +28,8 @@ func (c *Commits) note(now time.Time, high uint64) {
 	if len(c.last) < mostCommits {
 		c.last = append(c.last, commit{})
 	}
-	c.last[c.next], c.next = commit{now.UnixNano(), high}, (c.next+1)%mostCommits
+	c.last[c.next] = commit{now.UnixNano(), high}
+	c.next = (c.next + 1) % mostCommits
 }
 
 // Before returns an offset below which all records were committed before a time; 0 if it knows none.

@@ -79,8 +79,12 @@ func (rs *Replicas) WatchContact() {
 	var ended time.Time // when endWaits last ran
 	var upBefore []raft.ServerID
 	for range rs.Every(peer.WatchEvery) {
-		now, up, was := time.Now(), rs.peers.ConnectedServers(), rs.CutOff()
-		still, end, allLed := make(map[*raft.Group]lostContact), false, true
+		now := time.Now()
+		up := rs.peers.ConnectedServers()
+		was := rs.CutOff()
+		still := make(map[*raft.Group]lostContact)
+		end := false
+		allLed := true
 		sameLinks := slices.Equal(up, upBefore)
 		upBefore = up
 		for _, g := range rs.Groups() {

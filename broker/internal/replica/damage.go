@@ -57,7 +57,10 @@ func (d *Damage) add(c *storage.CorruptError) (found bool) {
 		return false
 	}
 	d.entries = append(d.entries, damagedEntries{CorruptError: c})
-	d.state, d.wait, d.again, d.fresh = repairRuns, 0, time.Time{}, true
+	d.state = repairRuns
+	d.wait = 0
+	d.again = time.Time{}
+	d.fresh = true
 	return true
 }
 
@@ -147,7 +150,8 @@ func (d *Damage) tried(now time.Time, state RepairState) (isNew bool) {
 	}
 	isNew = state != d.state
 	d.wait = min(max(2*d.wait, repairWait), mostRepairWait)
-	d.state, d.again = state, now.Add(d.wait)
+	d.state = state
+	d.again = now.Add(d.wait)
 	return isNew
 }
 
@@ -155,7 +159,8 @@ func (d *Damage) tried(now time.Time, state RepairState) (isNew bool) {
 func (d *Damage) retrySoon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.wait, d.again = 0, time.Time{}
+	d.wait = 0
+	d.again = time.Time{}
 }
 
 // stateOf returns what becomes of a damaged range.
@@ -213,7 +218,8 @@ func (rs *Replicas) Damaged() (found []DamagedRecords, more int) {
 			return
 		}
 		for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
-			state, known := p.repairState(r), p.placed().LossOf(uint64(r.start), uint64(r.end))
+			state := p.repairState(r)
+			known := p.placed().LossOf(uint64(r.start), uint64(r.end))
 			if known != nil && !known.Partly {
 				state = RepairLost // also if this replica has not found that out yet
 			}

@@ -129,13 +129,15 @@ func (e *Erasures) setEarly(number uint64, d *deletions) {
 	if number < e.answered {
 		return
 	}
-	e.answered, e.earlyRemoved = number, d.Removed
+	e.answered = number
+	e.earlyRemoved = d.Removed
 	early := slices.DeleteFunc(d.Erasures, e.appliedLocked)
 	if slices.EqualFunc(early, e.early, sameErasure) {
 		e.publishLocked()
 		return
 	}
-	e.early, e.earlyAt = early, time.Now()
+	e.early = early
+	e.earlyAt = time.Now()
 	e.refills.Add(1)
 	e.publishLocked()
 	e.changes.Add(1)
@@ -148,7 +150,8 @@ func (e *Erasures) endEarlyLocked() {
 	removed, _ := e.state.Removed()
 	e.earlyRemoved = e.earlyRemoved.Without(removed)
 	before := len(e.early)
-	if e.early = slices.DeleteFunc(e.early, e.appliedLocked); len(e.early) < before {
+	e.early = slices.DeleteFunc(e.early, e.appliedLocked)
+	if len(e.early) < before {
 		e.refills.Add(1)
 	}
 }

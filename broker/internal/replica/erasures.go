@@ -215,7 +215,10 @@ func (p *Partition) unswept() (left []erase.Erasure, filled uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.clean == nil || e.filled != filled {
-		e.clean, e.filled, e.sweep, e.keyless = make(map[string]bool), filled, nil, nil
+		e.clean = make(map[string]bool)
+		e.filled = filled
+		e.sweep = nil
+		e.keyless = nil
 	}
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) {
 		if !e.clean[one.Instance()] {
@@ -244,7 +247,10 @@ func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
 		known[one.Instance()] = e.clean[one.Instance()] || i >= 0 && !gone[i].Keyless
 		keyless[one.Instance()] = e.keyless[one.Instance()] || i >= 0
 	}
-	e.clean, e.keyless, e.why, e.sweep = known, keyless, "", nil
+	e.clean = known
+	e.keyless = keyless
+	e.why = ""
+	e.sweep = nil
 }
 
 // ErasureProgress is what a replica says about the erasures of its partition.

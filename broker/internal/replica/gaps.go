@@ -23,7 +23,8 @@ func (p *Partition) HasRemovals() bool {
 // Gapless reports whether readers surely get a record for each offset that Span counts from Start to High. Otherwise
 // a count from offsets is an upper limit. It does not read the disk.
 func (p *Partition) Gapless() bool {
-	st, start := p.Stream(), p.Start()
+	st := p.Stream()
+	start := p.Start()
 	if start >= p.High() {
 		return true
 	}

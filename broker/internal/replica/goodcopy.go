@@ -22,7 +22,8 @@ const goodCopyTime = 2 * time.Second
 // records are lost only if no replica has them. It may block.
 func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	rs := p.replicas
-	state, others := rs.Catalog.State(), rs.otherMembers(p)
+	state := rs.Catalog.State()
+	others := rs.otherMembers(p)
 	switch known := p.placed().LossOf(start, start+1); {
 	case !p.hasCopies():
 		return end
@@ -41,7 +42,8 @@ func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	defer cancel()
 	request := readableRequest{p.Group, storage.Offset(start), storage.Offset(end)}
 	for r := range peer.AskAll[json.RawMessage](ctx, rs.peers, others, peer.AskReadable, request) {
-		if end = min(end, firstReadable(r.Reply, start)); end == start {
+		end = min(end, firstReadable(r.Reply, start))
+		if end == start {
 			break
 		}
 	}
@@ -50,7 +52,8 @@ func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 
 // lostUpTo is goodCopyFrom for a reader. It also counts entries that a repair can put together from corrupt copies.
 func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) uint64 {
-	if end = p.goodCopyFrom(start, end); end == start || !p.hasCopies() || p.placed().LossOf(start, end) != nil {
+	end = p.goodCopyFrom(start, end)
+	if end == start || !p.hasCopies() || p.placed().LossOf(start, end) != nil {
 		return end
 	}
 	ctx, cancel := context.WithTimeout(p.replicas.Ctx, goodCopyTime)

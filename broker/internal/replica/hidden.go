@@ -76,8 +76,10 @@ func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (o
 			if err != nil {
 				return nil, from, err
 			}
-			if run.Batches = nil; run.Base+uint64(b.Span) > from {
-				if run.Batches, err = v.batch(&b, run.Base, int64(run.Time)); err != nil {
+			run.Batches = nil
+			if run.Base+uint64(b.Span) > from {
+				run.Batches, err = v.batch(&b, run.Base, int64(run.Time))
+				if err != nil {
 					return nil, from, err
 				}
 			}
@@ -91,7 +93,8 @@ func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (o
 				}
 				out = append(out, e)
 			}
-			rest, run.Base = rest[len(b.Bytes):], run.Base+uint64(b.Span)
+			rest = rest[len(b.Bytes):]
+			run.Base += uint64(b.Span)
 		}
 	}
 	return out, to, nil

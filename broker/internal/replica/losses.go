@@ -46,7 +46,8 @@ func (p *Partition) OffsetsOfNewest(count uint64) uint64 { return p.Skipped().Wi
 // pastGap returns the offset after the skipped ones at the reader's position, if it may pass them; otherwise the
 // position. The log has an empty entry for each 2^32 of them, which a small read would pass one at a time.
 func (r *Reader) pastGap() uint64 {
-	p, at := r.part, r.next
+	p := r.part
+	at := r.next
 	for _, l := range p.placed().Losses {
 		if !l.Skipped() || at < l.Start || at >= l.End || at < p.Start() {
 			continue

@@ -93,7 +93,8 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 		}
 		newLogs += len(fresh)
 		for n, i := range append(numbers, fresh...) {
-			key, meta := Key{st.ID, uint32(i)}, st.Partitions[i]
+			key := Key{st.ID, uint32(i)}
+			meta := st.Partitions[i]
 			g.Go(func() error {
 				return rs.Partitions.slot(gctx, func() error {
 					if n >= len(numbers) { // clients may wait for a log that exists
@@ -151,7 +152,8 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 	p := &Partition{replicas: rs, Number: number, Group: group, opened: *meta}
 	p.meta.Store(st)
 	p.Attached = rs.Hooks.Attach(p)
-	p.Erasures.replicas, p.Erasures.run = rs, uint64(time.Now().UnixNano())
+	p.Erasures.replicas = rs
+	p.Erasures.run = uint64(time.Now().UnixNano())
 	p.Tier = tier.NewPartition(rs.Tiering.cache, rs.tierPrefix(st.ID, group))
 	p.Wakers = rs.Hooks.Listener.Wakers()
 	log := rs.Log.WithLazy(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
@@ -199,7 +201,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 		if isNew && !rs.CaughtUp.Load() {
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}
-		cfg.Peers, cfg.Full, cfg.Learners = rs.peers.Mux.Generation(meta.Generation), rs.disk.Space.Full.Load, rs.MoveRate
+		cfg.Peers = rs.peers.Mux.Generation(meta.Generation)
+		cfg.Full = rs.disk.Space.Full.Load
+		cfg.Learners = rs.MoveRate
 		if !isNew {
 			p.Erasures.away.Add(1)
 		}
@@ -210,7 +214,9 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self) // this replica is new, or takes the place of one that was lost
 		}
 		p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
-		cfg.Joining, cfg.Holders, cfg.GoodCopy = p.Joining.Load, p.holders, p.goodCopyForPeer
+		cfg.Joining = p.Joining.Load
+		cfg.Holders = p.holders
+		cfg.GoodCopy = p.goodCopyForPeer
 		if isNew && !p.Joining.Load() {
 			p.Lead.Preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
 		}
@@ -354,7 +360,8 @@ func (rs *Replicas) addKeeper(p *Partition, st *catalog.Stream) error {
 		KeepsReplaced: func() bool { return streamrules.RulesOf(p.Stream()).RemovesReplaced() },
 		LongerGrace:   func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {
-			lag, now := rs.EnforceTopicConfigs(p.Stream()).CompactionLag(), rs.Config().Clock().UnixMilli()
+			lag := rs.EnforceTopicConfigs(p.Stream()).CompactionLag()
+			now := rs.Config().Clock().UnixMilli()
 			return lag > 0 && (rs.disk.ClockDoubt.Load() || p.StoredBy(uint64(at), stamp, now) > now-lag.Milliseconds())
 		},
 		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {

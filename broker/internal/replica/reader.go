@@ -93,7 +93,8 @@ func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 	if past <= r.next {
 		return r.nextChunk(limit, maxBytes)
 	}
-	if r.next = past; past == limit {
+	r.next = past
+	if past == limit {
 		return Chunk{}, nil
 	}
 	chunk, _ := r.nextChunk(limit, maxBytes) // the next call meets an error again, at its own position
@@ -101,7 +102,8 @@ func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 }
 
 func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
-	from, v := r.next, view{}
+	from := r.next
+	v := view{}
 	if !r.survey {
 		var lost error
 		if limit, lost = r.part.beforeLoss(from, limit); lost != nil {
@@ -129,7 +131,8 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	if entries, next, err = v.entries(entries, from, min(next, limit), maxBytes); err != nil {
 		return Chunk{}, err
 	}
-	if r.advance(max(from, next), limit); r.part.Latest() != nil && !r.survey {
+	r.advance(max(from, next), limit)
+	if r.part.Latest() != nil && !r.survey {
 		r.part.Latest().NoteRead(from, r.next)
 	}
 	return Chunk{entries, from, limit}, nil
@@ -284,11 +287,14 @@ func (c Chunk) Records(visit func(*Record)) error {
 
 // While is Records, but ends when visit returns false. It unpacks no batch after that.
 func (c Chunk) While(visit func(*Record) bool) error {
-	r, more := new(Record), true
+	r := new(Record)
+	more := true
 	for _, e := range c.entries {
-		r.Epoch, r.Stored = uint64(e.Term), e.Time
+		r.Epoch = uint64(e.Term)
+		r.Stored = e.Time
 		err := raft.RecordsFrom(e, storage.Offset(c.from), func(at storage.Offset, record *wire.Record) bool {
-			r.Record, r.Offset = record, uint64(at)
+			r.Record = record
+			r.Offset = uint64(at)
 			more = r.Offset < c.to && visit(r)
 			return more
 		})

@@ -79,7 +79,8 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		return &ReadError{Damaged, start, end, we}
 	case errors.Is(err, tier.ErrNoStore), errors.Is(err, tier.ErrRead), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
 		we := told(wire.CodeOverloaded, 0, "%v", err)
-		we.Bits, we.RetryAfter = wire.ErrorRetriable, time.Second
+		we.Bits = wire.ErrorRetriable
+		we.RetryAfter = time.Second
 		if !errors.Is(err, context.Canceled) {
 			rs.noteFailedRead(we.Message)
 		}

@@ -72,7 +72,8 @@ func (p *Partition) outlivesPartner(at *catalog.Partition) bool {
 func (rs *Replicas) ToRecover(st *catalog.Stream) (numbers []int) {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
-		at, p := &st.Partitions[i], all[Key{st.ID, uint32(i)}]
+		at := &st.Partitions[i]
+		p := all[Key{st.ID, uint32(i)}]
 		switch {
 		case !rs.Holds(at):
 		case p == nil && rs.awaitsRecovery(at),
@@ -102,7 +103,8 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 			log.Warn("a partition could not be recovered; the node will try again", zap.Error(err))
 		}
 	}
-	if st = rs.confirmed(ctx, stream); st != nil && len(numbers) > 0 {
+	st = rs.confirmed(ctx, stream)
+	if st != nil && len(numbers) > 0 {
 		if err := rs.startPartitions(ctx, streamParallel, st); err != nil {
 			rs.TaskFailed("replica_start", st, err)
 		}
@@ -126,7 +128,8 @@ func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *catalog.Strea
 func (rs *Replicas) recoverPartition(ctx context.Context, st *catalog.Stream, number int, log *zap.Logger) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, env.RequestTimeout)
 	defer cancel()
-	at, r := &st.Partitions[number], catalog.Recovery{Node: rs.Identity.Node, Server: rs.Self}
+	at := &st.Partitions[number]
+	r := catalog.Recovery{Node: rs.Identity.Node, Server: rs.Self}
 	switch p := rs.Partitions.Group(at.Group); {
 	case rs.survives(at):
 	case p == nil:
@@ -139,7 +142,8 @@ func (rs *Replicas) recoverPartition(ctx context.Context, st *catalog.Stream, nu
 		return err
 	}
 	rs.CloseMoved(st, []int{number})
-	if at = rs.surviving(at.Group); at == nil { // it was only opened with an older catalog
+	at = rs.surviving(at.Group)
+	if at == nil { // it was only opened with an older catalog
 		return nil
 	}
 	return rs.recoverLog(ctx, at, log)
@@ -171,7 +175,8 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *catalog.Partition, log *
 	if err := rs.Catalog.MeasureRecovery(ctx, at, uint64(data.Bounds().End)); err != nil {
 		return err
 	}
-	if at = rs.surviving(at.Group); at == nil {
+	at = rs.surviving(at.Group)
+	if at == nil {
 		return catalog.ErrChanged
 	}
 	if err := raft.RecoverPartition(data, votes, rs.Self, storage.Offset(at.Recovery.Resume)); err != nil {

@@ -73,7 +73,8 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	}
 	e.expired = now
 	if keeper := p.Latest(); e.expiry == nil || e.keeper != keeper {
-		e.expiry, e.keeper = erase.NewExpiry(p.Raft, keeper, rs.Yield), keeper
+		e.expiry = erase.NewExpiry(p.Raft, keeper, rs.Yield)
+		e.keeper = keeper
 	}
 	err := rs.expireBefore(p, now)
 	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {

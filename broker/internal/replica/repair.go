@@ -154,7 +154,8 @@ func (p *Partition) repair(ctx context.Context, c *storage.CorruptError, pause f
 		if _, err := p.Raft.SettleBelow(c.End+1, false); err != nil {
 			return done, err
 		}
-		if segment, settled = p.settledAt(c.Start); !settled || c.Start == c.End {
+		segment, settled = p.settledAt(c.Start)
+		if !settled || c.Start == c.End {
 			return done, nil
 		}
 	}

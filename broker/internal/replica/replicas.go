@@ -41,7 +41,8 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, gd *access.Guard) *Rep
 	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps, guard: gd}
 	rs.Partitions.init()
 	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(rs.cacheBytes())
-	rs.Sealed, rs.damageFound = make(chan *Partition, mostSealed), make(chan struct{}, 1)
+	rs.Sealed = make(chan *Partition, mostSealed)
+	rs.damageFound = make(chan struct{}, 1)
 	rs.SweepSoon, rs.EndSoon = make(chan struct{}, 1), make(chan struct{}, 1)
 
 	peer.Handle(rs.peers, peer.AskReplicas, rs.answerReplicas)

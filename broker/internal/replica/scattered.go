@@ -70,7 +70,8 @@ func expireValue(run *wire.Run) error {
 	if err := b.Append(string(r.Subject), r.Key, nil, []wire.Header{{Name: []byte(wire.DeletedHeader)}}, r.Time); err != nil {
 		return err
 	}
-	run.Base, run.Batches = run.Base+uint64(r.OffsetDelta), b.Finish(0, false)
+	run.Base += uint64(r.OffsetDelta)
+	run.Batches = b.Finish(0, false)
 	return nil
 }
 
@@ -111,7 +112,8 @@ func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, er
 	}
 	for some := range slices.Chunk(digests(), valuesAtOnce) {
 		ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
-		request, answered := valuesRequest{st.ID, p.Number, some}, map[uint32]bool{p.Number: true}
+		request := valuesRequest{st.ID, p.Number, some}
+		answered := map[uint32]bool{p.Number: true}
 		for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
 			found = append(found, r.Reply.Found...)
 			for _, number := range r.Reply.Led {
@@ -132,10 +134,12 @@ func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAn
 			continue
 		}
 		var found [][]byte
-		if found, r.Digests, err = p.Latest().Valued(r.Digests); err != nil {
+		found, r.Digests, err = p.Latest().Valued(r.Digests)
+		if err != nil {
 			return a, err
 		}
-		a.Led, a.Found = append(a.Led, p.Number), append(a.Found, found...)
+		a.Led = append(a.Led, p.Number)
+		a.Found = append(a.Found, found...)
 	}
 	return a, nil
 }

@@ -56,7 +56,8 @@ func (ps *Set) Lock(ctx context.Context, stream uint64) (unlock func(), err erro
 	leave := func() {
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		if l.users--; l.users == 0 {
+		l.users--
+		if l.users == 0 {
 			delete(ps.locks, stream)
 		}
 	}
@@ -88,7 +89,8 @@ func (ps *Set) Starting(stream uint64) (done func()) {
 	add := func(n int) {
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		if ps.firstStart[stream] += n; ps.firstStart[stream] == 0 {
+		ps.firstStart[stream] += n
+		if ps.firstStart[stream] == 0 {
 			delete(ps.firstStart, stream)
 		}
 	}

@@ -67,7 +67,8 @@ func errUnseen(node uint64, why string) error {
 
 // CheckMounted returns an error if the store is a directory without the newest object of any partition of this node.
 func (rs *Replicas) CheckMounted(ctx context.Context) error {
-	store, missing := rs.Tiering.Store, ""
+	store := rs.Tiering.Store
+	missing := ""
 	if strings.Contains(store.String(), "://") {
 		return nil
 	}
@@ -104,7 +105,8 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 		case errors.Is(r.Err, raft.ErrRefused):
 			return fmt.Errorf("the version of Tidewire on node %d cannot check that it sees the object storage: upgrade that node", rs.NodeOf(m.Server))
 		case m.Voter:
-			if voters++; m.Server == rs.Self || asked && r.Err == nil {
+			voters++
+			if m.Server == rs.Self || asked && r.Err == nil {
 				seen++
 			}
 		}
@@ -117,7 +119,8 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 
 // Release implements raft.Releaser. It must not use the field raft, which is not set while the partition starts.
 func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leader raft.ServerID) error {
-	p, rs := (*Partition)(r), r.replicas
+	p := (*Partition)(r)
+	rs := r.replicas
 	chunks := p.Tier.State().Chunks
 	if leader != "" && rs.Clustered {
 		asking, cancel := context.WithTimeout(ctx, peer.StatusTime)

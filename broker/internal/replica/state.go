@@ -62,7 +62,8 @@ func replicaStates(ctx context.Context, parts []*Partition, r replicasRequest) [
 	for i, p := range parts {
 		all.Go(func() error {
 			confirmed := !r.Confirm || r.Deleted && p.expectDeletions(ctx) || p.confirmed(ctx)
-			if states[i] = p.State(); !confirmed {
+			states[i] = p.State()
+			if !confirmed {
 				states[i].Leader = ""
 			}
 			return nil

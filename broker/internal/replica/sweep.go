@@ -17,12 +17,14 @@ const followerPatience = 10 * time.Second
 func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	e := &p.Erasures
 	left, filled := p.unswept()
-	if left = p.spareKeys(left); len(left) == 0 {
+	left = p.spareKeys(left)
+	if len(left) == 0 {
 		e.swept(nil, filled) // drops a sweep that has to wait
 		return nil
 	}
 	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, sameErasure) {
-		e.sweeping, e.began = left, time.Now()
+		e.sweeping = left
+		e.began = time.Now()
 		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest(), Erasures: left, Room: rs.disk.Space.RoomToRewrite, Pause: rs.Yield,
 			Guard: p.guardKeys(left),
 			Lost: func(c *storage.CorruptError) bool {

@@ -52,7 +52,8 @@ func (rs *Replicas) IndexTimestamps() {
 // IndexTimestamps indexes the records on this disk, and saves the index. It ends after indexInterval, so that a long log
 // does not hold up the others. It skips topics with LogAppendTime; if that setting changes, seeks index what they need.
 func (p *Partition) IndexTimestamps() (err error) {
-	rs, t := p.replicas, &p.Times
+	rs := p.replicas
+	t := &p.Times
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if written := p.Written.Load(); written >= t.due && !streamnotes.UsesLogAppendTime(p.Stream().Notes) {
@@ -99,7 +100,8 @@ func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped
 			return nil, err
 		}
 		if c := p.Tier.State().Find(storage.Offset(from)); c != nil {
-			if limit = min(limit, uint64(c.End)); c.Newest != 0 && c.Newest < ms {
+			limit = min(limit, uint64(c.End))
+			if c.Newest != 0 && c.Newest < ms {
 				from = limit
 				continue
 			}
@@ -157,7 +159,8 @@ func (m measurer) Measure(from, limit uint64) (s timeindex.Span, err error) {
 	for s.End < limit && s.Bytes < timeindex.SpanBytes {
 		entries, err := reader.Next(storage.Offset(limit), ChunkBytes)
 		if damage := p.NoteDamage(err); damage != nil && uint64(damage.End) > s.End {
-			s.End, s.Newest = min(uint64(damage.End), limit), timeindex.Unknown
+			s.End = min(uint64(damage.End), limit)
+			s.Newest = timeindex.Unknown
 			break
 		}
 		for i := 0; i < len(entries) && err == nil; i++ {
@@ -172,7 +175,8 @@ func (m measurer) Measure(from, limit uint64) (s timeindex.Span, err error) {
 		}
 		s.End = min(uint64(reader.Position()), limit)
 	}
-	if p.Times.Scanned.Add(s.Bytes); m.pause != nil {
+	p.Times.Scanned.Add(s.Bytes)
+	if m.pause != nil {
 		err = m.pause(s.Bytes)
 	}
 	return s, err

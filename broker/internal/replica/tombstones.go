@@ -25,7 +25,8 @@ func (c *TombstoneCheck) Missed(p *Partition, position uint64) (end uint64) {
 		c.Since = now
 		return 0
 	}
-	if end = p.Latest().DroppedSince(c.Since); end <= position {
+	end = p.Latest().DroppedSince(c.Since)
+	if end <= position {
 		return 0
 	}
 	c.Since = now

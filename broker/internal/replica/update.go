@@ -128,7 +128,8 @@ func (rs *Replicas) grown(st *catalog.Stream, before int) {
 		rs.StartHere(st)
 	}
 	looked := rs.AwaitLeaders(rs.Ctx, st, before)
-	if st = rs.Catalog.State().Streams[st.ID]; st != nil && st.Deleted == 0 {
+	st = rs.Catalog.State().Streams[st.ID]
+	if st != nil && st.Deleted == 0 {
 		rs.Hooks.Listener.Grown(st, looked)
 	}
 }

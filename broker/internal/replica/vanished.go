@@ -45,12 +45,14 @@ func (rs *Replicas) NoteCommits() {
 func (rs *Replicas) noteCommits(durably bool) error {
 	rs.note.mu.Lock()
 	defer rs.note.mu.Unlock()
-	all, changed := rs.Partitions.All(), false
+	all := rs.Partitions.All()
+	changed := false
 	for _, p := range all {
 		if i := p.Raft.Group().Applied(); i != p.noted.Index {
 			e, _ := p.Raft.Log().Header(i) // zero if a snapshot has replaced it, and the manifest proves that
-			p.noted, changed = disk.Commit{Group: p.Group, Generation: uint64(p.opened.Generation), Index: i, Term: e.Term,
-				End: e.Base + storage.Offset(e.Records), Files: p.Raft.Log().FileCount()}, true
+			p.noted = disk.Commit{Group: p.Group, Generation: uint64(p.opened.Generation), Index: i, Term: e.Term,
+				End: e.Base + storage.Offset(e.Records), Files: p.Raft.Log().FileCount()}
+			changed = true
 		}
 	}
 	if !changed && !durably && rs.note.written == len(all) {
@@ -62,7 +64,8 @@ func (rs *Replicas) noteCommits(durably bool) error {
 	}
 	slices.SortFunc(commits, func(a, b disk.Commit) int { return cmp.Compare(a.Group, b.Group) })
 	err := rs.disk.Data.WriteCommits(commits, durably)
-	if rs.note.written = len(all); err != nil {
+	rs.note.written = len(all)
+	if err != nil {
 		rs.note.written = -1
 	}
 	return err

@@ -80,7 +80,8 @@ func (rs *Replicas) answerVerified(_ context.Context, r verifyRequest) (bool, er
 
 // verify reads the whole log from the disk. For a recovery it does so at full speed, and repairs what it can.
 func (p *Partition) verify(r verifyRequest) {
-	rs, log := p.replicas, p.Raft.Log()
+	rs := p.replicas
+	log := p.Raft.Log()
 	pause := func(int64) error { return rs.Ctx.Err() }
 	if !r.Recovery {
 		rs.verifying.Lock()
@@ -97,7 +98,8 @@ func (p *Partition) verify(r verifyRequest) {
 	for again := r.Recovery; again; {
 		again = rs.repair(p, time.Now().Add(2*mostRepairWait))
 	}
-	if p.verified.ended.Store(r.Move); r.Recovery {
+	p.verified.ended.Store(r.Move)
+	if r.Recovery {
 		time.AfterFunc(verifiedFor, func() {
 			p.verified.ended.CompareAndSwap(r.Move, 0)
 			p.verified.begun.CompareAndSwap(r.Move, 0)

@@ -49,15 +49,21 @@ func (rs *Replicas) Describe(st *catalog.Stream, looked map[uint64]State) wire.S
 	all := rs.Partitions.All()
 	info.Partitions = make([]wire.PartitionInfo, 0, len(st.Partitions))
 	for i := range st.Partitions {
-		at, p := &st.Partitions[i], all[Key{st.ID, uint32(i)}]
+		at := &st.Partitions[i]
+		p := all[Key{st.ID, uint32(i)}]
 		pi := wire.PartitionInfo{Replicas: wire.NodeListOf(rs.readNodes(at, p)...)}
 		s, asked := looked[at.Group]
 		if p != nil && !asked && (!p.Joining.Load() || p.Raft.IsLeader()) {
-			s, asked = p.State(), true
+			s = p.State()
+			asked = true
 		}
 		switch {
 		case asked:
-			pi.Leader, pi.Epoch, pi.Start, pi.HighWatermark, pi.Bytes = rs.NodeOf(s.Leader), s.Term, s.Start, s.High, s.Bytes
+			pi.Leader = rs.NodeOf(s.Leader)
+			pi.Epoch = s.Term
+			pi.Start = s.Start
+			pi.HighWatermark = s.High
+			pi.Bytes = s.Bytes
 			pi.Skipped, pi.LastTime = at.SkippedIn(s.Start, s.High), s.Time
 		case !rs.reads(at, p):
 			pi.Leader = rs.NodeOf(rs.replicaElsewhere(at)) // if that node does not lead, it knows the leader
@@ -96,7 +102,8 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*catalog.Stream, fir
 	}
 	poll, cancel := context.WithTimeout(ctx, peer.StatusTime/4) // a silent replica must leave time to ask the others
 	defer cancel()
-	leaders, linked := rs.Leaders(poll, slices.Collect(maps.Keys(elsewhere))...), rs.peers.WorkingServers()
+	leaders := rs.Leaders(poll, slices.Collect(maps.Keys(elsewhere))...)
+	linked := rs.peers.WorkingServers()
 	for key, at := range elsewhere {
 		server := leaders[key] // any other replica may have a hung or full disk
 		if !slices.Contains(linked, server) {

@@ -60,7 +60,8 @@ const leastSettled = 1 << 20
 // sealBeyondLimits applies the limits by size and number to a stream that keeps the newest records of each key. A pass leaves the last
 // segments alone, which may have hundreds of MiB. If these exceed a limit, or their share of a quota, the next pass removes the replaced records from them too.
 func (jb *Jobs) sealBeyondLimits(p *replica.Partition) error {
-	limit, b := p.Stream().Retention, p.Raft.Log().Bounds()
+	limit := p.Stream().Retention
+	b := p.Raft.Log().Bounds()
 	for _, s := range p.Raft.Log().Settled() {
 		b.Bytes -= s.Bytes
 	}

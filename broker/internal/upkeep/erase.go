@@ -47,7 +47,8 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		if err != nil {
 			return a, err
 		}
-		if a.Removals = p.Erasures.Removals(); a.Removals != 0 {
+		a.Removals = p.Erasures.Removals()
+		if a.Removals != 0 {
 			jb.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup reads there
 		}
 		return a, nil
@@ -92,7 +93,8 @@ func (jb *Jobs) listHere(ctx context.Context, parts []*replica.Partition) (confi
 				here := jb.unfinished(ctx, p)
 				mu.Lock()
 				defer mu.Unlock()
-				confirmed, found = append(confirmed, p.Number), append(found, here...)
+				confirmed = append(confirmed, p.Number)
+				found = append(found, here...)
 			}
 		})
 	}
@@ -112,7 +114,8 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 		return out, st.SealedError("loses no records")
 	}
 	if r.Before != nil {
-		if out.Below, err = p.ResolveByStamp(*r.Before); err != nil {
+		out.Below, err = p.ResolveByStamp(*r.Before)
+		if err != nil {
 			return out, err
 		}
 	}
@@ -132,7 +135,8 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 			return out, err
 		}
 	}
-	replaced, unfinished := -1, p.Erasures.All()
+	replaced := -1
+	unfinished := p.Erasures.All()
 	if len(unfinished) >= erase.MaxErasures {
 		replaced = slices.IndexFunc(unfinished, func(old erase.Erasure) bool {
 			return whole && old.Below <= e.Below && strings.HasPrefix(old.ID, unwatched)
@@ -164,7 +168,8 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	if err := p.Raft.ControlToFree(begin(&e)); err != nil {
 		return out, err
 	}
-	if hasBegun(p, r, &e, &out); out.Other || replaced < 0 { // another request with this ID may have been faster
+	hasBegun(p, r, &e, &out)
+	if out.Other || replaced < 0 { // another request with this ID may have been faster
 		return out, nil
 	}
 	return out, p.Raft.ControlToFree(erase.End(unfinished[replaced].ID))
@@ -175,7 +180,8 @@ func hasBegun(p *replica.Partition, r *api.Erase, e *erase.Erasure, out *api.Era
 	for _, first := range p.Erasures.All() {
 		if first.ID == e.ID {
 			otherEnd := r.Before != nil && r.Before.From == wire.FromOffset && first.Below != e.Below
-			out.Below, out.Other = uint64(first.Below), otherEnd || first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
+			out.Below = uint64(first.Below)
+			out.Other = otherEnd || first.Key != e.Key || !slices.Equal(first.Subject, e.Subject)
 			return true
 		}
 	}
@@ -187,7 +193,9 @@ const countTime = 4 * time.Second
 
 // countErased counts the records that an erasure would remove.
 func countErased(p *replica.Partition, ctx context.Context, r *api.Erase, most time.Duration, out *api.Erasure) error {
-	start, high, below := p.Start(), p.High(), out.Below
+	start := p.Start()
+	high := p.High()
+	below := out.Below
 	match := erase.NewMatcher([]erase.Erasure{erase.New(r.ID, r.Subject, r.Key, storage.Offset(below))})
 	reader := p.Survey(start, true)
 	defer reader.Close()
@@ -211,7 +219,8 @@ func countErased(p *replica.Partition, ctx context.Context, r *api.Erase, most t
 	}
 	out.Complete = reader.Position() >= below
 	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // the offsets tell about how many there are
-		out.Records, out.Complete = p.Span(start, below), true
+		out.Records = p.Span(start, below)
+		out.Complete = true
 		out.AtMost = !p.Gapless()
 		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(out.Records) / float64(max(p.Span(start, high), 1)))
 	}

@@ -36,7 +36,8 @@ func (jb *Jobs) concerned(r eraseRequest) (keys []replica.Key) {
 // askLeaders asks the leaders of partitions. It stops waiting for a node when others lead all of its partitions. A deposed
 // leader may not know that, so an answer has only the partitions for which the node was asked.
 func (jb *Jobs) askLeaders(ctx context.Context, keys []replica.Key, request eraseRequest) iter.Seq[peer.Response[eraseAnswer]] {
-	leaders, led := jb.replicas.Leaders(ctx, keys...), make(map[raft.ServerID][]replica.Key)
+	leaders := jb.replicas.Leaders(ctx, keys...)
+	led := make(map[raft.ServerID][]replica.Key)
 	for key, leader := range leaders {
 		if leader != "" {
 			led[leader] = append(led[leader], key)
@@ -62,7 +63,8 @@ func (jb *Jobs) askLeaders(ctx context.Context, keys []replica.Key, request eras
 // atLeaders joins the answers of askLeaders. The error says what went wrong on some nodes; the answers of the others are valid.
 func (jb *Jobs) atLeaders(ctx context.Context, keys []replica.Key, request eraseRequest) (all eraseAnswer, err error) {
 	for r := range jb.askLeaders(ctx, keys, request) {
-		all.Led, all.Erasures = append(all.Led, r.Reply.Led...), append(all.Erasures, r.Reply.Erasures...)
+		all.Led = append(all.Led, r.Reply.Led...)
+		all.Erasures = append(all.Erasures, r.Reply.Erasures...)
 		if r.Err != nil && !atleader.Unanswered(r.Err) { // otherwise its partitions are missing
 			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
 		}

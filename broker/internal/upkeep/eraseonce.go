@@ -23,7 +23,8 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 		defer cancel()
 		return do(ctx)
 	}
-	remembers, digest := jb.Catalog.State().Uses(catalog.FormatUpgrade), digestOf(e)
+	remembers := jb.Catalog.State().Uses(catalog.FormatUpgrade)
+	digest := digestOf(e)
 	if remembers && !e.Check {
 		_ = briefly(jb.Catalog.Confirm) // another node may have served the first request
 	}

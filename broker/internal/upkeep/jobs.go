@@ -177,7 +177,8 @@ func (jb *Jobs) purgeDeleted(over func(*catalog.Stream) bool) {
 func (jb *Jobs) ClocksAgree() bool {
 	ctx, cancel := context.WithTimeout(jb.Ctx, time.Second)
 	defer cancel()
-	agree, own := true, jb.Config().Clock()
+	agree := true
+	own := jb.Config().Clock()
 	var others []time.Time
 	for r := range peer.AskAll[int64](ctx, jb.peers, jb.peers.LinkedServers(), peer.AskClock, nil) {
 		if r.Err == nil {

@@ -79,7 +79,8 @@ func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) 
 	p, from := r.log.p, r.Position()
 	chunk, err := r.Reader.Next(p.High(), replica.ChunkBytes)
 	if gap := replica.Unread(err); gap.Final() && gap.End > from {
-		if r.Seek(gap.End); gap.Why == replica.Deleted { // the bounds of the log tell of that
+		r.Seek(gap.End)
+		if gap.Why == replica.Deleted { // the bounds of the log tell of that
 			err = nil
 		}
 	}

@@ -57,7 +57,8 @@ func retentionOf(st *catalog.Stream, now time.Time) raft.Retention {
 		keep = sizeLimits(r)
 	}
 	if !now.IsZero() && r.MaxAge > 0 && (rules.Markers == 0 || !rules.Tended()) { // otherwise the markers come first
-		keep.Since, keep.Age = now.Add(-r.MaxAge), r.MaxAge
+		keep.Since = now.Add(-r.MaxAge)
+		keep.Age = r.MaxAge
 	}
 	return keep
 }
@@ -99,7 +100,8 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 	}
 	p.Raft.CountBookkeeping()
 	left := state.Bytes() + p.Raft.Log().RecordBytes()
-	to, kept := storage.Offset(0), len(state.Chunks)
+	to := storage.Offset(0)
+	kept := len(state.Chunks)
 	for _, c := range state.Chunks {
 		left -= c.Bytes
 		records := p.Span(uint64(c.End), p.High())

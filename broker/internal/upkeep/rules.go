@@ -24,7 +24,8 @@ import (
 
 // Now returns the time, and whether anything may be deleted by that clock.
 func (jb *Jobs) Now() (now time.Time, trusted bool) {
-	now, last := jb.disk.ClusterTime.Cap(jb.Config().Clock()), jb.disk.Trusted.Load()
+	now = jb.disk.ClusterTime.Cap(jb.Config().Clock())
+	last := jb.disk.Trusted.Load()
 	// Run has not seen a jump that came after its last look.
 	return now, last != nil && now.Round(0).Sub(*last) < jb.Config().KeepInterval+time.Minute
 }

@@ -70,7 +70,8 @@ func (jb *Jobs) checkpointIdle(ends map[*storage.Log]storage.Index) map[*storage
 	}
 	now := make(map[*storage.Log]storage.Index, len(logs))
 	for _, log := range logs {
-		if now[log] = log.Bounds().Last; now[log] != ends[log] || jb.Ctx.Err() != nil || jb.disk.Space.Full.Load() {
+		now[log] = log.Bounds().Last
+		if now[log] != ends[log] || jb.Ctx.Err() != nil || jb.disk.Space.Full.Load() {
 			continue
 		}
 		if err := log.Checkpoint(); errors.Is(err, storage.ErrFailed) {

@@ -154,7 +154,8 @@ func cleanIn(replicas map[raft.ServerID]*replica.ErasureProgress) (ids []string)
 		case r == nil:
 			return nil
 		case !begun:
-			begun, ids = true, slices.Clone(r.Clean)
+			begun = true
+			ids = slices.Clone(r.Clean)
 		default:
 			ids = slices.DeleteFunc(ids, func(id string) bool { return !slices.Contains(r.Clean, id) })
 		}

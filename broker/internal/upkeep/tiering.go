@@ -91,7 +91,8 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, up bool)
 	}
 	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
 	if st.Tiering.After > 0 {
-		old.Since, old.Age = jb.Config().Clock().Add(-st.Tiering.Age()), st.Tiering.Age()
+		old.Since = jb.Config().Clock().Add(-st.Tiering.Age())
+		old.Age = st.Tiering.Age()
 	}
 	to, err := p.Raft.Exceeds(old)
 	if err != nil {

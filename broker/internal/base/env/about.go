@@ -56,7 +56,8 @@ func AboutOf(err error) (a wire.About) {
 func (env *Env) StreamNameOf(subject string) (name string) {
 	for _, st := range env.Catalog.State().Streams {
 		if st.Captures(subject) {
-			if name = st.Name; st.Deleted == 0 {
+			name = st.Name
+			if st.Deleted == 0 {
 				break
 			}
 		}

@@ -88,7 +88,8 @@ func ToWire(err error) *wire.Error {
 		return we
 	case errors.As(err, &full):
 		e := make(wire.CodeOverloaded, true)
-		e.Value, e.RetryAfter = uint64(full.Limit), time.Second
+		e.Value = uint64(full.Limit)
+		e.RetryAfter = time.Second
 		return e
 	case errors.As(err, &tooLarge):
 		e := make(wire.CodeTooLarge, false)

@@ -24,7 +24,8 @@ func Matching(state *catalog.State, match func(*catalog.Stream) bool) (found []*
 // state has no such stream. unconfirmed says that the catalog's leader did not answer.
 func (env *Env) FindStreams(ctx context.Context, state *catalog.State, confirm bool,
 	match func(*catalog.Stream) bool) (_ *catalog.State, found []*catalog.Stream, unconfirmed bool) {
-	if found = Matching(state, match); len(found) > 0 || !confirm {
+	found = Matching(state, match)
+	if len(found) > 0 || !confirm {
 		return state, found, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, emptyPatience)

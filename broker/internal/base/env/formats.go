@@ -31,7 +31,8 @@ func (env *Env) storeFormat(format int) {
 	for first := true; first || env.Pause(time.Second); first = false {
 		ctx, cancel := context.WithTimeout(env.Ctx, RequestTimeout)
 		err := env.Catalog.Use(ctx, format)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		}
 		if first && env.Ctx.Err() == nil {

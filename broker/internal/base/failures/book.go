@@ -67,28 +67,37 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 		return false
 	}
 	count := max(f.Total, 1)
-	f.Client, f.Topic, f.Words = cut(f.Client, 2*mostText), cut(f.Topic, 2*mostText), cut(f.Words, 2*mostText)
+	f.Client = cut(f.Client, 2*mostText)
+	f.Topic = cut(f.Topic, 2*mostText)
+	f.Words = cut(f.Words, 2*mostText)
 	f.About = withNames(f.About, func(name string) string { return cut(name, mostText) })
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
 	e := b.entryLocked(f.Cause, now)
-	if b.count(&f.Cause, count, now); e == nil {
+	b.count(&f.Cause, count, now)
+	if e == nil {
 		return false
 	}
 	for step := max(stepOf(e.last), stepOf(now)-steps) + 1; step <= stepOf(now); step++ {
 		e.counts[step%steps] = 0
 	}
 	e.counts[stepOf(now)%steps] += count
-	e.Total, e.Host, e.Session, e.last = e.Total+count, f.Host, f.Session, now
+	e.Total += count
+	e.Host = f.Host
+	e.Session = f.Session
+	e.last = now
 	e.Stored = earliest(e.Stored, f.Stored)
 	if f.Words != "" && f.Words != e.Words {
-		e.Words, e.Filters, e.Member = strings.Clone(f.Words), f.Filters, strings.Clone(cut(f.Member, 2*mostText))
+		e.Words = strings.Clone(f.Words)
+		e.Filters = f.Filters
+		e.Member = strings.Clone(cut(f.Member, 2*mostText))
 	}
 	if f.Words != "" {
 		e.About.Detail = f.About.Detail
 	}
-	if log = now.Sub(e.logged) >= logPause; log {
+	log = now.Sub(e.logged) >= logPause
+	if log {
 		e.logged = now
 	}
 	return log
@@ -102,15 +111,19 @@ func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 		return c
 	}
 	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{c.User, true}] < most }
-	if c.About.Partition, c.About.HasPartition = 0, false; fits(mostApart) {
+	c.About.Partition = 0
+	c.About.HasPartition = false
+	if fits(mostApart) {
 		return c
 	}
 	c.SomeSubjects = c.About.Subject != ""
 	if c.About.Stream == "" && c.SomeSubjects && b.StreamOf != nil {
 		c.About.Stream = b.StreamOf(c.About.Subject)
 	}
-	if c.About.Subject = ""; !fits(mostOfUser) {
-		c.About, c.SomeSubjects = wire.About{Detail: c.About.Detail}, false
+	c.About.Subject = ""
+	if !fits(mostOfUser) {
+		c.About = wire.About{Detail: c.About.Detail}
+		c.SomeSubjects = false
 	}
 	return c
 }
@@ -118,7 +131,9 @@ func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 // entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
 func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
-		b.entries, b.kinds, b.ofUser = make(map[diagnose.Cause]*entry), make(map[string]*list.List), make(map[share]int)
+		b.entries = make(map[diagnose.Cause]*entry)
+		b.kinds = make(map[string]*list.List)
+		b.ofUser = make(map[share]int)
 	}
 	c = b.keyLocked(c)
 	e := b.entries[c]
@@ -143,7 +158,9 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 		e.logged = oldest.logged // so ever new causes cannot fill the log
 		b.removeLocked(oldest)
 	}
-	c.Client, c.Topic, c.About = strings.Clone(c.Client), strings.Clone(c.Topic), withNames(c.About, strings.Clone)
+	c.Client = strings.Clone(c.Client)
+	c.Topic = strings.Clone(c.Topic)
+	c.About = withNames(c.About, strings.Clone)
 	e.Cause, e.key, e.place, b.entries[c] = c, c, order.PushFront(e), e
 	if c.Kind == diagnose.Refused {
 		b.ofUser[shareOf(&c)]++
@@ -156,7 +173,8 @@ func (b *Book) removeLocked(e *entry) {
 	b.kinds[e.Kind].Remove(e.place)
 	if e.Kind == diagnose.Refused {
 		of := shareOf(&e.key)
-		if b.ofUser[of]--; b.ofUser[of] == 0 {
+		b.ofUser[of]--
+		if b.ofUser[of] == 0 {
 			delete(b.ofUser, of)
 		}
 	}
@@ -189,8 +207,11 @@ func (b *Book) Recent() []diagnose.Failure {
 	all := b.copies()
 	for i := range all {
 		f := &all[i]
-		f.Client, f.Topic, f.Words = Shown(f.Client), Shown(f.Topic), Shown(f.Words)
-		f.Member, f.About = Shown(f.Member), withNames(f.About, Shown)
+		f.Client = Shown(f.Client)
+		f.Topic = Shown(f.Topic)
+		f.Words = Shown(f.Words)
+		f.Member = Shown(f.Member)
+		f.About = withNames(f.About, Shown)
 	}
 	slices.SortFunc(all, func(a, b diagnose.Failure) int { return cmp.Compare(a.Ago, b.Ago) })
 	return all

@@ -39,7 +39,8 @@ func (b *Book) ConnectionEnded(id *auth.Identity, err error) {
 
 // ClientEnded is ConnectionEnded for a native, Kafka or NATS connection that began at since. It also counts a reset.
 func (b *Book) ClientEnded(id *auth.Identity, since time.Time, err error) {
-	if b.ConnectionEnded(id, err); errors.Is(err, syscall.ECONNRESET) {
+	b.ConnectionEnded(id, err)
+	if errors.Is(err, syscall.ECONNRESET) {
 		b.CutIfOld(id, since, "The last one ended with a TCP reset.")
 	}
 }

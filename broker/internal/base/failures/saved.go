@@ -56,8 +56,11 @@ func (b *Book) Restore(text []byte) {
 			continue
 		}
 		if e := b.entryLocked(s.Cause, time.Now().Add(-max(time.Since(s.Last), 0))); e != nil {
-			if e.Total, e.Stored = e.Total+s.Total, earliest(e.Stored, s.Stored); s.Terminated {
-				e.Words, e.About.Detail = diagnose.Terminated, wire.DetailTerminated
+			e.Total += s.Total
+			e.Stored = earliest(e.Stored, s.Stored)
+			if s.Terminated {
+				e.Words = diagnose.Terminated
+				e.About.Detail = wire.DetailTerminated
 			}
 		}
 	}

@@ -32,7 +32,8 @@ func (t *totals) count(c *diagnose.Cause, count uint64, now time.Time) {
 		return
 	}
 	if t.counters == nil {
-		t.counters, t.named = make(map[Labels]uint64), make(map[Labels]time.Time)
+		t.counters = make(map[Labels]uint64)
+		t.named = make(map[Labels]time.Time)
 	}
 	l := Labels{c.Kind, c.Reason, c.Protocol, c.Consumer}
 	switch _, known := t.named[l]; {

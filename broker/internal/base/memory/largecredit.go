@@ -110,7 +110,8 @@ const hurryEvery = time.Second
 
 func (a *Account) endLargeLocked() {
 	if c := a.large; c != nil {
-		if c.ending = true; c.used == 0 {
+		c.ending = true
+		if c.used == 0 {
 			a.large = nil
 			c.reserved.Release()
 			close(c.ended)
@@ -124,7 +125,8 @@ func (a *Account) coverLocked(bytes int64) int64 {
 	switch {
 	case bytes < 0:
 		back := min(-bytes, c.used)
-		if c.used -= back; c.ending {
+		c.used -= back
+		if c.ending {
 			a.endLargeLocked()
 		}
 		return bytes + back

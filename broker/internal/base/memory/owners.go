@@ -23,7 +23,8 @@ func (o *owners) add(name string, bytes int64) {
 	if o.held == nil {
 		o.held = make(map[string]int64)
 	}
-	if o.held[name] += bytes; o.held[name] == 0 {
+	o.held[name] += bytes
+	if o.held[name] == 0 {
 		delete(o.held, name)
 	}
 }
@@ -62,7 +63,8 @@ func (a *Account) HasRoom() bool {
 }
 
 func (a *Account) exceedsShareLocked(bytes int64, n need) bool {
-	b, times := a.budget, int64(7)
+	b := a.budget
+	times := int64(7)
 	if n == shared {
 		times = 3
 	} else if a.owner == "" {

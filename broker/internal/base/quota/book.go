@@ -63,7 +63,8 @@ func (b *Book) Meter(principal string) *Meter {
 	m := b.meters[principal]
 	if m == nil {
 		if b.meters == nil {
-			b.meters, b.opened = make(map[string]*Meter), make(map[*Meter]bool)
+			b.meters = make(map[string]*Meter)
+			b.opened = make(map[*Meter]bool)
 		}
 		if len(b.meters) >= len(b.opened)+max(spareMeters, len(b.opened)) {
 			maps.DeleteFunc(b.meters, func(_ string, m *Meter) bool { return !b.opened[m] })

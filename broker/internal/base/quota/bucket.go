@@ -27,13 +27,15 @@ func newBucket(rate float64, now time.Time) bucket {
 
 func (b *bucket) fill(now time.Time) {
 	if now.After(b.filled) {
-		b.level, b.filled = min(b.level+b.rate*now.Sub(b.filled).Seconds(), b.most), now
+		b.level = min(b.level+b.rate*now.Sub(b.filled).Seconds(), b.most)
+		b.filled = now
 	}
 }
 
 // delay returns how long it takes until nothing is owed, but at most a second.
 func (b *bucket) delay(now time.Time) time.Duration {
-	if b.fill(now); b.level >= 0 {
+	b.fill(now)
+	if b.level >= 0 {
 		return 0
 	}
 	b.waited = true
@@ -53,7 +55,10 @@ func (b *bucket) measure(now time.Time) {
 	if seconds := now.Sub(b.measured).Seconds(); seconds > 0 {
 		b.recent += (max(b.taken, 0)/seconds - b.recent) * min(seconds, 1)
 	}
-	b.hungry, b.taken, b.waited, b.measured = b.waited || b.level < 0, 0, false, now
+	b.hungry = b.waited || b.level < 0
+	b.taken = 0
+	b.waited = false
+	b.measured = now
 }
 
 // wants returns how much of a rate the clients at this node want.

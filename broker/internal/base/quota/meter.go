@@ -36,7 +36,8 @@ func (m *Meter) Tabs() []*Tab {
 	if m == nil {
 		return nil
 	}
-	all, bound := m.book.tabs.Load(), m.bound.Load()
+	all := m.book.tabs.Load()
+	bound := m.bound.Load()
 	if all == nil {
 		return nil
 	}

@@ -28,16 +28,19 @@ func (b *Book) Report(t *Tab, now time.Time) (r Report) {
 	b.mu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r.Hits, r.Stored = t.hits, t.stored
+	r.Hits = t.hits
+	r.Stored = t.stored
 	for i, most := range t.Terms().Limits {
 		l := auth.Limit(i)
 		if most > 0 && now.Sub(t.hitAt[l]) < reachedFor {
-			if r.Reached = append(r.Reached, l); now.Sub(t.hitAt[l]) < recentFor {
+			r.Reached = append(r.Reached, l)
+			if now.Sub(t.hitAt[l]) < recentFor {
 				r.Recent = append(r.Recent, l)
 			}
 		}
 		if l < rates {
-			if r.Used[l] = uint64(t.buckets[l].recent + 0.5); most > 0 && t.buckets[l].hungry {
+			r.Used[l] = uint64(t.buckets[l].recent + 0.5)
+			if most > 0 && t.buckets[l].hungry {
 				r.Hungry = append(r.Hungry, l)
 			}
 		}
@@ -49,11 +52,14 @@ func (b *Book) Report(t *Tab, now time.Time) (r Report) {
 func (t *Tab) Share(others []Report, stored uint64, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	limits, nodes := &t.Terms().Limits, float64(len(others)+1)
+	limits := &t.Terms().Limits
+	nodes := float64(len(others) + 1)
 	for l := range rates {
-		rate, wants := float64(limits[l]), make([]float64, len(others))
+		rate := float64(limits[l])
+		wants := make([]float64, len(others))
 		for i := range others {
-			if wants[i] = float64(others[i].Used[l]); slices.Contains(others[i].Hungry, l) {
+			wants[i] = float64(others[i].Used[l])
+			if slices.Contains(others[i].Hungry, l) {
 				wants[i] = rate
 			}
 		}

@@ -163,11 +163,13 @@ func (t *Tab) Refuse(l auth.Limit, has uint64) error {
 	t.mu.Lock()
 	t.hitLocked(l, time.Now())
 	t.mu.Unlock()
-	most, words := t.Terms().Limits[l], refusals[l]
+	most := t.Terms().Limits[l]
+	words := refusals[l]
 	err := &wire.Error{Code: wire.CodeLimit, Value: most, Message: fmt.Sprintf(
 		"%s has %d %s, and its quota %s is %d: %s, or let an administrator raise it with `tidewire quota set`", t.Who, has, words[0], l, most, words[1])}
 	if l == auth.Connections { // clients retry without end, which would hide the other limits from the application
-		err.Bits, err.RetryAfter = wire.ErrorRetriable, time.Second
+		err.Bits = wire.ErrorRetriable
+		err.RetryAfter = time.Second
 	}
 	return err
 }

@@ -31,8 +31,10 @@ func (b *Book) Seen() Seen {
 	for m := range b.opened {
 		b.noteLocked(m)
 	}
-	had, oldest := len(b.seen), time.Now().Add(-seenFor).UnixMilli()
-	if maps.DeleteFunc(b.seen, func(_ string, at int64) bool { return at < oldest }); len(b.seen) < had {
+	had := len(b.seen)
+	oldest := time.Now().Add(-seenFor).UnixMilli()
+	maps.DeleteFunc(b.seen, func(_ string, at int64) bool { return at < oldest })
+	if len(b.seen) < had {
 		b.renewTermsLocked()
 	}
 	return maps.Clone(b.seen)
@@ -52,7 +54,8 @@ func (b *Book) Learn(seen Seen) {
 // noteLocked records that a client uses the node.
 func (b *Book) noteLocked(m *Meter) {
 	if tabs := b.tabs.Load(); m.notedBy != tabs { // the rules have changed
-		m.notedBy, m.noted = tabs, ""
+		m.notedBy = tabs
+		m.noted = ""
 		if hasGroups := auth.NameIn(m.principal) != m.principal; hasGroups && b.holdsLocked(m.principal) {
 			m.noted = auth.Relevant(m.principal, b.rules, nil)
 		}
@@ -75,7 +78,8 @@ func (b *Book) seeLocked(principal string, at int64) {
 	if b.seen == nil {
 		b.seen = make(Seen)
 	}
-	if b.seen[principal] = max(last, at); !known {
+	b.seen[principal] = max(last, at)
+	if !known {
 		b.renewTermsLocked()
 	}
 }

@@ -147,7 +147,8 @@ func (c *counter) load() amount { return amount{c.records.Load(), c.bytes.Load()
 
 // measureLocked returns the counters, and whether they have changed since the newest sample.
 func (c *Client) measureLocked(now time.Time) (s sample, changed bool) {
-	s, newest := sample{now, c.published.load(), c.read.load()}, &c.samples[samples-1]
+	s = sample{now, c.published.load(), c.read.load()}
+	newest := &c.samples[samples-1]
 	return s, s.published != newest.published || s.read != newest.read
 }
 
@@ -203,7 +204,8 @@ func (c *Client) describe(node uint64, now time.Time, withUses bool) Info {
 		info.Idle = max(now.Sub(c.active), 0)
 	}
 	if withUses {
-		info.Uses, info.MoreUses = slices.Clone(c.uses), c.moreUses
+		info.Uses = slices.Clone(c.uses)
+		info.MoreUses = c.moreUses
 	}
 	return info
 }

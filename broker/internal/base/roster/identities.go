@@ -32,7 +32,8 @@ func (r *Roster) Identities(yield func(*auth.Identity) bool) {
 func (r *Roster) Hosts(most int) []netip.Addr {
 	hosts := make(map[netip.Addr]bool)
 	for id := range r.Identities {
-		if hosts[id.Remote.Addr()] = true; len(hosts) == most {
+		hosts[id.Remote.Addr()] = true
+		if len(hosts) == most {
 			break
 		}
 	}
@@ -47,7 +48,8 @@ func (c *Client) sender() diagnose.Sender {
 
 // Busiest returns the client that causes most of the traffic, if there is one.
 func (r *Roster) Busiest(now time.Time) diagnose.BusyClient {
-	rates, total := make(map[diagnose.Sender]diagnose.BusyClient), 0.0
+	rates := make(map[diagnose.Sender]diagnose.BusyClient)
+	total := 0.0
 	for _, c := range r.all() {
 		if info := c.describe(0, now, false); info.Published.ByteRate+info.Read.ByteRate > 0 {
 			from := c.sender()
@@ -69,8 +71,10 @@ func (r *Roster) MostConnected() (holder diagnose.Sender, most int) {
 	counts := make(map[diagnose.Sender]int)
 	for _, c := range r.all() {
 		from := c.sender()
-		if counts[from]++; counts[from] > most {
-			holder, most = from, counts[from]
+		counts[from]++
+		if counts[from] > most {
+			holder = from
+			most = counts[from]
 		}
 	}
 	return holder, most

@@ -49,11 +49,14 @@ func (c *Client) creditLocked(now time.Time) {
 func (ps *Publishers) add(p *diagnose.Publisher) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	all, least := ps.of[p.Stream], 0
+	all := ps.of[p.Stream]
+	least := 0
 	for i := range all {
 		old := &all[i]
 		if old.Sender == p.Sender {
-			old.Rate, old.Last, old.Shared = old.RateAt(p.Last)+p.Rate, p.Last, p.Shared
+			old.Rate = old.RateAt(p.Last) + p.Rate
+			old.Last = p.Last
+			old.Shared = p.Shared
 			return
 		}
 		if old.RateAt(p.Last) < all[least].RateAt(p.Last) {

@@ -129,7 +129,8 @@ func (r *Roster) Answer(node uint64, q *Query, now time.Time) (a Answer) {
 			}
 			c.disconnect()
 		}
-		if a.Count++; len(a.Clients) < q.Limit {
+		a.Count++
+		if len(a.Clients) < q.Limit {
 			a.Clients = append(a.Clients, c.describe(node, now, q.Uses))
 		}
 	}

@@ -82,7 +82,8 @@ func (vs *Visitors) review(now time.Time) {
 			vs.news = append(vs.news, Visit{client, true, v.last, v.uses})
 			delete(vs.all, client)
 		case !v.announced && v.last.Sub(v.first) >= leastStay && room:
-			v.announced, vs.news = true, append(vs.news, Visit{client, false, v.first, slices.Clone(v.uses)})
+			v.announced = true
+			vs.news = append(vs.news, Visit{client, false, v.first, slices.Clone(v.uses)})
 		}
 	}
 }

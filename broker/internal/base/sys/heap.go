@@ -47,7 +47,8 @@ func (m *IdleMemory) Look() {
 		m.quiet = 0
 		return
 	}
-	switch m.quiet++; {
+	m.quiet++
+	switch {
 	case m.quiet == quietLooks:
 		runtime.GC() // pools give up their buffers only in the second collection, and each collection at most halves a stack
 	case m.quiet < quietLooks || kept() < m.kept+max(leastGrowth, m.kept/16):

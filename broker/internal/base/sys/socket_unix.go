@@ -59,7 +59,8 @@ func SocketPair() (a, b net.Conn, err error) {
 		f := os.NewFile(uintptr(fd), "inside")
 		c, e := net.FileConn(f) // has a duplicate of its own
 		_ = f.Close()
-		conns[i], err = c, errors.Join(err, e)
+		conns[i] = c
+		err = errors.Join(err, e)
 	}
 	if err != nil || max(fds[0], fds[1]) >= OpenFileLimit()-FileReserve(OpenFileLimit()) {
 		for _, c := range conns {

@@ -25,7 +25,8 @@ func TCPStateOf(fd int) (s TCPState) {
 	if info.Unacked > 0 && info.Retransmits > 0 || info.Notsent_bytes > 0 && info.Probes >= 3 {
 		s.Unanswered = time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond // data need not count as an ack
 	}
-	s.RoundTrip, s.LeastRoundTrip = time.Duration(info.Rtt)*time.Microsecond, time.Duration(info.Min_rtt)*time.Microsecond
+	s.RoundTrip = time.Duration(info.Rtt) * time.Microsecond
+	s.LeastRoundTrip = time.Duration(info.Min_rtt) * time.Microsecond
 	s.Sent, s.Resent = info.Data_segs_out, info.Total_retrans
 	return s
 }

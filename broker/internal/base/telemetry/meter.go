@@ -36,7 +36,8 @@ func (m *meter) used() bool { return m.sum.Load() > 0 || m.counts[0].Load() > 0 
 
 // collect returns the histogram as Prometheus collects it.
 func (m *meter) collect(as *Metric, labels ...string) prometheus.Metric {
-	total, buckets := uint64(0), make(map[float64]uint64, m.last)
+	total := uint64(0)
+	buckets := make(map[float64]uint64, m.last)
 	for i := range m.last + 1 {
 		total += m.counts[i].Load()
 		if i < m.last {

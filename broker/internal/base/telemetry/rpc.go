@@ -62,7 +62,8 @@ func tellRPC(m *metricdata.Metric, out chan<- prometheus.Metric) {
 			if !ok || d.BucketOptions == nil {
 				continue
 			}
-			below, buckets := uint64(0), make(map[float64]uint64, len(d.Buckets))
+			below := uint64(0)
+			buckets := make(map[float64]uint64, len(d.Buckets))
 			for i, bound := range d.BucketOptions.Bounds {
 				below += uint64(d.Buckets[i].Count)
 				buckets[bound/1000] = below

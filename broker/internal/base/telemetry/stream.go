@@ -50,7 +50,8 @@ func (s *streamSet) release(st *Stream) {
 	if st == &s.other {
 		return
 	}
-	if st.holders--; st.holders == 0 {
+	st.holders--
+	if st.holders == 0 {
 		delete(s.named, st.Label)
 	}
 }

@@ -203,7 +203,8 @@ func (e *quietExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOn
 		return nil
 	}
 	e.cfg.Failed()
-	now, last := time.Now(), e.lastLogged.Load()
+	now := time.Now()
+	last := e.lastLogged.Load()
 	if now.Sub(time.Unix(0, last)) > complainEvery && e.lastLogged.CompareAndSwap(last, now.UnixNano()) {
 		e.cfg.Logger.Warn("spans could not be exported and are lost; is the collector running?",
 			zap.String("endpoint", e.cfg.Endpoint), zap.Int("spans", len(spans)), zap.Error(err))

@@ -142,7 +142,8 @@ func (c *Cache) closeIdle(shall func(*file) bool) bool {
 	}
 	f := c.idle.Remove(c.idle.Front()).(*file)
 	open := f.open
-	f.open, f.place = nil, nil
+	f.open = nil
+	f.place = nil
 	c.mu.Unlock()
 	_ = open.Close() // everything that was written is synced
 	return true
@@ -152,7 +153,8 @@ func (c *Cache) closeIdle(shall func(*file) bool) bool {
 func (c *Cache) addIdle(f *file) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.place, f.round = c.idle.PushBack(f), c.round
+	f.place = c.idle.PushBack(f)
+	f.round = c.round
 }
 
 // removeIdle makes f keep its descriptor, if it still has one.

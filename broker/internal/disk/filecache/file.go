@@ -40,7 +40,8 @@ func (c *Cache) newFile(name string, open func(string) (storage.File, error)) (s
 func (f *file) wakeLocked(open func(string) (storage.File, error)) error {
 	c := f.cache
 	c.turns <- struct{}{}
-	if c.removeIdle(f); f.open != nil {
+	c.removeIdle(f)
+	if f.open != nil {
 		return nil
 	}
 	err := c.withRoom(func() error {
@@ -76,7 +77,8 @@ func (f *file) use() (storage.File, error) {
 func (f *file) done(n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.uses -= n; f.uses == 0 && !f.closed {
+	f.uses -= n
+	if f.uses == 0 && !f.closed {
 		f.cache.addIdle(f)
 		<-f.cache.turns
 	}
@@ -173,7 +175,8 @@ func (f *file) Close() error {
 		f.cache.turns <- struct{}{} // so that the descriptor counts until it is closed
 	}
 	defer func() { <-f.cache.turns }()
-	if f.cache.removeIdle(f); f.open == nil {
+	f.cache.removeIdle(f)
+	if f.open == nil {
 		return nil
 	}
 	return f.open.Close()

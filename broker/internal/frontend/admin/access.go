@@ -166,11 +166,13 @@ func (s *Server) resource(request any) string {
 // subjects are all that a request concerns: what its stream captures, and what that stream is to capture. A request that names several
 // streams concerns all of them.
 func (s *Server) subjects(request any) (all []string) {
-	state, name := s.node.State(), nameOf(request)
+	state := s.node.State()
+	name := nameOf(request)
 	var streams []*catalog.Stream
 	switch r := request.(type) {
 	case *adminv1.CreateStreamRequest:
-		if all = r.GetStream().GetSubjects(); len(all) == 0 {
+		all = r.GetStream().GetSubjects()
+		if len(all) == 0 {
 			all = newSubjects(name)
 		}
 		return slices.Concat(all, r.GetStream().GetFormerSubjects())

@@ -63,7 +63,8 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 		}
 		for _, shift := range a.Shifts {
 			m := &adminv1.AutopilotMove{Before: shift.From, After: shift.To}
-			step.Moves, named[shift.Group] = append(step.Moves, m), append(named[shift.Group], m)
+			step.Moves = append(step.Moves, m)
+			named[shift.Group] = append(named[shift.Group], m)
 		}
 		return append(to, step)
 	}
@@ -90,7 +91,8 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 		for i := range st.Partitions {
 			if moves := named[st.Partitions[i].Group]; moves != nil && sees(st) {
 				for _, m := range moves {
-					m.Stream, m.Partition = st.Name, uint32(i)
+					m.Stream = st.Name
+					m.Partition = uint32(i)
 				}
 			}
 		}
@@ -103,7 +105,8 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 
 // nameStream adds to a step about a rate limit what only those may know who see the stream.
 func nameStream(step *adminv1.AutopilotStep, stream string, rate uint64) {
-	step.Stream, step.PublishRate = stream, rate
+	step.Stream = stream
+	step.PublishRate = rate
 	step.Reason += fmt.Sprintf(" That is stream %s.", stream)
 	if step.Status == string(catalog.StatusWould) || step.Status == string(catalog.StatusWaits) {
 		step.Change += fmt.Sprintf(" To limit it yourself, run `tidewire stream edit %s --max-publish-rate %dKiB`.", stream, rate>>10)

@@ -93,7 +93,8 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 	out := &adminv1.Cluster{Id: look.info.ID, Quorum: quorum(look.info.Nodes), Rebalancing: look.info.Rebalancing, Nodes: look.state.Nodes}
 	out.DataFormat = dataFormat(s.node.State().Rollback())
 	found := look.Why(diagnose.Target{}).Findings
-	if out.Problems, out.ProblemDetails = found.Problems(); r.WithFindings {
+	out.Problems, out.ProblemDetails = found.Problems()
+	if r.WithFindings {
 		out.Findings = found.Serious().Proto()
 	}
 	return &adminv1.GetClusterResponse{Cluster: out}, nil
@@ -158,7 +159,8 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 	}
 	switch {
 	case r.Stream != "":
-		if ask.Stream = state.Stream(r.Stream); ask.Stream == nil {
+		ask.Stream = state.Stream(r.Stream)
+		if ask.Stream == nil {
 			return nil, missing(state, r.Stream, 0)
 		}
 	case len(r.Partitions) > 0:
@@ -214,8 +216,10 @@ func (s *Server) addReplicas(ctx context.Context, st *catalog.Stream, to []*admi
 // GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
 func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
 	if s.services.Activity != nil {
-		out, v := s.services.Activity(ctx), s.viewerOf(ctx)
-		out.Nodes, out.Streams = v.activity(out.Nodes), only(out.Streams, v.seesActivity)
+		out := s.services.Activity(ctx)
+		v := s.viewerOf(ctx)
+		out.Nodes = v.activity(out.Nodes)
+		out.Streams = only(out.Streams, v.seesActivity)
 		return out, nil
 	}
 	look, err := s.look(ctx, s.viewerOf(ctx), nil)
@@ -234,7 +238,8 @@ func transferEvent(ask *api.TransferRequest, began time.Time) timeline.Event {
 	if ask.To != 0 {
 		ways = append(ways, fmt.Sprint("to node ", ask.To))
 	}
-	if e.Detail = strings.Join(ways, " "); ask.Stream != nil {
+	e.Detail = strings.Join(ways, " ")
+	if ask.Stream != nil {
 		e.Streams = []timeline.Stream{{ID: ask.Stream.ID, Name: ask.Stream.Name}}
 	}
 	return e

@@ -31,9 +31,11 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err != nil {
 		return nil, err
 	}
-	state, change := s.node.State(), api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
+	state := s.node.State()
+	change := api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
 	if st := state.Stream(r.Stream); r.Stream != "" {
-		if n = n.in(st); st != nil {
+		n = n.in(st)
+		if st != nil {
 			change.Streams = []uint64{st.ID}
 		}
 	}
@@ -93,7 +95,8 @@ func (s *Server) choosePartition(ctx context.Context, n *named, r *adminv1.SeekC
 	if err := s.allAnswer(ctx, n); err != nil {
 		return err
 	}
-	switch n.defined = nil; {
+	n.defined = nil
+	switch {
 	case n.empty():
 		return s.errNotRead(r)
 	case r.Partition == nil && len(n.states) > 1:
@@ -206,7 +209,9 @@ func seekOf(c *api.ConsumerState) *adminv1.Seek {
 	from := max(c.Floor, c.Start) // retention may have removed the records at the position
 	out := &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To}
 	if m := c.Moved; m != nil {
-		out.Repeated, out.Skipped, out.AtMost = m.Repeated, m.Skipped, m.AtMost
+		out.Repeated = m.Repeated
+		out.Skipped = m.Skipped
+		out.AtMost = m.AtMost
 		return out
 	}
 	// An older node does not count, and forgets what is finished above the position.
@@ -237,7 +242,8 @@ func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStre
 	if err != nil {
 		return nil, err
 	}
-	change, st := api.ConsumerChange{Name: r.Consumer, Remove: true}, s.node.State().Stream(r.Stream)
+	change := api.ConsumerChange{Name: r.Consumer, Remove: true}
+	st := s.node.State().Stream(r.Stream)
 	switch i := slices.IndexFunc(n.defined, func(c *definitions.Consumer) bool { return c.ID == r.ConsumerId }); {
 	case r.ConsumerId != 0 && r.Stream != "":
 		return nil, badField("consumer_id", "excludes stream")
@@ -248,7 +254,8 @@ func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStre
 	case n.in(st).empty():
 		return nil, badField("stream", "no partition of this stream that answers has the consumer")
 	default:
-		n, change.Streams = n.in(st), []uint64{st.ID}
+		n = n.in(st)
+		change.Streams = []uint64{st.ID}
 	}
 	if err := s.allAnswer(ctx, n.local()); err != nil {
 		return nil, err

@@ -18,7 +18,8 @@ import (
 // describe makes one message of the consumers, with or without their partitions.
 func (n *named) describe(partitions bool) *adminv1.Consumer {
 	reading := n.reading()
-	states, first := n.states, reading.config()
+	states := n.states
+	first := reading.config()
 	c := &adminv1.Consumer{Name: n.name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
 	if first.Kind == wire.KindQueue {
 		c.Kind = "queue"
@@ -31,12 +32,14 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		c.Expire = durationpb.New(first.Expire)
 	}
 	for _, p := range n.missing() {
-		if c.UnknownPartitions++; n.definedIn(p.Stream) != nil {
+		c.UnknownPartitions++
+		if n.definedIn(p.Stream) != nil {
 			c.Streams = append(c.Streams, p.Stream.Name)
 		}
 	}
 	for _, d := range reading.defined {
-		if c.Filters = withFilters(c.Filters, d.Config.Filters); d.PausedUntil > time.Now().UnixMilli() {
+		c.Filters = withFilters(c.Filters, d.Config.Filters)
+		if d.PausedUntil > time.Now().UnixMilli() {
 			c.PausedUntil = timestamppb.New(time.UnixMilli(d.PausedUntil))
 		}
 		c.ImportNote = cmp.Or(c.ImportNote, d.Differed)
@@ -84,8 +87,10 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining, Halted: st.Halted,
 			MembersPaused: st.Stalled == api.MembersPaused, Speed: st.Speed}
 		if st.Delayed > 0 {
-			one.Delayed, one.NextDue = st.Delayed, timestamppb.New(time.UnixMilli(st.NextDue))
-			if c.Delayed += st.Delayed; c.NextDue == nil || one.NextDue.AsTime().Before(c.NextDue.AsTime()) {
+			one.Delayed = st.Delayed
+			one.NextDue = timestamppb.New(time.UnixMilli(st.NextDue))
+			c.Delayed += st.Delayed
+			if c.NextDue == nil || one.NextDue.AsTime().Before(c.NextDue.AsTime()) {
 				c.NextDue = one.NextDue
 			}
 			one.LongestDelay = durationpb.New(time.Duration(st.LongestDelay) * time.Millisecond)
@@ -109,7 +114,8 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 			one.Stalled = durationpb.New(st.Stalled)
 		}
 		if lag.Records > 0 {
-			one.Idle, one.PositionIdle = durationpb.New(st.Idle), durationpb.New(st.PositionIdle)
+			one.Idle = durationpb.New(st.Idle)
+			one.PositionIdle = durationpb.New(st.PositionIdle)
 			if c.MostIdle == nil || st.Idle > c.MostIdle.Idle.AsDuration() {
 				c.MostIdle = one
 			}
@@ -122,7 +128,8 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		c.PausedUntil = nil // some members get records
 	}
 	slices.Sort(c.Streams)
-	c.Members, c.Streams = slices.Sorted(maps.Keys(members)), slices.Compact(c.Streams)
+	c.Members = slices.Sorted(maps.Keys(members))
+	c.Streams = slices.Compact(c.Streams)
 	return c
 }
 

@@ -52,20 +52,24 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 	unconfirmed := s.node.Confirm(ctx)
 	page := s.node.ConsumerPage(ctx, api.ConsumerRange{Name: name})
 	n = &named{name: name, states: page.States, silent: page.Silent}
-	state, may := page.Catalog, s.rightsOf(calls.Caller(ctx))
+	state := page.Catalog
+	may := s.rightsOf(calls.Caller(ctx))
 	if defined := state.Consumers != nil && state.Consumers.Named(name) != nil; n.empty() && !defined {
 		return nil, nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
 	}
-	if n.defined, n.states = usable(state, name, n.states, may, why); n.empty() { // the error names no subject, because the caller may not know of the stream
+	n.defined, n.states = usable(state, name, n.states, may, why)
+	if n.empty() { // the error names no subject, because the caller may not know of the stream
 		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: scope.SeeConsumer, Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
 		if why == toChange {
-			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the permission publish on all that it writes"
+			denied.Action = "change the consumer"
+			denied.Advice = denied.Advice + " and the permission publish on all that it writes"
 		}
 		denied.Advice += ", which an administrator can give with `tidewire acl allow`"
 		return nil, nil, denied
 	}
 	slices.SortFunc(n.states, byPartition)
-	looksComplete, changesCatalog := len(n.missing()) == 0, why == toChange && len(n.defined) > 0
+	looksComplete := len(n.missing()) == 0
+	changesCatalog := why == toChange && len(n.defined) > 0
 	if unconfirmed != nil && (looksComplete || changesCatalog) {
 		return nil, nil, unconfirmed
 	}
@@ -161,7 +165,8 @@ func errSilent(text string, silent []api.SilentPartition, sees func(*catalog.Str
 		}
 		missing = append(missing, name)
 	}
-	if missing = slices.Compact(missing); len(missing) == 0 {
+	missing = slices.Compact(missing)
+	if len(missing) == 0 {
 		return nil
 	}
 	const most = 5

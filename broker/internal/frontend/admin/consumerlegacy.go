@@ -53,7 +53,8 @@ func (s *Server) pauseCopies(ctx context.Context, all Consumers, found []api.Con
 	partitions := 0
 	for _, st := range s.node.State().Living() {
 		if scope.Reaches(found[0].Config.Filters, st) {
-			change.Streams, partitions = append(change.Streams, st.ID), partitions+len(st.Partitions)
+			change.Streams = append(change.Streams, st.ID)
+			partitions += len(st.Partitions)
 		}
 	}
 	if partitions == len(found) {
@@ -99,11 +100,13 @@ func hasStream(streams []*catalog.Stream, st *catalog.Stream) bool {
 func (s *Server) complete(ctx context.Context, found []api.ConsumerState) (_ []api.ConsumerState, err error) {
 	added := false
 	for rest := found; len(rest) > 0; {
-		first, n := &rest[0], 1
+		first := &rest[0]
+		n := 1
 		for n < len(rest) && rest[n].Stream == first.Stream {
 			n++
 		}
-		if rest = rest[n:]; n < len(first.Stream.Partitions) {
+		rest = rest[n:]
+		if n < len(first.Stream.Partitions) {
 			q := &wire.Consume{Consumer: first.Name, Config: first.Config, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
 			err := s.node.DeclareConsumer(ctx, []*catalog.Stream{first.Stream}, q, scope.ToComplete)
 			if errors.Is(err, &wire.Error{Code: wire.CodeUnsupported}) && slices.ContainsFunc(found, func(c api.ConsumerState) bool { return len(c.Members) > 0 }) {

@@ -34,11 +34,14 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 	}
 	for {
 		page := s.node.ConsumerPage(ctx, ask)
-		if l.add(s.viewerOf(ctx), ask, page); l.out.NextPageToken != "" || page.Through == "" {
+		l.add(s.viewerOf(ctx), ask, page)
+		if l.out.NextPageToken != "" || page.Through == "" {
 			break
 		}
 		// The caller may not see some of the names, and a token must not reveal one.
-		if ask.After, ask.Most = page.Through, mostNames; len(page.Silent) > 0 {
+		ask.After = page.Through
+		ask.Most = mostNames
+		if len(page.Silent) > 0 {
 			ask.Most = 0 // each round waits for the silent partitions
 		}
 	}
@@ -65,19 +68,22 @@ func (l *consumerList) wants(st *catalog.Stream) bool {
 
 // add adds the consumers of a page. It sets the token if one does not fit.
 func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.ConsumerPage) {
-	out, inPage := l.out, func(name string) bool { return asked.HasName(name, page.Through) }
+	out := l.out
+	inPage := func(name string) bool { return asked.HasName(name, page.Through) }
 	l.silent = append(l.silent, page.Silent...)
 	found := slices.DeleteFunc(page.States, func(c api.ConsumerState) bool { return !inPage(c.Name) || !l.wants(c.Stream) || !v.sees(c.Stream) })
 	for name, states := range byName(page.Catalog, found, inPage) {
 		n := &named{name: name, silent: page.Silent}
 		n.defined, n.states = usable(page.Catalog, name, states, v.mayList, toLook)
-		if out.Withheld = out.Withheld || len(n.states) < len(states); l.request.Stream != "" {
+		out.Withheld = out.Withheld || len(n.states) < len(states)
+		if l.request.Stream != "" {
 			n.defined = n.in(page.Catalog.Stream(l.request.Stream)).defined
 		}
 		if n.empty() {
 			continue
 		}
-		if l.room--; l.room < 0 {
+		l.room--
+		if l.room < 0 {
 			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[len(out.Consumers)-1].Name))
 			return
 		}
@@ -103,7 +109,8 @@ func byName(state *catalog.State, states []api.ConsumerState, wanted func(name s
 	for i := range states {
 		names = append(names, states[i].Name)
 	}
-	if names = slices.Compact(names); state.Consumers != nil {
+	names = slices.Compact(names)
+	if state.Consumers != nil {
 		for c := range state.Consumers.All {
 			if wanted(c.Name) {
 				names = append(names, c.Name)

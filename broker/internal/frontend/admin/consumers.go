@@ -36,7 +36,8 @@ func unanswered(silent []api.SilentPartition, sees func(*catalog.Stream) bool) (
 		one := of[p.Stream.ID]
 		if one == nil {
 			one = &adminv1.UnansweredPartitions{Stream: p.Stream.Name}
-			of[p.Stream.ID], out = one, append(out, one)
+			of[p.Stream.ID] = one
+			out = append(out, one)
 		}
 		one.Partitions = append(one.Partitions, p.Partition)
 	}

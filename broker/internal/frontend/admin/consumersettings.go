@@ -71,7 +71,8 @@ func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRe
 }
 
 func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *named, newFilters bool) error {
-	if q.ID = n.defined[0].ID; !newFilters {
+	q.ID = n.defined[0].ID
+	if !newFilters {
 		q.Config.Filters = nil
 		return s.node.DeclareConsumer(ctx, nil, q, scope.ToUpdate)
 	}
@@ -96,7 +97,8 @@ var settingBits = map[string]wire.SettingBits{"filters": 0, "ack_wait": wire.Set
 
 // pathsOf returns the fields that an update changes.
 func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
-	if paths = r.UpdateMask.GetPaths(); len(paths) == 0 {
+	paths = r.UpdateMask.GetPaths()
+	if len(paths) == 0 {
 		for f := range r.Settings.ProtoReflect().Range {
 			paths = append(paths, string(f.Name()))
 		}
@@ -106,7 +108,8 @@ func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
 
 // consumerUpdate returns what the leaders have to do for an update.
 func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *named) (q *wire.Consume, err error) {
-	has, paths := n.config(), pathsOf(r)
+	has := n.config()
+	paths := pathsOf(r)
 	given := new(adminv1.ConsumerSettings)
 	for f, v := range r.Settings.ProtoReflect().Range {
 		if slices.Contains(paths, string(f.Name())) {
@@ -116,7 +119,8 @@ func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *named) (q *wire.Consume
 	q = &wire.Consume{Consumer: r.Consumer, Keep: keepAll, Start: wire.Start{From: wire.FromFirst}}
 	for _, path := range paths {
 		bit, known := settingBits[path]
-		if q.Keep &^= bit; !known {
+		q.Keep &^= bit
+		if !known {
 			return nil, badField("update_mask", "%.64q is not a field of the settings", path)
 		}
 	}
@@ -129,7 +133,8 @@ func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *named) (q *wire.Consume
 	default:
 		given.Filters = has.Filters
 	}
-	if q.Config, err = configOf(has.Kind, given); !slices.Contains(paths, "filters") {
+	q.Config, err = configOf(has.Kind, given)
+	if !slices.Contains(paths, "filters") {
 		q.Config.Filters = has.Filters // in the order in which its members give them
 	}
 	return q, err

@@ -59,7 +59,8 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	}
 	e := api.Erase{ID: cmp.Or(r.RequestId, rand.Text()), Once: r.RequestId != "",
 		Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
-	if e.Before, err = beforeOf(r); err == nil {
+	e.Before, err = beforeOf(r)
+	if err == nil {
 		err = checkErase(&e, st)
 	}
 	if err != nil {

@@ -74,7 +74,8 @@ func (s *Server) status(method string, request any, err error) error {
 		case codes.Canceled:
 			return status.Error(codes.Canceled, "the call was cancelled; a change that it asked for may still be made")
 		}
-		we, more = told.Wire, told.Metadata
+		we = told.Wire
+		more = told.Metadata
 		f = &failure{explain.Wire(uint16(we.Code)), we.Code.String(), told.Code, told.Field, we.Message}
 	}
 	info := &errdetails.ErrorInfo{Reason: f.reason, Domain: domain, Metadata: errorinfo.Metadata(we)}

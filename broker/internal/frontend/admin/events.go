@@ -54,7 +54,8 @@ func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (
 				out.NextPageToken = last
 				break
 			}
-			out.Events, last = append(out.Events, eventToProto(&e)), place
+			out.Events = append(out.Events, eventToProto(&e))
+			last = place
 		}
 	}
 	return out, nil
@@ -109,7 +110,8 @@ func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timel
 
 // scopeOf returns the scope of some of the streams that the viewer sees.
 func (s *Server) scopeOf(v *viewer, wanted func(*catalog.Stream) bool) *timeline.Scope {
-	streams, uses := only(only(v.catalog.Living(), wanted), v.sees), s.usesIn(v.catalog)
+	streams := only(only(v.catalog.Living(), wanted), v.sees)
+	uses := s.usesIn(v.catalog)
 	scope := &timeline.Scope{UsedBy: func(holder string) bool {
 		return slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return uses(holder, st.ID) })
 	}}
@@ -135,8 +137,11 @@ func (s *Server) usesIn(state *catalog.State) func(holder string, stream uint64)
 
 // eventsFor returns what the viewer may know of the timeline, the oldest event first. It is an allow list.
 func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Event) {
-	past, id := s.services.Past, calls.Caller(ctx)
-	seesAccess, seesConfig, readsAll := past.Could(id, auth.DescribeAccess), past.Could(id, auth.DescribeConfig), v.lists([]string{">"})
+	past := s.services.Past
+	id := calls.Caller(ctx)
+	seesAccess := past.Could(id, auth.DescribeAccess)
+	seesConfig := past.Could(id, auth.DescribeConfig)
+	readsAll := v.lists([]string{">"})
 	seesStream := func(of timeline.Stream) bool {
 		if st := v.catalog.Streams[of.ID]; st != nil {
 			return v.sees(st)
@@ -153,7 +158,8 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 		case timeline.OfSettings:
 			sees = seesConfig
 		case timeline.OfLeaders:
-			if sees = had == 0 || len(e.Streams) > 0; had != len(e.Streams) {
+			sees = had == 0 || len(e.Streams) > 0
+			if had != len(e.Streams) {
 				e.Detail = "of some partitions"
 			}
 		case timeline.OfStream:

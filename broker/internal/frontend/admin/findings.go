@@ -56,7 +56,8 @@ func unresolved(err error) error {
 	}
 	f := &failure{p.ID, "BAD_REQUEST", codes.InvalidArgument, "target", strings.TrimSpace(p.Error() + "\n" + p.Todo)}
 	if p.ID == explain.UnknownName {
-		f.reason, f.code = "UNKNOWN_NAME", codes.NotFound
+		f.reason = "UNKNOWN_NAME"
+		f.code = codes.NotFound
 	}
 	return &calls.RequestError{Err: f, Details: map[string]string{"what": p.Error(), "do": p.Todo}}
 }
@@ -76,7 +77,8 @@ func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*admin
 		}
 		v := l.CanStop(n, r.AllowFewReplicas)
 		final := first != nil || !v.OK
-		if first = cmp.Or(first, l); v.OK {
+		first = cmp.Or(first, l)
+		if v.OK {
 			l.RequireCommitted(first.Snapshot)
 			v = l.CanStop(n, r.AllowFewReplicas)
 		}

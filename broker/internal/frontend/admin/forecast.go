@@ -21,8 +21,10 @@ func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*a
 		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.node.Info().ID,
 			Stored: &adminv1.RateForecast{Reason: outlook.JustStarted}}}, nil
 	}
-	out, v := proto.CloneOf(latest), s.viewerOf(ctx)
-	out.Disk, out.Consumers = v.diskForecast(out.Disk), only(out.Consumers, v.seesForecast)
+	out := proto.CloneOf(latest)
+	v := s.viewerOf(ctx)
+	out.Disk = v.diskForecast(out.Disk)
+	out.Consumers = only(out.Consumers, v.seesForecast)
 	return &adminv1.GetForecastResponse{Forecast: out}, nil
 }
 

@@ -39,7 +39,8 @@ func (s *Server) finish(ctx context.Context, method string, request any, began t
 }
 
 func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
-	began, method := time.Now(), info.FullMethod
+	began := time.Now()
+	method := info.FullMethod
 	gated := s.gated(ctx, method, request)
 	err = s.gate.Serve(ctx, gated, func(ctx context.Context) (err error) {
 		gated.Received(request)
@@ -63,7 +64,8 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 }
 
 func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	began, gated := time.Now(), s.gated(ss.Context(), info.FullMethod, nil)
+	began := time.Now()
+	gated := s.gated(ss.Context(), info.FullMethod, nil)
 	gated.Lasts = true
 	return s.finish(ss.Context(), info.FullMethod, nil, began, s.gate.Serve(ss.Context(), gated, func(ctx context.Context) error {
 		err := handler(srv, &watching{ss, ctx})

@@ -21,7 +21,8 @@ func (s *Server) Intercept(ctx context.Context, c net.Conn, authorization, metho
 	if authorization != "" {
 		headers = []string{authorization}
 	}
-	began, ctx := time.Now(), overHTTP(ctx, c, headers)
+	began := time.Now()
+	ctx = overHTTP(ctx, c, headers)
 	if _, err := s.gate.Turn(s.gated(ctx, method, nil)); err != nil {
 		return nil, s.finish(ctx, method, nil, began, err)
 	}
@@ -32,7 +33,8 @@ func (s *Server) Intercept(ctx context.Context, c net.Conn, authorization, metho
 // c is the sender's connection, and authorization its headers of that name. A refusal is rate-limited, audited and
 // counted as a call of method, and is a gRPC status. The call itself still checks the sender's permissions.
 func (s *Server) Authenticate(ctx context.Context, c net.Conn, authorization []string, method string) error {
-	began, ctx := time.Now(), overHTTP(ctx, c, authorization)
+	began := time.Now()
+	ctx = overHTTP(ctx, c, authorization)
 	if err := s.gate.Authenticate(ctx, *s.gated(ctx, method, nil), true); err != nil {
 		return s.finish(ctx, method, nil, began, err)
 	}

@@ -22,7 +22,8 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 	if err != nil {
 		return err
 	}
-	limit, advice := s.largestRequest(id, method), ""
+	limit := s.largestRequest(id, method)
+	advice := ""
 	if size > limit && s.node.Confirm(ctx) == nil {
 		limit = s.largestRequest(id, method)
 	}
@@ -36,7 +37,8 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 }
 
 func (s *Server) largestRequest(id *auth.Identity, method string) int {
-	largest, sees := h2flow.OrdinaryBytes, s.node.Sees(id)
+	largest := h2flow.OrdinaryBytes
+	sees := s.node.Sees(id)
 	for _, st := range s.node.State().Living() {
 		var size int
 		switch {

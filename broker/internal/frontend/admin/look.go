@@ -46,12 +46,14 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	if err != nil {
 		return nil, err
 	}
-	catalogState, await := v.catalog, func() (stored, bool) { return stored{}, false }
+	catalogState := v.catalog
+	await := func() (stored, bool) { return stored{}, false }
 	if list != nil {
 		await = s.readStored(ctx, catalogState, list)
 	}
 	l := new(look)
-	if l.info, err = from.Cluster(ctx); err != nil {
+	l.info, err = from.Cluster(ctx)
+	if err != nil {
 		return nil, err
 	}
 	l.state = &adminv1.ClusterState{Activity: cmp.Or(l.info.Survey.Activity, new(adminv1.GetActivityResponse))}
@@ -62,7 +64,8 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	read, inTime := await()
 	for _, st := range slices.SortedFunc(maps.Values(catalogState.Streams), byPlace) {
 		p := s.toProto(st, false)
-		p.DeletedBytes, p.NatsSettings = read.deletedBytes[st.ID], ""
+		p.DeletedBytes = read.deletedBytes[st.ID]
+		p.NatsSettings = ""
 		l.state.Streams = append(l.state.Streams, p)
 	}
 	var unwatched map[string]bool
@@ -83,7 +86,8 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	if list != nil {
 		l.Forecasts = only(l.info.Survey.Forecasts, v.seesForecast)
 	}
-	l.Unwatched, l.Withheld = unwatched, make(map[uint64]bool)
+	l.Unwatched = unwatched
+	l.Withheld = make(map[uint64]bool)
 	for c, listed := range v.listed {
 		if !listed {
 			l.Withheld[c.Stream] = true
@@ -92,13 +96,15 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	l.NoRecovery = catalogState.AllRead(catalog.FormatKnownLosses) != nil
 	l.NoKafkaFormat = catalogState.AllRead(catalog.FormatKafka) != nil
 	l.NoJWTFormat = catalogState.AllRead(catalog.FormatIssuers) != nil
-	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
+	l.Others = l.info.Problems
+	l.Unanswered = !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)
 	l.Unmirrored = v.unmirrored()
 	l.Hide(v.hides)
 	activity.Streams = only(activity.Streams, v.seesActivity)
 	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalogState.Streams[st.Id]) }
-	l.state.Streams, l.Deleted = slices.DeleteFunc(l.state.Streams, unseen), slices.DeleteFunc(l.Deleted, unseen)
+	l.state.Streams = slices.DeleteFunc(l.state.Streams, unseen)
+	l.Deleted = slices.DeleteFunc(l.Deleted, unseen)
 	return l, nil
 }
 
@@ -144,7 +150,8 @@ func (s *Server) readStored(ctx context.Context, state *catalog.State, list list
 		s.reading.Add(-1)
 		return func() (stored, bool) { return stored{}, false }
 	}
-	done, late := make(chan stored, 1), time.After(storedTime)
+	done := make(chan stored, 1)
+	late := time.After(storedTime)
 	go func() {
 		defer s.reading.Add(-1)
 		read := stored{deletedBytes: make(map[uint64]uint64)}

@@ -39,7 +39,8 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 		out.Issuers = append(out.Issuers, is)
 	}
 	if v.clients {
-		out.Load, out.Publishers = n.Load, n.Publishers
+		out.Load = n.Load
+		out.Publishers = n.Publishers
 	}
 	maps.DeleteFunc(out.Traffic, func(stream string, _ diagnose.Traffic) bool { return v.hides(stream) })
 	for _, m := range n.MustLead {
@@ -126,7 +127,8 @@ func (v *viewer) activity(all []*adminv1.NodeActivity) (shown []*adminv1.NodeAct
 			out.FillingStream = n.FillingStream
 		}
 		if !v.hides(n.LargestStream) {
-			out.LargestStream, out.LargestBytes = n.LargestStream, n.LargestBytes
+			out.LargestStream = n.LargestStream
+			out.LargestBytes = n.LargestBytes
 		}
 		shown = append(shown, out)
 	}
@@ -136,7 +138,8 @@ func (v *viewer) activity(all []*adminv1.NodeActivity) (shown []*adminv1.NodeAct
 func (v *viewer) seesActivity(st *adminv1.StreamActivity) bool { return !v.hides(st.Name) }
 
 func (v *viewer) diskForecast(d *adminv1.DiskForecast) *adminv1.DiskForecast {
-	if d = proto.CloneOf(d); d != nil && v.hides(d.Stream) {
+	d = proto.CloneOf(d)
+	if d != nil && v.hides(d.Stream) {
 		d.Stream = ""
 	}
 	return d

@@ -15,7 +15,8 @@ import (
 
 // Mirrors sums up the mirrors and read-only streams that the caller may see; nil if there are none. It asks no other node.
 func Mirrors(ctx context.Context, s *Server) *diagnose.Mirrors {
-	state, sees := s.node.State(), s.sees(ctx)
+	state := s.node.State()
+	sees := s.sees(ctx)
 	var all []*adminv1.Stream
 	for _, st := range state.Living() {
 		if (st.Mirror != nil || st.ReadOnly != nil) && sees(st) {

@@ -128,7 +128,8 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 }
 
 func planToProto(p *api.RecoveryPlan, st *catalog.Stream) *adminv1.RecoverPartitionResponse {
-	at, r := p.Partition, p.Recovery
+	at := p.Partition
+	r := p.Recovery
 	out := &adminv1.RecoverPartitionResponse{Survivor: r.Node, Absent: p.Absent, EndOffset: p.End, NextOffset: p.End,
 		CorruptRanges: uint32(p.Damaged)}
 	out.Discarded = slices.DeleteFunc(slices.Sorted(slices.Values(at.Nodes)), func(id uint64) bool { return id == r.Node })
@@ -138,7 +139,8 @@ func planToProto(p *api.RecoveryPlan, st *catalog.Stream) *adminv1.RecoverPartit
 	if !p.Last.IsZero() {
 		out.LastTime = timestamppb.New(p.Last)
 	}
-	if out.Checking = p.Checking; p.Checking {
+	out.Checking = p.Checking
+	if p.Checking {
 		return out
 	}
 	out.Etag = fmt.Sprintf("%x-%x-%s-%x-%x-%x", at.Group, at.Generation, r.Server, p.End, out.NextOffset, p.Damaged)

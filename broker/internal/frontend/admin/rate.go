@@ -27,7 +27,9 @@ const callRefusals = 8
 // admit lets a call begin. gRPC calls it on the goroutine that reads the connection. So a call that waits here costs no goroutine, and the
 // node reads nothing else from that client meanwhile.
 func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, err error) {
-	began, from, method := time.Now(), callerOf(ctx), info.FullMethodName
+	began := time.Now()
+	from := callerOf(ctx)
+	method := info.FullMethodName
 	var name string
 	switch meant, at := info.Header.Get(logv1.ClusterHeader), from.adminElsewhere(); {
 	case from.closed(): // gRPC had read this call before the connection was closed
@@ -41,7 +43,8 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 		name, err = s.gate.Turn(&calls.Call{Conn: from.conn, Method: method, Authorization: info.Header.Get("authorization")})
 	}
 	if err != nil {
-		if from.refused++; from.closed() {
+		from.refused++
+		if from.closed() {
 			_ = from.conn.Close()
 		}
 		return nil, s.finish(ctx, method, nil, began, err)

@@ -17,7 +17,8 @@ func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 	service.Methods = slices.Clone(service.Methods)
 	for i := range service.Methods {
 		m := &service.Methods[i]
-		handle, method := m.Handler, "/"+service.ServiceName+"/"+m.MethodName
+		handle := m.Handler
+		method := "/" + service.ServiceName + "/" + m.MethodName
 		m.Handler = func(srv any, ctx context.Context, take func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 			return handle(srv, ctx, func(request any) error {
 				began := time.Now()

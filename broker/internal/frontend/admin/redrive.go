@@ -58,7 +58,8 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 		if err := s.node.Authorize(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
 			return nil, err
 		}
-		if one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published; one.Count == 0 {
+		one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published
+		if one.Count == 0 {
 			break
 		}
 		did, err := all.Redrive(ctx, one)

@@ -38,7 +38,8 @@ func (h *httpConn) Status(err error) error { return h.server.status("HTTP", nil,
 
 // admit lets a call begin. The caller calls end after it.
 func (h *httpConn) admit(ctx context.Context, method string) (_ context.Context, end func(), err error) {
-	s, began := h.server, time.Now()
+	s := h.server
+	began := time.Now()
 	ctx = peer.NewContext(ctx, &peer.Peer{Addr: h.from.conn.RemoteAddr(), AuthInfo: h.from})
 	if _, err := s.gate.Turn(s.gated(ctx, method, nil)); err != nil {
 		return nil, nil, s.finish(ctx, method, nil, began, err)

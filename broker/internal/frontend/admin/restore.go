@@ -26,7 +26,9 @@ func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRe
 	case r.Ahead.AfterOffset == 0:
 		return nil, badField("ahead.after_offset", "is missing")
 	default:
-		restore.After, restore.Runs, restore.End = r.Ahead.AfterOffset, r.Ahead.Runs, r.Ahead.EndOffset
+		restore.After = r.Ahead.AfterOffset
+		restore.Runs = r.Ahead.Runs
+		restore.End = r.Ahead.EndOffset
 	}
 	end, err := s.node.Restore(ctx, restore)
 	if err != nil {

@@ -30,7 +30,9 @@ func describeRole(state *catalog.State, st *catalog.Stream, to *adminv1.Stream) 
 	to.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings,
 		Oversize: streamnotes.Oversize.In(st.Notes), Standby: m.Standby, Generation: m.Generation}
 	if r, ok := state.MirrorReport(st); ok {
-		if to.Mirror.ReportTime, to.Mirror.Problem = timestamppb.New(time.UnixMilli(r.Heard)), r.Problem; r.Complete != 0 {
+		to.Mirror.ReportTime = timestamppb.New(time.UnixMilli(r.Heard))
+		to.Mirror.Problem = r.Problem
+		if r.Complete != 0 {
 			to.Mirror.CompleteTime = timestamppb.New(time.UnixMilli(r.Complete))
 		}
 	}
@@ -67,7 +69,8 @@ func updateRole(state *catalog.State, in *adminv1.Stream, path string, update *c
 	case path == "mirror" && !in.Mirror.GetStandby():
 		return badField("update_mask", "mirror cannot be changed, except to that of a standby stream")
 	case path == "mirror":
-		update.Standby, update.Notes = mirrorOf(in.Mirror), streamnotes.Origin.Set(update.Notes, "")
+		update.Standby = mirrorOf(in.Mirror)
+		update.Notes = streamnotes.Origin.Set(update.Notes, "")
 	case st == nil:
 		return missing(state, in.Name, 0)
 	case !st.Standby() || in.Etag == "":

@@ -51,7 +51,9 @@ func (s *Server) partitionsOf(streams []*catalog.Stream, wanted bool) map[uint64
 func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []api.Partition) *adminv1.Stream {
 	p := api.SettingsOf(st)
 	p.Id, p.Etag, p.CreateTime = st.ID, st.ETag(), timestamppb.New(time.UnixMilli(st.Created))
-	p.Restoring, p.FormerSubjects, p.AutopilotPublishRate = st.Restoring, st.Former, s.node.State().Throttle(st.ID).Rate
+	p.Restoring = st.Restoring
+	p.FormerSubjects = st.Former
+	p.AutopilotPublishRate = s.node.State().Throttle(st.ID).Rate
 	describeRole(s.node.State(), st, p)
 	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
 	streamnotes.Export(st, p)
@@ -60,7 +62,8 @@ func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []ap
 	}
 	if st.Deleted != 0 {
 		at := time.UnixMilli(st.Deleted)
-		p.DeleteTime, p.PurgeTime = timestamppb.New(at), timestamppb.New(at.Add(s.node.DeleteGrace()))
+		p.DeleteTime = timestamppb.New(at)
+		p.PurgeTime = timestamppb.New(at.Add(s.node.DeleteGrace()))
 	}
 	if partitions && st.Deleted != 0 {
 		p.DeletedBytes = s.node.DeletedBytes(st)
@@ -182,11 +185,15 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		return nil, err
 	}
 	spec := catalog.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
-	spec.IDWindow, spec.RecordLimit, spec.RateLimit = in.IdWindow.AsDuration(), wire.RecordLimit(in.MaxRecordBytes), in.MaxPublishRate
+	spec.IDWindow = in.IdWindow.AsDuration()
+	spec.RecordLimit = wire.RecordLimit(in.MaxRecordBytes)
+	spec.RateLimit = in.MaxPublishRate
 	spec.Mirror = mirrorOf(in.Mirror)
 	if in.Restoring || in.Mirror != nil {
-		spec.ID, spec.Former = in.Id, in.FormerSubjects
-		if spec.Notes, err = copiedNotes(in); err != nil {
+		spec.ID = in.Id
+		spec.Former = in.FormerSubjects
+		spec.Notes, err = copiedNotes(in)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -205,7 +212,8 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		return nil, err
 	}
 	if r.ValidateOnly {
-		st.Id, st.Etag = 0, ""
+		st.Id = 0
+		st.Etag = ""
 	}
 	return &adminv1.CreateStreamResponse{Stream: st}, nil
 }
@@ -220,7 +228,8 @@ func (s *Server) GetStream(ctx context.Context, r *adminv1.GetStreamRequest) (*a
 	case r.Id == 0:
 		st = state.Stream(r.Name)
 	default:
-		if st = state.Streams[r.Id]; st != nil && r.Name != "" && st.Name != r.Name {
+		st = state.Streams[r.Id]
+		if st != nil && r.Name != "" && st.Name != r.Name {
 			return nil, badField("name", "stream #%d is %q, not %q", r.Id, st.Name, r.Name)
 		}
 	}
@@ -298,7 +307,8 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			if len(in.Subjects) == 0 {
 				return nil, badField("stream.subjects", "is empty: name all that the stream is to capture")
 			}
-			update.Subjects, update.RemoveSubjects = in.Subjects, r.GetRemoveSubjects()
+			update.Subjects = in.Subjects
+			update.RemoveSubjects = r.GetRemoveSubjects()
 		case "retention":
 			update.Retention = &given
 		case "retention.max_age", "retention.max_bytes", "retention.max_records":
@@ -312,7 +322,8 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		case "max_publish_rate":
 			update.RateLimit = &in.MaxPublishRate
 		case "tiering":
-			if update.Tiering = tiers; tiers == nil {
+			update.Tiering = tiers
+			if tiers == nil {
 				update.Tiering = &catalog.Tiering{} // nothing more moves
 			}
 		case "partitions":
@@ -515,7 +526,8 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	}
 	var found []*catalog.Stream
 	out := &adminv1.ListStreamsResponse{}
-	state, sees := s.node.State(), s.sees(ctx)
+	state := s.node.State()
+	sees := s.sees(ctx)
 	for _, st := range state.Streams {
 		switch {
 		case st.Deleted != 0 && !r.ShowDeleted, !strings.HasPrefix(st.Name, r.NamePrefix):

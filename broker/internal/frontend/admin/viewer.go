@@ -72,7 +72,8 @@ func (v *viewer) listable(all []api.ConsumerState) (shown []*named) {
 	mark(all, false)
 	for name, states := range byName(v.catalog, all, func(string) bool { return true }) {
 		n := &named{name: name}
-		if n.defined, n.states = usable(v.catalog, name, states, v.mayList, toLook); !n.empty() {
+		n.defined, n.states = usable(v.catalog, name, states, v.mayList, toLook)
+		if !n.empty() {
 			mark(n.states, true)
 			shown = append(shown, n)
 		}

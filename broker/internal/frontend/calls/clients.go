@@ -59,7 +59,8 @@ const lastErrorTime = time.Second
 
 // enroll finds the client of a call, or adds it. Error: context.Canceled if the connection has ended.
 func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
-	conn, id := c.Conn, c.id
+	conn := c.Conn
+	id := c.id
 	conn.mu.Lock()
 	defer conn.mu.Unlock()
 	if conn.ended {

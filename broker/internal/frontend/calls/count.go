@@ -89,7 +89,8 @@ func (c *Call) Served(request any) {
 		if u.Consumer != "" {
 			u.Kind = roster.Consume
 		}
-		if c.client.Note(u); r.Queue != "" { // the leader charges: the ack wait begins there, so records must not wait here
+		c.client.Note(u)
+		if r.Queue != "" { // the leader charges: the ack wait begins there, so records must not wait here
 			c.meter = nil
 		}
 	}

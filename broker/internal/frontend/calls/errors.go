@@ -71,14 +71,16 @@ func (g *Gate) Explain(method string, err error) (f Failure) {
 		return Failure{Code: codes.Canceled}
 	}
 	if about, ok := errors.AsType[AboutRequest](err); ok {
-		f.Field, f.Metadata = about.Field(), about.Metadata()
+		f.Field = about.Field()
+		f.Metadata = about.Metadata()
 	}
 	if ref := f.Metadata["reference"]; ref != "" {
 		f.Code, f.Wire = codes.Internal, &wire.Error{Code: wire.CodeInternal, Message: err.Error() + ", reference " + ref}
 		return f
 	}
 	f.Wire = g.node.WireError(err)
-	switch f.Code = grpcCodes[f.Wire.Code]; {
+	f.Code = grpcCodes[f.Wire.Code]
+	switch {
 	case f.Code == codes.OK:
 		return g.Explain(method, g.internal("admin call failed", method, zap.Error(err)))
 	case f.Wire.Code == wire.CodeLimit && f.Field != "": // the same request fails again

@@ -151,7 +151,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 		c.lease = &lease{gate: g}
 	}
 	defer g.checkLater(ctx, c, end).Stop()
-	if c.id, err = g.allow(ctx, c); err != nil {
+	c.id, err = g.allow(ctx, c)
+	if err != nil {
 		return err
 	}
 	if !AboutRecords(c.Method) {
@@ -163,7 +164,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 			defer c.endAtExpiry(end)()
 		}
 	}
-	if c.meter = g.quotas.Meter(c.id.Principal()); !AboutRecords(c.Method) || c.Conn.Door == "" {
+	c.meter = g.quotas.Meter(c.id.Principal())
+	if !AboutRecords(c.Method) || c.Conn.Door == "" {
 		return serve(ctx)
 	}
 	connected, err := g.enroll(c)

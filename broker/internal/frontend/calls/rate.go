@@ -55,10 +55,13 @@ func (g *Gate) laneOf(principal string, known bool) Lane {
 // Turn waits until a call may begin, and returns the name that it proves. It refuses a call that would wait too long.
 func (g *Gate) Turn(c *Call) (name string, err error) {
 	principal, known := g.principalOf(c)
-	name, lane := auth.NameIn(principal), g.laneOf(principal, known)
-	limiter, limit := lane.Calls, uint64(callRate)
+	name = auth.NameIn(principal)
+	lane := g.laneOf(principal, known)
+	limiter := lane.Calls
+	limit := uint64(callRate)
 	if AboutRecords(c.Method) || c.Method == adminv1.StreamService_RestoreRecords_FullMethodName {
-		limiter, limit = lane.Records, recordRate
+		limiter = lane.Records
+		limit = recordRate
 	} else if strings.HasPrefix(c.Method, "/grpc.health.v1.Health/") {
 		limiter = lane.Checks
 	}

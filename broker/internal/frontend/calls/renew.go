@@ -67,7 +67,9 @@ func (c *Call) Renew(ctx context.Context, token string) error {
 	if c.id.Method != auth.MethodOIDC {
 		return BadField("token", "it only replaces a JWT, and this call has none")
 	}
-	l, id, header := c.lease, c.Conn.identity(), "Bearer "+token
+	l := c.lease
+	id := c.Conn.identity()
+	header := "Bearer " + token
 	if err := l.gate.node.Identify(ctx, &id, header); err != nil {
 		return err
 	}
@@ -76,7 +78,8 @@ func (c *Call) Renew(ctx context.Context, token string) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.id, l.authorization = &id, []string{header}
+	l.id = &id
+	l.authorization = []string{header}
 	l.expiry.Reset(time.Until(id.Expires))
 	return nil
 }

@@ -54,7 +54,9 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		fail(w, status.Convert(err))
 		return
 	}
-	request, handle, timeout := call.request(), call.handle, callTimeout
+	request := call.request()
+	handle := call.handle
+	timeout := callTimeout
 	held := c.node.Transit(conn, r.Header.Values("Authorization"))
 	defer held.Close()
 	var err error

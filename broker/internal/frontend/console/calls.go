@@ -89,7 +89,9 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	if err != nil {
 		return nil, err
 	}
-	id, settings, mirrors := calls.Caller(ctx), c.node.Settings(), admin.Mirrors(ctx, c.admin)
+	id := calls.Caller(ctx)
+	settings := c.node.Settings()
+	mirrors := admin.Mirrors(ctx, c.admin)
 	others := []otherNode{}
 	for _, n := range c.node.Others(ctx) {
 		others = append(others, otherNode{n.ID, n.Address})

@@ -67,7 +67,8 @@ func NewInside(node fullNode, api *admin.Server, log *logapi.Service) *Console {
 
 // Serve implements web.Console.
 func (c *Console) Serve(conn net.Conn, w http.ResponseWriter, r *http.Request) {
-	h, settings := w.Header(), c.node.Settings()
+	h := w.Header()
+	settings := c.node.Settings()
 	h.Set("Content-Security-Policy", policy(settings.TokenEndpoints))
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")

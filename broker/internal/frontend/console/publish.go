@@ -52,7 +52,8 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 		return admin.Identify(r.Context(), c.admin, conn, []string{r.Header.Get("Authorization")})
 	}
 	limit := records.RecordLimit(r.Context(), caller, m.Subject, body.Size)
-	if m.Value, err = body.Value(limit); errors.Is(err, httprules.ErrOverLimit) {
+	m.Value, err = body.Value(limit)
+	if errors.Is(err, httprules.ErrOverLimit) {
 		return func(ctx context.Context, _ any) (any, error) {
 			return nil, records.CheckSize(ctx, m.Subject, limit, max(int(body.Size), limit.Bytes()+1))
 		}, nil
@@ -79,6 +80,7 @@ func (c *Console) checkUpload(ctx context.Context, r *plannedUpload) (struct{}, 
 	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
 		return struct{}{}, err
 	}
-	records, caller := logapi.Records(c.log), func() (*auth.Identity, error) { return calls.Caller(ctx), nil }
+	records := logapi.Records(c.log)
+	caller := func() (*auth.Identity, error) { return calls.Caller(ctx), nil }
 	return struct{}{}, records.CheckSize(ctx, r.Subject, records.RecordLimit(ctx, caller, r.Subject, int64(r.ValueBytes)), r.ValueBytes)
 }

@@ -31,12 +31,14 @@ type Histogram struct {
 }
 
 func histogramOf(h *dto.Histogram) Histogram {
-	out, below := Histogram{Counts: make([]uint64, 0, len(h.Bucket)+1)}, uint64(0)
+	out := Histogram{Counts: make([]uint64, 0, len(h.Bucket)+1)}
+	below := uint64(0)
 	for i, b := range h.Bucket {
 		if i == 0 {
 			out.First = b.GetUpperBound()
 		}
-		out.Counts, below = append(out.Counts, b.GetCumulativeCount()-below), b.GetCumulativeCount()
+		out.Counts = append(out.Counts, b.GetCumulativeCount()-below)
+		below = b.GetCumulativeCount()
 	}
 	out.Counts = append(out.Counts, h.GetSampleCount()-below)
 	return out

@@ -163,7 +163,9 @@ type parsed struct {
 
 // parseStream turns a form into a request, and looks at no stream. An update changes only the settings that the form has.
 func parseStream(_ context.Context, f *form) (*parsed, error) {
-	st, mask, wrong := &adminv1.Stream{Name: f.Name, Etag: f.Etag, Retention: new(adminv1.Retention)}, new(fieldmaskpb.FieldMask), make(map[string]string)
+	st := &adminv1.Stream{Name: f.Name, Etag: f.Etag, Retention: new(adminv1.Retention)}
+	mask := new(fieldmaskpb.FieldMask)
+	wrong := make(map[string]string)
 	if err := cmp.Or(creds.NoTokenInStream(f.Name, nil), wire.ValidStreamName(f.Name)); err != nil {
 		wrong["name"] = err.Error()
 	}

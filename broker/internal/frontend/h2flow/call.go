@@ -92,7 +92,8 @@ func (c *Call) arrives(bytes int) bool {
 	if c.why != nil {
 		return false
 	}
-	if c.why = c.transit.Take(int64(bytes + frameBytes)); c.why != nil {
+	c.why = c.transit.Take(int64(bytes + frameBytes))
+	if c.why != nil {
 		close(c.refused)
 		return false
 	}

@@ -98,7 +98,9 @@ func (m *Meter) nextFrame() error {
 		return err
 	}
 	length, kind, flags, stream := parseHeader(h)
-	m.inData, m.inPadding, m.inWindow = 0, 0, nil
+	m.inData = 0
+	m.inPadding = 0
+	m.inWindow = nil
 	switch kind {
 	case frameSettings:
 		if at := m.greeted.Load(); at != nil && flags&flagAck != 0 {
@@ -120,7 +122,9 @@ func (m *Meter) nextFrame() error {
 			// gRPC drops data of an unknown stream. It has to see them, or the connection would lose its window.
 			binary.BigEndian.PutUint32(h[5:], unusedStream)
 		} else if c != nil {
-			if m.inData, m.inWindow = data, &c.window; data < length {
+			m.inData = data
+			m.inWindow = &c.window
+			if data < length {
 				m.inPadding = length - data - 1
 				m.grant(stream, int64(length-data))
 			}

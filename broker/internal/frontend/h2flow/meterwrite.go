@@ -59,7 +59,9 @@ func (m *Meter) Write(b []byte) (int, error) {
 			at, o.left = at+n, o.left-n
 		} else {
 			n = min(len(b)-at, headerBytes-len(o.header))
-			if o.header, at = append(o.header, b[at:at+n]...), at+n; len(o.header) == headerBytes {
+			o.header = append(o.header, b[at:at+n]...)
+			at += n
+			if len(o.header) == headerBytes {
 				m.frameLeavesLocked()
 			}
 		}
@@ -80,7 +82,8 @@ func (m *Meter) Write(b []byte) (int, error) {
 func (m *Meter) frameLeavesLocked() {
 	o := &m.out
 	length, kind, flags, stream := parseHeader(o.header)
-	o.header, o.left = o.header[:0], length
+	o.header = o.header[:0]
+	o.left = length
 	o.update = kind == frameWindowUpdate && stream != 0
 	o.continues = (kind == frameHeaders || kind == frameContinuation) && flags&flagEndHeaders == 0
 	if kind == frameReset || kind == frameHeaders && flags&flagEndStream != 0 {
@@ -98,7 +101,8 @@ func (m *Meter) grant(stream uint32, bytes int64) {
 	if m.calls[stream] == nil {
 		return
 	}
-	if m.grants[stream] += uint32(bytes); !m.granting {
+	m.grants[stream] += uint32(bytes)
+	if !m.granting {
 		m.granting = true
 		go m.writeGrants() // ends with the connection at the latest
 	}
@@ -120,7 +124,8 @@ func (m *Meter) writeGrants() {
 func (m *Meter) takeGrants() (frames []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.granting = false; len(m.grants) == 0 {
+	m.granting = false
+	if len(m.grants) == 0 {
 		return nil
 	}
 	for _, stream := range slices.Sorted(maps.Keys(m.grants)) {

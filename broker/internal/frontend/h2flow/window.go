@@ -53,7 +53,9 @@ func (w *window) read(b []byte) {
 		if n <= 0 {
 			n = copy(w.prefix[w.arrived-w.end:], b)
 		}
-		if b, w.arrived = b[n:], w.arrived+int64(n); w.arrived == w.end+prefixBytes {
+		b = b[n:]
+		w.arrived += int64(n)
+		if w.arrived == w.end+prefixBytes {
 			w.start, w.end = w.end, w.arrived+int64(binary.BigEndian.Uint32(w.prefix[1:]))
 		}
 	}
@@ -89,7 +91,8 @@ func (w *window) want() {
 func (w *window) took(bytes int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.taken, w.wanted = w.taken+bytes, false
+	w.taken += bytes
+	w.wanted = false
 	select {
 	case <-w.large: // the window had room for all of it
 	default:
@@ -123,5 +126,6 @@ func (w *window) renewLocked() {
 
 func (w *window) grantLocked(upTo int64) {
 	w.meter.grant(w.stream, upTo-w.granted)
-	w.granted, w.grantedAt = upTo, time.Now()
+	w.granted = upTo
+	w.grantedAt = time.Now()
 }

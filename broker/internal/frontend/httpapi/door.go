@@ -118,10 +118,12 @@ func (x *exchange) run(r *route, values []string) (err error) {
 		return &wire.Error{Code: wire.CodeBadName, Message: fmt.Sprintf("the name %+q is not UTF-8", strings.Join(names, "/"))}
 	}
 	x.path = values
-	if x.query, err = parseQuery(x.r.URL.RawQuery, strings.Fields(r.parameters)); err != nil {
+	x.query, err = parseQuery(x.r.URL.RawQuery, strings.Fields(r.parameters))
+	if err != nil {
 		return err
 	}
-	x.from.Authorization, x.from.Agent = x.r.Header.Values("Authorization"), x.r.Header.Values("User-Agent")
+	x.from.Authorization = x.r.Header.Values("Authorization")
+	x.from.Agent = x.r.Header.Values("User-Agent")
 	if x.query.Has("access_token") {
 		if len(x.from.Authorization) > 0 {
 			return malformed("the request has access_token and the header Authorization: give only one")

@@ -53,7 +53,8 @@ func (ps *positions) pass(r *logv1.Record) *logv1.Position {
 // streams yields the positions of each stream, and their latest valid_time.
 func (ps positions) streams(yield func(positions, *timestamppb.Timestamp) bool) {
 	for len(ps) > 0 {
-		n, latest := 1, ps[0].ValidTime
+		n := 1
+		latest := ps[0].ValidTime
 		for ; n < len(ps) && ps[n].StreamId == ps[0].StreamId; n++ {
 			if millis(ps[n].ValidTime) > millis(latest) {
 				latest = ps[n].ValidTime
@@ -91,15 +92,18 @@ func (ps positions) appendID(dst []byte) []byte {
 	for stream, latest := range ps.streams {
 		dst = append(append(append(dst, '~'), stream[0].Stream...), ':')
 		dst = append(strconv.AppendUint(dst, stream[0].StreamId, 36), ':')
-		partition, valid := uint32(0), millis(latest)
+		partition := uint32(0)
+		valid := millis(latest)
 		for _, p := range stream {
 			for ; partition < p.Partition; partition++ {
 				dst = append(dst, ',')
 			}
 			dst = strconv.AppendUint(dst, p.Offset, 36)
 			if own := millis(p.ValidTime); own > 0 && own < valid {
-				if dst = append(dst, '.'); own != earlier {
-					dst, earlier = strconv.AppendInt(dst, own, 36), own
+				dst = append(dst, '.')
+				if own != earlier {
+					dst = strconv.AppendInt(dst, own, 36)
+					earlier = own
 				}
 			}
 		}
@@ -146,7 +150,8 @@ func parseID(id string) (ps positions, err error) {
 			if unchecked {
 				p.ValidTime = earlier
 			}
-			if p.Offset, err = strconv.ParseUint(text, 36, 64); err == nil {
+			p.Offset, err = strconv.ParseUint(text, 36, 64)
+			if err == nil {
 				ps = append(ps, p)
 			}
 		}

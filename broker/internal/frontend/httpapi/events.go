@@ -143,7 +143,9 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 			fields = fmt.Appendf(nil, "event: gap\ndata: %s", jsonLine(gap))
 		case !e.ready:
 			e.late.Stop()
-			e.at, e.ready, fields = r.Positions, true, []byte("retry: 1000\nevent: ready\ndata: {}\n")
+			e.at = r.Positions
+			e.ready = true
+			fields = []byte("retry: 1000\nevent: ready\ndata: {}\n")
 		default: // an id without data is no event for the page, and keeps the connection alive
 			e.at = r.Positions
 		}
@@ -176,7 +178,8 @@ func (e *events) event(fields func([]byte) []byte) error {
 	if len(b) > len(name)+mostIDBytes {
 		return errLongID
 	}
-	if b = append(fields(append(b, '\n')), '\n'); cap(b) <= 2*mostIDBytes {
+	b = append(fields(append(b, '\n')), '\n')
+	if cap(b) <= 2*mostIDBytes {
 		e.buffer = b
 	}
 	e.start()
@@ -196,7 +199,8 @@ func (e *events) event(fields func([]byte) []byte) error {
 
 // wrote notes the result of a write. A client that has gone or does not read has cancelled its call.
 func (e *events) wrote(err error) error {
-	if e.broken = err != nil; e.broken {
+	e.broken = err != nil
+	if e.broken {
 		return context.Canceled
 	}
 	return nil

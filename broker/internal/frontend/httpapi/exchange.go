@@ -40,8 +40,10 @@ type exchange struct {
 
 // pass calls serve if the gate lets a call of method pass. Its error is a *failure.
 func (x *exchange) pass(ctx context.Context, method string, lasts bool, serve func(context.Context) error) error {
-	began, c := time.Now(), x.from
-	c.Method, c.Lasts = method, lasts
+	began := time.Now()
+	c := x.from
+	c.Method = method
+	c.Lasts = lasts
 	_, err := x.gate.Turn(&c)
 	if err == nil {
 		err = x.gate.Serve(ctx, &c, serve)
@@ -54,7 +56,8 @@ func (x *exchange) finish(method string, began time.Time, err error) error {
 	code := codes.OK
 	if err != nil {
 		f := x.failureOf(err)
-		code, err = f.code, f
+		code = f.code
+		err = f
 	}
 	x.gate.Observe(method, x.conn, began, code)
 	return err
@@ -100,7 +103,8 @@ func (x *exchange) body() httprules.Body {
 
 // allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
 func (x *exchange) allowTime(bytes int) {
-	x.since, x.allowed = time.Now(), link.Allow(bytes, x.env.Config().SlowConsumerTimeout)
+	x.since = time.Now()
+	x.allowed = link.Allow(bytes, x.env.Config().SlowConsumerTimeout)
 	_ = x.conn.SetWriteDeadline(x.since.Add(x.allowed))
 }
 
@@ -132,7 +136,8 @@ func jsonLine(object any) []byte {
 func (x *exchange) send(b []byte) error {
 	for piece := range slices.Chunk(b, writePiece) {
 		before := x.sent
-		if x.sent += len(piece); x.sent/link.Piece > before/link.Piece {
+		x.sent += len(piece)
+		if x.sent/link.Piece > before/link.Piece {
 			x.allowTime(min(x.sent, writePiece))
 		}
 		if err := x.write(piece); err != nil {

@@ -69,7 +69,8 @@ func (x *exchange) failureOf(err error) *failure {
 	told := x.gate.Explain("HTTP", err)
 	we := cmp.Or(told.Wire, errLate)
 	f := refusal(cmp.Or(closerStatuses[we.Code], httprules.Status(told.Code)), we.Code, we.Message)
-	f.code, f.details = told.Code, told.Metadata
+	f.code = told.Code
+	f.details = told.Metadata
 	f.about, f.Fields = we.About, errorinfo.JSON(we.About, we.Transient())
 	if we.Retriable() || f.code == codes.ResourceExhausted || f.code == codes.Unavailable || f.code == codes.DeadlineExceeded {
 		f.retryAfter = max(1, int(math.Ceil(we.RetryAfter.Seconds())))

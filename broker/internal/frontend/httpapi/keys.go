@@ -32,7 +32,8 @@ func parseConditions(h http.Header) (c conditions, err error) {
 	for name, tags := range map[string]*[]string{"If-Match": &c.match, "If-None-Match": &c.noneMatch} {
 		for _, list := range h.Values(name) {
 			for tag := range strings.SplitSeq(list, ",") {
-				if tag = strings.TrimSpace(tag); !etagForm.MatchString(tag) {
+				tag = strings.TrimSpace(tag)
+				if !etagForm.MatchString(tag) {
 					return c, malformed("%s: %.40q is not * or an ETag: give the ETag as the node has sent it, with its quotes", name, tag)
 				}
 				*tags = append(*tags, tag)
@@ -126,7 +127,8 @@ func putKey(x *exchange) (err error) {
 	if x.query.err != nil {
 		return x.query.err
 	}
-	if r.Value, err = x.value(logv1.LogService_PutValue_FullMethodName, r.Stream); err != nil {
+	r.Value, err = x.value(logv1.LogService_PutValue_FullMethodName, r.Stream)
+	if err != nil {
 		return err
 	}
 	return x.changeKey(func(conditional bool, e *logv1.Entry) error {

@@ -14,7 +14,8 @@ const answerCopies = 3
 // value returns the body as the value of a record with this subject, for a call of method. It reads nothing from an
 // unknown sender, or of a large body that the stream would refuse.
 func (x *exchange) value(method, subject string) ([]byte, error) {
-	began, c := time.Now(), x.from
+	began := time.Now()
+	c := x.from
 	c.Method = method
 	if err := x.gate.Authenticate(x.r.Context(), c, true); err != nil {
 		return nil, x.finish(method, began, err)

@@ -107,7 +107,8 @@ var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: replica.MaxIDs, 
 
 // parse reads records as `tidewire pub --from-json` or `--events` does. The body has counted their memory.
 func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
-	in, added := bufio.NewReader(plaintext.NewUTF8Reader(from)), objectBytes*(1+len(u.given.Headers)+len(u.trace))+len(u.given.Id)
+	in := bufio.NewReader(plaintext.NewUTF8Reader(from))
+	added := objectBytes*(1+len(u.given.Headers)+len(u.trace)) + len(u.given.Id)
 	var chunk []byte
 	for number, size, ids := 1, 0, 0; err == nil; number++ {
 		var text []byte
@@ -131,7 +132,8 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 			return err
 		}
 		if m.Id != "" || u.given.Id != "" {
-			if ids++; ids > replica.MaxIDs {
+			ids++
+			if ids > replica.MaxIDs {
 				return errTooManyIDs
 			}
 		}
@@ -140,8 +142,11 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 		}
 		held.Add(-decoded)
 		u.lines = append(u.lines, line{number: int32(number)})
-		if size += added + len(text); size >= chunkBytes {
-			u.chunks, chunk, size = append(u.chunks, bytes.Clone(chunk)), chunk[:0], 0
+		size += added + len(text)
+		if size >= chunkBytes {
+			u.chunks = append(u.chunks, bytes.Clone(chunk))
+			chunk = chunk[:0]
+			size = 0
 		}
 	}
 	u.chunks = append(u.chunks, chunk)
@@ -165,14 +170,16 @@ func elementsOf(text []byte) (count int) {
 
 // parseLine returns a record without what given says.
 func (u *upload) parseLine(text []byte, number int) (*logv1.Message, error) {
-	given, parse := u.given, recordjson.Parse
+	given := u.given
+	parse := recordjson.Parse
 	if u.events {
 		parse = recordjson.ParseEvent
 	}
 	var m client.Message
 	if err := parse(text, &client.Message{Subject: given.Subject}, &m); err != nil {
 		f := refusal(http.StatusBadRequest, wire.CodeMalformed, fmt.Sprintf("line %s %v", prose.Count(number), err))
-		switch f.Line = number; {
+		f.Line = number
+		switch {
 		case number == 1 && bytes.Contains(text, []byte("}{")):
 			f.Message += "; curl -d @FILE drops the line ends, and --data-binary @FILE keeps them"
 		case recordjson.MayBeEvent(err):
@@ -198,14 +205,18 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 	if len(u.chunks) == 0 {
 		return nil, io.EOF
 	}
-	r, given := new(logv1.ProduceStreamRequest), u.given
+	r := new(logv1.ProduceStreamRequest)
+	given := u.given
 	if err := proto.Unmarshal(u.chunks[0], r); err != nil {
 		return nil, err
 	}
 	u.chunks[0], u.chunks = nil, u.chunks[1:]
 	for _, m := range r.Messages {
-		m.Subject, m.Ttl, m.Delay = cmp.Or(given.Subject, m.Subject), given.Ttl, given.Delay
-		if m.Headers = withTrace(append(m.Headers, given.Headers...), u.trace); len(given.Key) > 0 {
+		m.Subject = cmp.Or(given.Subject, m.Subject)
+		m.Ttl = given.Ttl
+		m.Delay = given.Delay
+		m.Headers = withTrace(append(m.Headers, given.Headers...), u.trace)
+		if len(given.Key) > 0 {
 			m.Key = given.Key
 		}
 		if i := u.handed.Add(1) - 1; given.Id != "" && m.Id == "" {
@@ -219,7 +230,8 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 func (u *upload) Send(r *logv1.ProduceStreamResponse) error {
 	u.late.Reset(ackTime)
 	for _, a := range r.Acks {
-		if u.lines[a.Message].stored = true; a.Duplicate {
+		u.lines[a.Message].stored = true
+		if a.Duplicate {
 			u.duplicates++
 		}
 	}

@@ -28,7 +28,8 @@ func publish(x *exchange) error {
 		return err
 	}
 	m.Subject, m.Headers = x.path[0], withTrace(m.Headers, x.trace())
-	if m.Value, err = x.value(logv1.LogService_Produce_FullMethodName, m.Subject); err != nil {
+	m.Value, err = x.value(logv1.LogService_Produce_FullMethodName, m.Subject)
+	if err != nil {
 		return err
 	}
 	got, err := change(x, logv1.LogService_Produce_FullMethodName, x.records.Produce, &logv1.ProduceRequest{Message: m})

@@ -97,7 +97,8 @@ func (q *query) start() *logv1.Start {
 	offset, noOffset := strconv.ParseUint(text, 10, 64)
 	at, noTime := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1)) // a query turns the + of a time zone into a blank
 	if ago, err := units.ParseDuration(text); err == nil && ago > 0 {
-		at, noTime = time.Now().Add(-ago), nil
+		at = time.Now().Add(-ago)
+		noTime = nil
 	}
 	switch {
 	case !q.Has("from"):

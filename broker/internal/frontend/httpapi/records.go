@@ -38,7 +38,8 @@ func readRange(x *exchange) error {
 	got, err := read(x, logv1.LogService_Consume_FullMethodName, x.records.Consume, request, func(got *logv1.ConsumeResponse) *logv1.ConsumeResponse {
 		for i, r := range got.Records {
 			if r.Offset >= to || uint64(i) == limit {
-				got.Records, got.NextOffset = got.Records[:i], r.Offset
+				got.Records = got.Records[:i]
+				got.NextOffset = r.Offset
 				break
 			}
 		}
@@ -53,7 +54,8 @@ func readRange(x *exchange) error {
 	h.Set("Tidewire-Next-Offset", fmt.Sprint(next))
 	h.Set("Tidewire-High-Watermark", fmt.Sprint(got.HighWatermark))
 	h.Set("Tidewire-Log-Start", fmt.Sprint(got.LogStart))
-	if q.Set("from", fmt.Sprint(next)); next < to {
+	q.Set("from", fmt.Sprint(next))
+	if next < to {
 		h.Set("Link", fmt.Sprintf(`<%s?%s>; rel="next"`, x.r.URL.EscapedPath(), q.Encode()))
 	}
 	x.begin(http.StatusOK, "application/x-ndjson")

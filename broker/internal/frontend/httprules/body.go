@@ -111,7 +111,8 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	if full := b.Held.TakeForRequest(bodyCopies * int64(n)); full != nil {
 		return 0, full
 	}
-	if b.arrived += n; b.arrived >= link.Piece && err == nil {
+	b.arrived += n
+	if b.arrived >= link.Piece && err == nil {
 		b.arrived = 0
 		b.allowTime()
 	}

@@ -52,7 +52,8 @@ func (lb *Loopback) DialAs(id auth.Identity, use Use) client.DialFunc {
 			return nil, err
 		}
 		c := lb.peers.Claim(peer.ForClient)
-		c.Client, c.ChargesReads = &id, use.chargesReads()
+		c.Client = &id
+		c.ChargesReads = use.chargesReads()
 		began := time.Now()
 		conn, _, err := lb.peers.ReachAs(ctx, address, c)
 		if secure, ok := conn.(tlsPeer); ok && time.Since(began) > slowHandshake {
@@ -78,7 +79,8 @@ type smallRecords struct{ tlsPeer }
 func (c smallRecords) Write(b []byte) (written int, err error) {
 	for record := range slices.Chunk(b, 2<<10) {
 		n, err := c.tlsPeer.Write(record)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

@@ -104,8 +104,11 @@ func (p *Pool) Acquire(ctx context.Context, id auth.Identity, use Use) (*Client,
 
 func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 	id = issuers.Relayed(id)
-	k, host := key{id, use}, id.Remote.Addr()
-	if k.id.Remote, k.id.Expires = (netip.AddrPort{}), id.Expires.UTC(); p.PerHost {
+	k := key{id, use}
+	host := id.Remote.Addr()
+	k.id.Remote = netip.AddrPort{}
+	k.id.Expires = id.Expires.UTC()
+	if p.PerHost {
 		k.id.Remote = netip.AddrPortFrom(host, 0)
 	}
 	p.mu.Lock()
@@ -115,7 +118,8 @@ func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 	}
 	defer p.trimLocked()
 	for _, c := range p.open[k] {
-		forHost, hasRoom := c.Host == host || !c.Host.IsValid(), use == Requests || c.callers < native.GatewayReaders
+		forHost := c.Host == host || !c.Host.IsValid()
+		hasRoom := use == Requests || c.callers < native.GatewayReaders
 		if forHost && hasRoom && !c.lockedOut.Load() {
 			c.callers++
 			c.wakeLocked()
@@ -144,7 +148,8 @@ func (p *Pool) short() bool { return p.State.Free() < p.State.Limit()/2 }
 func (p *Pool) trimLocked() {
 	for e := p.idle.Front(); e != nil && p.short() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64; {
 		c := e.Value.(*Client)
-		if e = e.Next(); !c.publishing() {
+		e = e.Next()
+		if !c.publishing() {
 			c.removeLocked()
 		}
 	}
@@ -177,7 +182,8 @@ func (c *Client) connect(id auth.Identity) {
 	defer close(c.ready)
 	shared := c.pool.Shared
 	shared.LockedOut = func() { c.lockedOut.Store(true) }
-	if c.Client, c.err = c.pool.Connect(link.WithShared(ctx, &shared), id, c.key.use); c.err != nil { // the next caller tries again
+	c.Client, c.err = c.pool.Connect(link.WithShared(ctx, &shared), id, c.key.use)
+	if c.err != nil { // the next caller tries again
 		c.pool.mu.Lock()
 		defer c.pool.mu.Unlock()
 		c.removeLocked()
@@ -197,7 +203,8 @@ func (c *Client) Release() {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c.callers--; c.callers > 0 || !slices.Contains(p.open[c.key], c) {
+	c.callers--
+	if c.callers > 0 || !slices.Contains(p.open[c.key], c) {
 		return
 	}
 	idle := p.idle.PushBack(c)
@@ -222,12 +229,14 @@ func (c *Client) wakeLocked() {
 func (c *Client) removeLocked() {
 	p := c.pool
 	c.wakeLocked()
-	if p.open[c.key] = slices.DeleteFunc(p.open[c.key], func(other *Client) bool { return other == c }); len(p.open[c.key]) == 0 {
+	p.open[c.key] = slices.DeleteFunc(p.open[c.key], func(other *Client) bool { return other == c })
+	if len(p.open[c.key]) == 0 {
 		delete(p.open, c.key)
 	}
 	c.state.Close()
 	p.ending.Go(func() {
-		if <-c.ready; c.Client != nil {
+		<-c.ready
+		if c.Client != nil {
 			_ = c.Close() // every caller has got its answer
 		}
 	})

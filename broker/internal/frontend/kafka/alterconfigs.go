@@ -81,7 +81,9 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 	if err != nil {
 		return err
 	}
-	state, s, changes := f.door.Catalog.State(), settingsIn(st), maps.Clone(a.changes)
+	state := f.door.Catalog.State()
+	s := settingsIn(st)
+	changes := maps.Clone(a.changes)
 	for _, holds := range topicConfigs(state, st) {
 		if value := changes[holds.Name]; a.whole && value != nil && *value == *holds.Value {
 			delete(changes, holds.Name)

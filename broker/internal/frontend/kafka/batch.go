@@ -89,13 +89,17 @@ func parseBatch(b []byte, version int16) (p produced, err error) {
 	if p.count < 1 || int(be.Uint32(b[atLastDelta:])) != p.count-1 {
 		return p, errRecords
 	}
-	id, epoch, sequence := int64(be.Uint64(b[atProducer:])), int16(be.Uint16(b[atEpoch:])), int32(be.Uint32(b[atSequence:]))
+	id := int64(be.Uint64(b[atProducer:]))
+	epoch := int16(be.Uint16(b[atEpoch:]))
+	sequence := int32(be.Uint32(b[atSequence:]))
 	switch {
 	case id < 0 || sequence < 0: // some clients leave the id 0 if they are not idempotent
 	case id == 0 || epoch < 0:
 		return p, refused(kerr.UnknownProducerID, "This cluster has not given out the producer id %d with epoch %d.", id, epoch)
 	default:
-		p.producer, p.epoch, p.sequence = uint64(id), uint16(epoch), uint64(sequence)
+		p.producer = uint64(id)
+		p.epoch = uint16(epoch)
+		p.sequence = uint64(sequence)
 	}
 	return p, nil
 }
@@ -117,7 +121,8 @@ const mostParts = wire.MaxInFlightBatches / readAhead
 // release drops a buffer that has grown beyond what no budget counts.
 func (v *converter) release() {
 	if cap(v.native) > 4*wire.MaxBatch {
-		v.native, v.builder = nil, wire.Builder{}
+		v.native = nil
+		v.builder = wire.Builder{}
 	}
 }
 
@@ -135,14 +140,16 @@ func (v *converter) convert(p *produced, st *catalog.Stream, now int64, leftOver
 	finish := func(next int) {
 		from := len(v.native)
 		v.native = v.builder.Finish(p.sequence+uint64(next-v.builder.Count()), p.codec != uncompressed)
-		if parts = append(parts, v.native[from:]); len(v.native) > 3*wire.MaxBatch {
+		parts = append(parts, v.native[from:])
+		if len(v.native) > 3*wire.MaxBatch {
 			v.native = nil // growing would copy the earlier parts, which keep the old buffer
 		}
 		begin()
 	}
 	begin()
 	add := func(i int, r kafkarecord.Record) error {
-		if r.Time += p.baseTime; r.Time == noTime {
+		r.Time += p.baseTime
+		if r.Time == noTime {
 			r.Time = now
 		}
 		if bad, is := errors.AsType[*wire.Error](wire.CheckTime(r.Time)); is {

@@ -125,7 +125,8 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
-		a.held, served = c.held, a.done
+		a.held = c.held
+		served = a.done
 		c.waiting.Add(1)
 		c.answers <- a
 	}
@@ -134,9 +135,12 @@ func (c *conn) read() error {
 // awaitRequest returns when a request begins to arrive.
 func (c *conn) awaitRequest() error {
 	for {
-		known, wait, why := c.known.Load(), c.door.Config().HandshakeTimeout, env.ClosedHandshake
+		known := c.known.Load()
+		wait := c.door.Config().HandshakeTimeout
+		why := env.ClosedHandshake
 		if known {
-			wait, why = max(c.door.Config().IdleTimeout, idleTime), env.ClosedIdle
+			wait = max(c.door.Config().IdleTimeout, idleTime)
+			why = env.ClosedIdle
 		}
 		if err := c.readWithin(wait); err != nil {
 			return err
@@ -204,7 +208,8 @@ func (c *conn) send(frame []byte, held *memory.Account) error {
 		_ = c.socket.SetWriteDeadline(now.Add(allowed))
 		stop := held.Hurry(now, allowed, c.socket.SetWriteDeadline)
 		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
-		if stop(); errors.Is(err, os.ErrDeadlineExceeded) {
+		stop()
+		if errors.Is(err, os.ErrDeadlineExceeded) {
 			c.door.Closures[env.ClosedConsumer].Add(1)
 		}
 		if err != nil {

@@ -23,8 +23,10 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		told := kmsg.NewCreateTopicsResponseTopic()
 		told.Topic = req.Topics[i].Topic
 		st, err := c.createTopic(&req.Topics[i], req.ValidateOnly)
-		if told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, inTopic(told.Topic, err)); err == nil {
-			told.NumPartitions, told.ReplicationFactor = int32(len(st.Partitions)), int16(st.Replicas)
+		told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, inTopic(told.Topic, err))
+		if err == nil {
+			told.NumPartitions = int32(len(st.Partitions))
+			told.ReplicationFactor = int16(st.Replicas)
 			if !req.ValidateOnly {
 				told.TopicID = topicID(c.door.Catalog.State(), st)
 			}
@@ -63,7 +65,9 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catal
 		return nil, err
 	}
 	spec := c.specOf(t.Topic)
-	spec.Replicas, spec.Retention, spec.Notes = uint8(max(t.ReplicationFactor, 0)), s.retention(), notes
+	spec.Replicas = uint8(max(t.ReplicationFactor, 0))
+	spec.Retention = s.retention()
+	spec.Notes = notes
 	if limit != nil {
 		spec.RecordLimit = *limit
 	}

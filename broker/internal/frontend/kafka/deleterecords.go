@@ -23,7 +23,8 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRe
 			if err == nil {
 				err = c.purge(p, asked.Offset)
 			}
-			if one.ErrorCode = c.code(c.door.Undecided(false, inTopic(t.Topic, err))); err == nil {
+			one.ErrorCode = c.code(c.door.Undecided(false, inTopic(t.Topic, err)))
+			if err == nil {
 				one.LowWatermark = int64(p.Start())
 			}
 			told.Partitions = append(told.Partitions, one)

@@ -20,7 +20,8 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopi
 	for _, t := range req.Topics {
 		told := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		st, err := find.deleteTopic(ctx, t)
-		if told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err); err == nil {
+		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
+		if err == nil {
 			told.Topic, told.TopicID = &st.Name, topicID(c.door.Catalog.State(), st)
 		}
 		resp.Topics = append(resp.Topics, told)

@@ -68,7 +68,8 @@ func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
 	if !c.door.guard.ByRules() {
 		return nil, refused(kerr.SecurityDisabled, "This node does not decide by ACLs: it has no certificates, or its program authorizes clients.")
 	}
-	state, found := c.door.Catalog.State(), make(map[acl]bool)
+	state := c.door.Catalog.State()
+	found := make(map[acl]bool)
 	for a := range aclsOf(state) {
 		if !found[a] && a.matches(req) {
 			if err := c.held.Take(int64(aclCost + 2*(len(a.name)+len(a.principal)))); err != nil {
@@ -88,7 +89,8 @@ func aclsOf(state *catalog.State) iter.Seq[acl] {
 	rules := state.CurrentAccess().Rules
 	names, general := make(map[string]bool), make(map[uint64][]acl) // general: by the id of a rule, without a principal
 	for _, r := range rules {
-		names[r.Who], general[r.ID] = true, aclsOfRule(state, &r)
+		names[r.Who] = true
+		general[r.ID] = aclsOfRule(state, &r)
 	}
 	return func(yield func(acl) bool) {
 		for who := range names {
@@ -98,7 +100,8 @@ func aclsOf(state *catalog.State) iter.Seq[acl] {
 					continue
 				}
 				for _, a := range general[r.ID] {
-					if a.principal = principal; !yield(a) {
+					a.principal = principal
+					if !yield(a) {
 						return
 					}
 				}
@@ -154,7 +157,8 @@ func topicsFor(state *catalog.State, filter string) (all []resource) {
 // matches is the filter of Kafka's AclBindingFilter.
 func (a *acl) matches(req *kmsg.DescribeACLsRequest) bool {
 	is := func(asked *string, value string) bool { return asked == nil || *asked == value }
-	pattern, named := req.ResourcePatternType, is(req.ResourceName, a.name)
+	pattern := req.ResourcePatternType
+	named := is(req.ResourceName, a.name)
 	if req.Version == 0 {
 		pattern = kmsg.ACLResourcePatternTypeLiteral
 	}

@@ -5,7 +5,8 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 // describeCluster is metadata without topics.
 func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.DescribeClusterResponse) {
 	d := c.door
-	resp.ClusterID, resp.ControllerID = d.Identity.ClusterHex, int32(d.Identity.Node)
+	resp.ClusterID = d.Identity.ClusterHex
+	resp.ControllerID = int32(d.Identity.Node)
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = clusterOperations
 	}

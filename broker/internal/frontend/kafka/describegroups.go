@@ -32,7 +32,9 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 		for _, m := range about.Members {
 			member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: orNull(m.Instance), ClientID: m.ClientID, ClientHost: m.Host}
 			if about.State == coordinator.Stable { // otherwise they are about to change
-				told.Protocol, member.ProtocolMetadata, member.MemberAssignment = about.Protocol, m.Metadata, m.Assignment
+				told.Protocol = about.Protocol
+				member.ProtocolMetadata = m.Metadata
+				member.MemberAssignment = m.Assignment
 			}
 			told.Members = append(told.Members, member)
 		}

@@ -24,7 +24,8 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 	}
 	local := c.door.replicas.Partitions.All()
 	dir := kmsg.DescribeLogDirsResponseDir{Dir: c.logDir(), TotalBytes: total, UsableBytes: free}
-	if dir.ErrorCode = c.code(c.held.Take(int64(len(local)) * replicaCost)); dir.ErrorCode != 0 {
+	dir.ErrorCode = c.code(c.held.Take(int64(len(local)) * replicaCost))
+	if dir.ErrorCode != 0 {
 		resp.Dirs = append(resp.Dirs, dir)
 		return
 	}

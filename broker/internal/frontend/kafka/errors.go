@@ -97,7 +97,8 @@ func (c *conn) failure(err error) (code int16, words *string) {
 		told := c.door.WireError(err)
 		lost = told.Code == wire.CodeDataLoss
 		c.door.port.Counts().RefusedRequests.Add(told.Code, 1)
-		if r = (&refusal{codes[told.Code], told.Message}); r.code == nil {
+		r = (&refusal{codes[told.Code], told.Message})
+		if r.code == nil {
 			r.code = kerr.UnknownServerError
 		}
 	}

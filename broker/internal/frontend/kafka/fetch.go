@@ -64,7 +64,8 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	f := &fetching{conn: c, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
 		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, mostWait))}
-	if f.zone = c.door.zoneOf(req.Rack); f.zone != "" {
+	f.zone = c.door.zoneOf(req.Rack)
+	if f.zone != "" {
 		c.door.heardRack.Store(new(time.Now()))
 	}
 	woken := make(chan struct{}, 1)
@@ -75,7 +76,8 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			told.Partitions[i].Default()
 			told.Partitions[i].Partition = asked.Partition
 			s := source{topic: t.Topic, told: &told.Partitions[i], start: uint64(asked.FetchOffset), next: uint64(asked.FetchOffset), room: int(asked.PartitionMaxBytes)}
-			if s.part, s.err = f.partition(t.Topic, asked.Partition); s.err == nil {
+			s.part, s.err = f.partition(t.Topic, asked.Partition)
+			if s.err == nil {
 				s.batch = fetched{version: req.Version, appendTime: usesLogAppendTime(s.part.Stream())}
 				defer s.part.Followers.Add(wake)()
 			}
@@ -104,7 +106,8 @@ func (f *fetching) locate() {
 			continue
 		}
 		s.part.Traffic.Read()
-		if s.preferred = f.preferredFor(s.part); s.preferred != 0 {
+		s.preferred = f.preferredFor(s.part)
+		if s.preferred != 0 {
 			continue
 		}
 		f.client.Note(roster.Use{Kind: roster.Fetch, Stream: s.topic})
@@ -119,7 +122,8 @@ func (f *fetching) locate() {
 	defer cancel()
 	for _, s := range unsure {
 		p := s.part
-		switch s.err = p.Confirm(ctx); {
+		s.err = p.Confirm(ctx)
+		switch {
 		case s.err != nil:
 		case s.start > p.High():
 			s.err = p.BeyondError(s.start, p.High())
@@ -133,7 +137,8 @@ func (f *fetching) locate() {
 func (f *fetching) wait(woken chan struct{}) {
 	wait := lookEvery
 	if delay := f.meter.Delay(quota.Read); delay > 0 {
-		wait, woken = delay, nil
+		wait = delay
+		woken = nil
 	} else if f.behind() {
 		return
 	}
@@ -236,7 +241,8 @@ func (f *fetching) reserve() error {
 func (f *fetching) read(s *source, high uint64) error {
 	reader := s.part.Reader(s.next)
 	defer reader.Close()
-	room, full := min(s.room, f.room), false
+	room := min(s.room, f.room)
+	full := false
 	defer func() { f.room -= len(s.batch.b) }()
 	visit := func(r *replica.Record) bool {
 		fits := room
@@ -247,7 +253,8 @@ func (f *fetching) read(s *source, high uint64) error {
 		if s.batch.appendTime {
 			out.Time = r.Stored
 		}
-		if full = f.records == 0 || !s.batch.add(r.Offset, &out, fits); full {
+		full = f.records == 0 || !s.batch.add(r.Offset, &out, fits)
+		if full {
 			s.next = r.Offset
 			return false
 		}
@@ -258,7 +265,8 @@ func (f *fetching) read(s *source, high uint64) error {
 	for passed, large := 0, 0; s.next < high && (passed < mostPassed || f.needsRecord(s)); passed++ {
 		reader.Allow(large)
 		chunk, err := reader.Next(high, min(max(room-len(s.batch.b), 1), replica.ChunkBytes))
-		if large = memory.Needs(err); large > 0 {
+		large = memory.Needs(err)
+		if large > 0 {
 			if f.found || s.batch.count > 0 { // the partition has its turn to be first
 				return nil
 			}
@@ -299,12 +307,15 @@ func (f *fetching) needsRecord(s *source) bool {
 // tell fills in the response for a source.
 func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
 	told := s.told
-	told.RecordBatches, told.HighWatermark = []byte{}, -1
-	if told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(inTopic(s.topic, s.err))); s.err != nil {
+	told.RecordBatches = []byte{}
+	told.HighWatermark = -1
+	told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(inTopic(s.topic, s.err)))
+	if s.err != nil {
 		s.preferred = f.fallbackFor(s, told.ErrorCode)
 	}
 	if s.preferred != 0 {
-		told.ErrorCode, told.PreferredReadReplica = 0, int32(s.preferred)
+		told.ErrorCode = 0
+		told.PreferredReadReplica = int32(s.preferred)
 	}
 	if s.err != nil || s.preferred != 0 {
 		return
@@ -312,7 +323,8 @@ func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
 	if req.IsolationLevel == readCommitted { // Kafka sends null only to other readers
 		told.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 	}
-	told.HighWatermark, told.LogStartOffset = int64(s.part.High()), int64(s.part.Start())
+	told.HighWatermark = int64(s.part.High())
+	told.LogStartOffset = int64(s.part.Start())
 	told.LastStableOffset = told.HighWatermark
 	told.RecordBatches = s.batch.finish(s.start, s.next)
 	if records, size := s.batch.count, len(told.RecordBatches); records > 0 {

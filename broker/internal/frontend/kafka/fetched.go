@@ -33,9 +33,13 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	if f.version < fetchBatches {
 		return f.addMessage(offset, r, room)
 	}
-	timeDelta, offsetDelta, header := r.Time-f.baseTime, int64(offset-f.base), 0
+	timeDelta := r.Time - f.baseTime
+	offsetDelta := int64(offset - f.base)
+	header := 0
 	if f.count == 0 || f.appendTime && timeDelta != 0 {
-		timeDelta, offsetDelta, header = 0, 0, batchHeader
+		timeDelta = 0
+		offsetDelta = 0
+		header = batchHeader
 	}
 	size := 1 + varintLen(timeDelta) + varintLen(offsetDelta) + bytesLen(r.Key) + bytesLen(r.Value) + varintLen(int64(len(r.Headers)))
 	for _, h := range r.Headers {
@@ -50,7 +54,11 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	f.grow(batchHeader + binary.MaxVarintLen32 + size)
 	b := f.b
 	if header > 0 {
-		f.position, f.before, f.base, f.baseTime, f.maxTime = len(b), f.count, offset, r.Time, r.Time
+		f.position = len(b)
+		f.before = f.count
+		f.base = offset
+		f.baseTime = r.Time
+		f.maxTime = r.Time
 		b = append(b, make([]byte, batchHeader)...)
 	}
 	b = append(binary.AppendVarint(b, int64(size)), 0)
@@ -59,7 +67,10 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	for _, h := range r.Headers {
 		b = appendBytes(appendBytes(b, h.Name), h.Value)
 	}
-	f.b, f.count, f.last, f.maxTime = b, f.count+1, offset, max(f.maxTime, r.Time)
+	f.b = b
+	f.count++
+	f.last = offset
+	f.maxTime = max(f.maxTime, r.Time)
 	return true
 }
 
@@ -80,7 +91,10 @@ func (f *fetched) finish(start, end uint64) []byte {
 	case messages:
 		return f.b
 	case f.count == 0:
-		f.b, f.base, f.baseTime, f.maxTime = append(f.b, make([]byte, batchHeader)...), end-1, noTime, noTime
+		f.b = append(f.b, make([]byte, batchHeader)...)
+		f.base = end - 1
+		f.baseTime = noTime
+		f.maxTime = noTime
 	}
 	f.seal(end)
 	return f.b
@@ -92,7 +106,8 @@ func (f *fetched) seal(end uint64) {
 	if end-1-f.base > math.MaxInt32 {
 		end = f.last + 1
 	}
-	b, be := f.b[f.position:], binary.BigEndian
+	b := f.b[f.position:]
+	be := binary.BigEndian
 	if f.appendTime && f.count > 0 {
 		be.PutUint16(b[atAttributes:], attrLogAppendTime)
 	}

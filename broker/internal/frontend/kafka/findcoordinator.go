@@ -30,10 +30,13 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.Find
 	}
 	for _, b := range c.brokers(map[uint64]bool{leader: true}) {
 		if b.NodeID == int32(leader) && !d.Stalled.Load() {
-			resp.NodeID, resp.Host, resp.Port = b.NodeID, b.Host, b.Port
+			resp.NodeID = b.NodeID
+			resp.Host = b.Host
+			resp.Port = b.Port
 			return
 		}
 	}
-	resp.ErrorCode, resp.ErrorMessage = kerr.CoordinatorNotAvailable.Code, new("This node reaches no leader of the catalog. Ask again.")
+	resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
+	resp.ErrorMessage = new("This node reaches no leader of the catalog. Ask again.")
 	c.last = d.Clustered && d.CutOff() // the client then asks another node
 }

@@ -38,7 +38,8 @@ func (f *frame) has(n int) bool {
 
 // arrived notes the outcome of reading n bytes.
 func (f *frame) arrived(n int, err error) {
-	f.left, f.err = f.left-n, err
+	f.left -= n
+	f.err = err
 	if errors.Is(err, os.ErrDeadlineExceeded) && f.conn.ctx.Err() == nil {
 		f.conn.door.Closures[env.ClosedFrame].Add(1)
 	}
@@ -56,7 +57,8 @@ func (f *frame) fill(b []byte) []byte {
 	for rest := b; f.has(len(rest)); f.renew() {
 		n, err := f.readPiece(rest, len(b) > mostPacked)
 		f.arrived(n, err)
-		if rest = rest[n:]; len(rest) == 0 {
+		rest = rest[n:]
+		if len(rest) == 0 {
 			break
 		}
 	}
@@ -79,7 +81,8 @@ func (f *frame) skip(n int) {
 	for ; f.has(n) && n > 0; f.renew() {
 		piece := min(n, link.Piece)
 		f.arrived(f.conn.in.Discard(piece))
-		if n -= piece; n == 0 {
+		n -= piece
+		if n == 0 {
 			return
 		}
 	}
@@ -92,7 +95,8 @@ func (f *frame) int32() int32 { return int32(binary.BigEndian.Uint32(f.fill(f.sc
 func (f *frame) uvarint() (v int) {
 	for shift := 0; shift < 35; shift += 7 {
 		b := f.fill(f.scratch[:1])[0]
-		if v |= int(b&0x7f) << shift; b < 0x80 {
+		v |= int(b&0x7f) << shift
+		if b < 0x80 {
 			return v
 		}
 	}

@@ -14,7 +14,8 @@ const noTransactions = "Tidewire has no transactions. Remove transactional.id; i
 
 // initProducerID gives out a new id, also to a producer that has one. Kafka does the same without transactions.
 func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
-	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	resp.ProducerID = -1
+	resp.ProducerEpoch = -1
 	if req.TransactionalID != nil && *req.TransactionalID != "" {
 		resp.ErrorCode = c.refuse(kerr.TransactionalIDAuthorizationFailed, noTransactions, nil)
 		return
@@ -23,8 +24,10 @@ func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitPr
 	defer cancel()
 	id, err := c.door.Catalog.MintProducer(ctx)
 	if err != nil {
-		resp.ErrorCode, c.last = kerr.CoordinatorLoadInProgress.Code, c.door.CutOff()
+		resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
+		c.last = c.door.CutOff()
 		return
 	}
-	resp.ProducerID, resp.ProducerEpoch = int64(id), 0
+	resp.ProducerID = int64(id)
+	resp.ProducerEpoch = 0
 }

@@ -29,11 +29,16 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 	}
 	r.Topics = slices.Clone(distinct(r.Topics))
 	joined, err := c.caller.JoinGroup(c.ctx, r)
-	resp.Generation, resp.MemberID = -1, cmp.Or(joined.Member, req.MemberID)
-	if resp.ErrorCode = c.memberCode(req.Group, explainJoin(&r, err)); err != nil {
+	resp.Generation = -1
+	resp.MemberID = cmp.Or(joined.Member, req.MemberID)
+	resp.ErrorCode = c.memberCode(req.Group, explainJoin(&r, err))
+	if err != nil {
 		return
 	}
-	resp.Generation, resp.LeaderID, resp.ProtocolType, resp.Protocol = joined.Generation, joined.Leader, &joined.ProtocolType, &joined.Protocol
+	resp.Generation = joined.Generation
+	resp.LeaderID = joined.Leader
+	resp.ProtocolType = &joined.ProtocolType
+	resp.Protocol = &joined.Protocol
 	for _, m := range joined.Members {
 		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{MemberID: m.ID, InstanceID: orNull(m.Instance), ProtocolMetadata: m.Metadata})
 	}

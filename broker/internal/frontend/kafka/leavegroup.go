@@ -15,7 +15,8 @@ func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResp
 		resp.ErrorCode = leave(req.MemberID, nil)
 		return
 	}
-	if resp.ErrorCode = c.memberCode(req.Group, c.door.engine.Coordinates()); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.memberCode(req.Group, c.door.engine.Coordinates())
+	if resp.ErrorCode != 0 {
 		return
 	}
 	for _, m := range req.Members {

@@ -22,7 +22,8 @@ func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResp
 	if err == kerr.NotCoordinator { // clients do not expect that code here
 		err = kerr.CoordinatorNotAvailable
 	}
-	if resp.ErrorCode = c.offsetCode("", err); err != nil {
+	resp.ErrorCode = c.offsetCode("", err)
+	if err != nil {
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {

@@ -35,7 +35,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 			if err == nil {
 				err = p.Confirm(ctx)
 			}
-			one.ErrorCode, confirmed = c.code(inTopic(t.Topic, err)), append(confirmed, p)
+			one.ErrorCode = c.code(inTopic(t.Topic, err))
+			confirmed = append(confirmed, p)
 			told.Partitions = append(told.Partitions, one)
 		}
 		resp.Topics = append(resp.Topics, told)
@@ -48,7 +49,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 				start, high := int64(confirmed[j].Start()), int64(confirmed[j].High())
 				err := c.offsetAt(seeking, confirmed[j], asked.Timestamp, one)
 				confirmed[j].YieldIfDamaged(err)
-				if one.ErrorCode = c.code(inTopic(t.Topic, err)); err == nil && req.Version == 0 {
+				one.ErrorCode = c.code(inTopic(t.Topic, err))
+				if err == nil && req.Version == 0 {
 					one.OldStyleOffsets = offsetList(one.Offset, start, high, int(asked.MaxNumOffsets))
 				}
 			}

@@ -49,7 +49,9 @@ func (v *converter) eachMessage(p *produced, visit func(int, kafkarecord.Record)
 		if err != nil {
 			return err
 		}
-		if p.codec, unpacked = c, unpacked+len(raw); unpacked > max(p.room, wire.MaxBatch) {
+		p.codec = c
+		unpacked += len(raw)
+		if unpacked > max(p.room, wire.MaxBatch) {
 			return errNoRoom
 		}
 		return parseMessages(raw, plain)
@@ -99,7 +101,9 @@ func (f *fields) fixedBytes() []byte {
 
 // addMessage is add for a message set.
 func (f *fetched) addMessage(offset uint64, r *kafkarecord.Record, room int) bool {
-	be, size, timed := binary.BigEndian, leastMessage+len(r.Key)+len(r.Value), f.version >= fetchTimes
+	be := binary.BigEndian
+	size := leastMessage + len(r.Key) + len(r.Value)
+	timed := f.version >= fetchTimes
 	if timed {
 		size += 8
 	}
@@ -108,7 +112,8 @@ func (f *fetched) addMessage(offset uint64, r *kafkarecord.Record, room int) boo
 	}
 	f.grow(size)
 	b := be.AppendUint32(be.AppendUint64(f.b, offset), uint32(size-atMessageCRC))
-	switch b = be.AppendUint32(b, 0); {
+	b = be.AppendUint32(b, 0)
+	switch {
 	case !timed:
 		b = append(b, 0, 0)
 	case f.appendTime:
@@ -119,7 +124,8 @@ func (f *fetched) addMessage(offset uint64, r *kafkarecord.Record, room int) boo
 	b = appendFixedBytes(appendFixedBytes(b, r.Key), r.Value)
 	m := b[len(f.b):]
 	be.PutUint32(m[atMessageCRC:], crc32.ChecksumIEEE(m[atMagic:]))
-	f.b, f.count = b, f.count+1
+	f.b = b
+	f.count++
 	return true
 }
 

@@ -35,7 +35,8 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 			continue
 		}
 		t := &resp.Topics[i]
-		t.TopicID, t.Partitions = topicID(d.Catalog.State(), st), c.describePartitions(st, looked, up)
+		t.TopicID = topicID(d.Catalog.State(), st)
+		t.Partitions = c.describePartitions(st, looked, up)
 		if req.IncludeTopicAuthorizedOperations {
 			t.AuthorizedOperations = c.operationsOn(st)
 		}
@@ -60,13 +61,15 @@ func (d *Door) reachable() map[uint64]bool {
 func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (streams []*catalog.Stream) {
 	add := func(name *string, st *catalog.Stream, err error) {
 		t := kmsg.NewMetadataResponseTopic()
-		if t.Topic, t.ErrorCode = name, c.code(inTopic(orEmpty(name), err)); t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
+		t.Topic, t.ErrorCode = name, c.code(inTopic(orEmpty(name), err))
+		if t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
 			t.ErrorCode = kerr.LeaderNotAvailable.Code
 		}
 		if err != nil {
 			st = nil
 		}
-		resp.Topics, streams = append(resp.Topics, t), append(streams, st)
+		resp.Topics = append(resp.Topics, t)
+		streams = append(streams, st)
 	}
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		if c.code(c.caller.May(auth.Describe, "")) != 0 {
@@ -79,7 +82,8 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 			}
 		}
 	}
-	find, seen := finder{conn: c}, make(map[string]bool)
+	find := finder{conn: c}
+	seen := make(map[string]bool)
 	for _, t := range req.Topics {
 		name := cmp.Or(t.Topic, new(""))
 		if seen[*name] {
@@ -129,7 +133,8 @@ func (c *conn) describePartitions(st *catalog.Stream, looked map[uint64]replica.
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
 		hung := info.Leader == c.door.Identity.Node && c.door.Stalled.Load()
 		if guessed := info.Epoch == 0; info.Leader == 0 || hung || guessed && !up[info.Leader] {
-			p.Leader, p.ErrorCode = -1, kerr.LeaderNotAvailable.Code
+			p.Leader = -1
+			p.ErrorCode = kerr.LeaderNotAvailable.Code
 		} else {
 			up[info.Leader] = true
 		}

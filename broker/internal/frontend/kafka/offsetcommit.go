@@ -19,7 +19,9 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
 				if o, _ := named.of(t.Topic, p.Partition); p.Offset >= 0 {
-					o.Next, o.Metadata, given[o] = uint64(p.Offset), orEmpty(p.Metadata), true
+					o.Next = uint64(p.Offset)
+					o.Metadata = orEmpty(p.Metadata)
+					given[o] = true
 				}
 			}
 		}

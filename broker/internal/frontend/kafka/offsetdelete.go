@@ -12,7 +12,8 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 			named.of(t.Topic, p.Partition)
 		}
 	}
-	if resp.ErrorCode = c.offsetCode(req.Group, c.caller.DeleteOffsets(c.door.open, req.Group, named.open())); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.offsetCode(req.Group, c.caller.DeleteOffsets(c.door.open, req.Group, named.open()))
+	if resp.ErrorCode != 0 {
 		return
 	}
 	for _, t := range req.Topics {

@@ -16,7 +16,8 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 		c.fetchAllOffsets(req.Group, refusal, resp)
 		return
 	}
-	named, asked := c.namedOffsets(), make([][]*kafkaoffsets.Offset, len(req.Topics))
+	named := c.namedOffsets()
+	asked := make([][]*kafkaoffsets.Offset, len(req.Topics))
 	for i, t := range req.Topics {
 		for _, partition := range t.Partitions {
 			if refusal != nil {
@@ -72,7 +73,8 @@ func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchRe
 func fetchedOffset(o *kafkaoffsets.Offset) kmsg.OffsetFetchResponseTopicPartition {
 	p := kmsg.OffsetFetchResponseTopicPartition{Partition: int32(o.Partition), Offset: -1, LeaderEpoch: noEpoch, Metadata: new("")}
 	if o.Found && o.Err == nil {
-		p.Offset, p.Metadata = int64(o.Next), &o.Metadata
+		p.Offset = int64(o.Next)
+		p.Metadata = &o.Metadata
 	}
 	return p
 }

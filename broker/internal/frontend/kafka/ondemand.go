@@ -33,7 +33,8 @@ func (c *conn) reportMissing(topic string) {
 	name, topic := creds.HideTokens(c.clientID), creds.HideTokens(topic)
 	why := "Topic " + topic + " does not exist, and the node creates topics on demand only with kafka.auto-create."
 	f := c.refusal(kerr.UnknownTopicOrPartition, why, nil)
-	if f.Topic = topic; c.door.Failures.Add(f) {
+	f.Topic = topic
+	if c.door.Failures.Add(f) {
 		c.door.Log.Warn("a Kafka client asks for a missing topic: create it, or set kafka.auto-create",
 			zap.String("topic", topic), zap.String("client_id", name), zap.Stringer("client", c.id.Remote))
 	}

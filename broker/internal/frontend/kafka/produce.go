@@ -64,7 +64,8 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 			p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
 		}
 	}
-	acks, timeout := f.int16(), time.Duration(f.int32())*time.Millisecond
+	acks := f.int16()
+	timeout := time.Duration(f.int32()) * time.Millisecond
 	if acks < -1 || acks > 1 {
 		p.refusal = refused(kerr.InvalidRequiredAcks, "acks is %d. Use all, 1 or 0.", acks)
 	}
@@ -99,7 +100,8 @@ func (p *producing) allow(d time.Duration) { p.ctx, p.cancel = context.WithTimeo
 // receive reads a batch. If that takes long, the time does not count for the request: the link is narrow.
 func (p *producing) receive(into []byte) []byte {
 	began := time.Now()
-	if p.frame.fill(into); time.Since(began) > slowBatch {
+	p.frame.fill(into)
+	if time.Since(began) > slowBatch {
 		deadline, _ := p.ctx.Deadline()
 		p.cancel()
 		p.allow(deadline.Sub(began))
@@ -113,11 +115,15 @@ func (p *producing) readTopic() {
 	t.Topic, _ = f.textUpTo(math.MaxInt16) // the client looks for this name in the response, even if it is not valid
 	f.err = cmp.Or(f.err, p.take(itemCost+2*len(t.Topic)))
 	for partitions := f.length(); partitions > 0 && f.err == nil; partitions-- {
-		number, size := f.int32(), max(f.length(), 0)
+		number := f.int32()
+		size := max(f.length(), 0)
 		s := p.readBatch(t.Topic, number, size)
 		f.tags()
 		told := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
-		told.Partition, told.BaseOffset, told.LogAppendTime, told.LogStartOffset = number, -1, noTime, -1
+		told.Partition = number
+		told.BaseOffset = -1
+		told.LogAppendTime = noTime
+		told.LogStartOffset = -1
 		told.ErrorRecords = s.causes
 		t.Partitions = append(t.Partitions, told)
 		p.stored = append(p.stored, s)
@@ -149,7 +155,8 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 	if s.err == nil && f.has(size) {
 		s.err = p.take(size)
 	}
-	if f.renew(); s.err != nil || f.err != nil {
+	f.renew()
+	if s.err != nil || f.err != nil {
 		f.skip(size)
 		return storing{err: cmp.Or(s.err, errUnfinished)}
 	}
@@ -159,7 +166,8 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 	if f.err != nil {
 		return storing{err: errUnfinished}
 	}
-	if s.err = p.store(&s, topic, number, packed, room); s.err != nil {
+	s.err = p.store(&s, topic, number, packed, room)
+	if s.err != nil {
 		if _, own := errors.AsType[*refusal](s.err); !own {
 			p.door.port.Counts().RefusedBatch(p.door.CodeOf(s.err), int64(size))
 		}
@@ -214,7 +222,8 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 	if p.overtakes(group, &batch) {
 		return refused(kerr.RequestTimedOut, "An earlier batch of this producer has timed out. Nothing of this batch was stored.")
 	}
-	s.producer.Kafka, batch.room = true, room
+	s.producer.Kafka = true
+	batch.room = room
 	now := p.door.Config().Clock().UnixMilli()
 	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
 		if errors.Is(err, engine.ErrNotScattered) { // outside publish, so that the wait holds no converter
@@ -304,7 +313,8 @@ func (c *conn) leftOver(st *catalog.Stream) func(wire.Header) bool {
 		if slices.ContainsFunc(origins, func(o *catalog.Stream) bool { return o.Captures(subject) }) {
 			return true
 		}
-		if searches++; searches > mostOrigins {
+		searches++
+		if searches > mostOrigins {
 			return false
 		}
 		other := c.door.Catalog.State().StreamOf(subject)
@@ -334,8 +344,10 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 	stored := p.stored
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
-			s, told := &stored[0], &t.Partitions[i]
-			if stored = stored[1:]; len(s.parts) > 0 {
+			s := &stored[0]
+			told := &t.Partitions[i]
+			stored = stored[1:]
+			if len(s.parts) > 0 {
 				told.BaseOffset, s.err = p.outcome(s, meter)
 				told.LogStartOffset = int64(s.producer.Partition().Start())
 				if part := s.producer.Partition(); s.err == nil && usesLogAppendTime(part.Stream()) {
@@ -343,9 +355,11 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 				}
 			}
 			s.err = inTopic(t.Topic, s.err)
-			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
+			told.ErrorCode, told.ErrorMessage = p.failure(s.err)
+			if s.err != nil {
 				told.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, told.ErrorCode)
-				failed, cause = told, s.err
+				failed = told
+				cause = s.err
 			}
 		}
 	}
@@ -355,7 +369,8 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 // outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be stored, and only
 // REQUEST_TIMED_OUT tells a client that.
 func (p *producing) outcome(s *storing, meter *quota.Meter) (offset int64, err error) {
-	records, apart := 0, false
+	records := 0
+	apart := false
 	err = s.err
 	for _, pub := range s.parts {
 		if err == nil {

@@ -105,7 +105,8 @@ func (f *fetching) fallbackFor(s *source, code int16) uint64 {
 	if st == nil || uint32(s.told.Partition) >= uint32(len(st.Partitions)) {
 		return 0
 	}
-	at, up := &st.Partitions[s.told.Partition], f.door.reachable()
+	at := &st.Partitions[s.told.Partition]
+	up := f.door.reachable()
 	others := lacking([]int32{int32(f.door.Identity.Node)}, completeReplicas(at))
 	if i := slices.IndexFunc(others, func(id int32) bool { return up[uint64(id)] }); i >= 0 {
 		return f.redirect(at, uint64(others[i])) // it knows the leader

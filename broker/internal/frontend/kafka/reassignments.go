@@ -14,14 +14,16 @@ import (
 // listReassignments names the partitions whose replicas move, or wait for their turn to reach the replication factor.
 // It leaves out topics that do not exist, or that the client may not see.
 func (c *conn) listReassignments(req *kmsg.ListPartitionReassignmentsRequest, resp *kmsg.ListPartitionReassignmentsResponse) {
-	if resp.ErrorCode, resp.ErrorMessage = c.failure(c.caller.May(auth.Describe, "")); resp.ErrorCode != 0 {
+	resp.ErrorCode, resp.ErrorMessage = c.failure(c.caller.May(auth.Describe, ""))
+	if resp.ErrorCode != 0 {
 		return
 	}
 	asked := make(map[string][]int32)
 	for _, t := range req.Topics {
 		asked[t.Topic] = append(asked[t.Topic], t.Partitions...)
 	}
-	state, sees := c.door.Catalog.State(), c.door.guard.Sees(&c.id)
+	state := c.door.Catalog.State()
+	sees := c.door.guard.Sees(&c.id)
 	var targets map[uint64][]uint64 // by group
 	for _, st := range state.Living() {
 		told := kmsg.ListPartitionReassignmentsResponseTopic{Topic: st.Name}

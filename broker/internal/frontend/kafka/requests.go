@@ -83,7 +83,9 @@ func (c *conn) next() (answer, error) {
 	if f.left > mostProduce {
 		return answer{}, tooLarge(f.left, mostProduce)
 	}
-	key, version, correlation := kmsg.Key(f.int16()), f.int16(), f.int32()
+	key := kmsg.Key(f.int16())
+	version := f.int16()
+	correlation := f.int32()
 	if name, _ := f.text(); !c.known.Load() && c.waiting.Load() == 0 {
 		c.clientID = name
 	}
@@ -106,7 +108,8 @@ func (c *conn) next() (answer, error) {
 	req := key.Request()
 	req.SetVersion(version)
 	f.flexible = req.IsFlexible()
-	if f.tags(); key == kmsg.Produce {
+	f.tags()
+	if key == kmsg.Produce {
 		return c.produce(f, correlation, version)
 	}
 	if key == kmsg.SASLAuthenticate && f.left > mostSASL && f.left <= mostRequest {
@@ -128,9 +131,12 @@ func tooLarge(size, most int) error {
 
 // decode reads the rest of a request into req.
 func (c *conn) decode(f *frame, req kmsg.Request) error {
-	most, factor, read := smallRequest, growth, req.ReadFrom
+	most := smallRequest
+	factor := growth
+	read := req.ReadFrom
 	if sync, is := req.(*kmsg.SyncGroupRequest); is {
-		factor, read = 1, func(body []byte) error { return readSyncGroup(sync, body) }
+		factor = 1
+		read = func(body []byte) error { return readSyncGroup(sync, body) }
 	}
 	if _, is := req.(*kmsg.SASLAuthenticateRequest); is {
 		most, factor = mostSASL, growth/8 // it has no lists, only tags

@@ -37,7 +37,8 @@ var errLargeToken = refused(kerr.SaslAuthenticationFailed, "The token is too lar
 func (c *conn) renews() bool { return c.id.Method == auth.MethodOIDC }
 
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
-	if resp.SupportedMechanisms = []string{saslPlain}; c.door.guard.Issuers.Any() {
+	resp.SupportedMechanisms = []string{saslPlain}
+	if c.door.guard.Issuers.Any() {
 		resp.SupportedMechanisms = append(resp.SupportedMechanisms, saslBearer)
 	}
 	switch {
@@ -63,7 +64,8 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest, resp *kmsg.SA
 	} else {
 		resp.ErrorCode, resp.ErrorMessage = c.failure(c.login(string(req.SASLAuthBytes)))
 	}
-	if c.last = resp.ErrorCode != 0; !c.last && c.renews() {
+	c.last = resp.ErrorCode != 0
+	if !c.last && c.renews() {
 		resp.SessionLifetimeMillis = max(time.Until(c.id.Expires).Milliseconds(), 1)
 	}
 }
@@ -72,7 +74,8 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest, resp *kmsg.SA
 func (c *conn) largeToken(f *frame, correlation int32, resp *kmsg.SASLAuthenticateResponse) (answer, error) {
 	f.skip(f.left)
 	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
-		resp.SASLAuthBytes, c.last = []byte{}, true
+		resp.SASLAuthBytes = []byte{}
+		c.last = true
 		resp.ErrorCode, resp.ErrorMessage = c.failure(errLargeToken)
 		return encode(correlation, resp), false
 	}}, f.err
@@ -88,7 +91,8 @@ func (c *conn) bareToken(f *frame) (answer, error) {
 	}
 	message := f.fill(make([]byte, f.left))
 	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
-		if c.last = c.code(c.login(string(message))) != 0; c.last {
+		c.last = c.code(c.login(string(message))) != 0
+		if c.last {
 			return nil, false
 		}
 		return make([]byte, 4), true
@@ -107,7 +111,8 @@ func (c *conn) login(message string) error {
 	if c.renews() && id.Name != before.Name {
 		return refused(kerr.SaslAuthenticationFailed, "This connection belongs to %s, and the new token to %s. Open a new connection.", before.Name, id.Name)
 	}
-	if c.id = id; before.Method == auth.MethodOIDC && id.Principal() == before.Principal() {
+	c.id = id
+	if before.Method == auth.MethodOIDC && id.Principal() == before.Principal() {
 		return nil
 	}
 	return c.loginError(c.enter())

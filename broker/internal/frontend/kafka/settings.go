@@ -35,7 +35,8 @@ type settings struct {
 
 // settingsIn returns the settings that a stream has.
 func settingsIn(st *catalog.Stream) settings {
-	compacts, implied := st.KeepLatest > 0, streamnotes.KafkaPolicy.In(st.Notes) == ""
+	compacts := st.KeepLatest > 0
+	implied := streamnotes.KafkaPolicy.In(st.Notes) == ""
 	deletes := st.Retention != wire.Retention{} || !implied
 	s := settings{compacts: compacts, keeps: compacts && !deletes, implied: implied, others: streamnotes.Kafka(st.Notes)}
 	for _, name := range []string{kafkatopic.RetentionTime, kafkatopic.RetentionBytes} {
@@ -60,7 +61,8 @@ func (s *settings) set(name string, value *string) (err error) {
 	case cleanupPolicy:
 		return s.setPolicy(value)
 	case kafkatopic.RetentionTime:
-		if s.atOnce = value != nil && strings.TrimSpace(*value) == "0"; s.atOnce {
+		s.atOnce = value != nil && strings.TrimSpace(*value) == "0"
+		if s.atOnce {
 			value = new("1")
 		}
 		limit, err = parseLimit(name, value, math.MaxInt64/int64(time.Millisecond))
@@ -71,7 +73,8 @@ func (s *settings) set(name string, value *string) (err error) {
 		limit, err = parseLimit(name, value, math.MaxInt64-1)
 		s.limits.MaxBytes = limit
 	}
-	if delete(s.others, name); err != nil || value == nil || limit > 0 {
+	delete(s.others, name)
+	if err != nil || value == nil || limit > 0 {
 		return err
 	}
 	if err := s.others.Set(name, *value); err != nil {
@@ -82,11 +85,15 @@ func (s *settings) set(name string, value *string) (err error) {
 
 func (s *settings) setPolicy(value *string) error {
 	if value == nil {
-		s.compacts, s.keeps, s.implied = false, false, true
+		s.compacts = false
+		s.keeps = false
+		s.implied = true
 		return nil
 	}
 	policies := strings.Split(strings.Join(strings.Fields(*value), ""), ",")
-	s.compacts, s.keeps, s.implied = slices.Contains(policies, "compact"), !slices.Contains(policies, "delete"), false
+	s.compacts = slices.Contains(policies, "compact")
+	s.keeps = !slices.Contains(policies, "delete")
+	s.implied = false
 	if slices.ContainsFunc(policies, func(p string) bool { return p != "compact" && p != "delete" }) {
 		return refused(kerr.InvalidConfig, "%s is %.40q. Use delete, compact, or both with a comma.", cleanupPolicy, *value)
 	}
@@ -180,7 +187,8 @@ func (s *settings) notes(state *catalog.State, has catalog.Notes) (catalog.Notes
 			return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", name, err)
 		}
 	}
-	changes, policy := streamnotes.KafkaChanges(stored, has), ""
+	changes := streamnotes.KafkaChanges(stored, has)
+	policy := ""
 	if !s.keeps && (!s.implied || s.compacts && s.limits == wire.Retention{}) { // in Kafka, removing a limit keeps the policy
 		policy = s.policy()
 	}

@@ -18,9 +18,12 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
 	synced, err := c.caller.SyncGroup(c.ctx, r)
-	if resp.ErrorCode = c.memberCode(req.Group, err); err == nil {
+	resp.ErrorCode = c.memberCode(req.Group, err)
+	if err == nil {
 		c.door.heardMember.Store(new(time.Now()))
-		resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &synced.ProtocolType, &synced.Protocol, synced.Assignment
+		resp.ProtocolType = &synced.ProtocolType
+		resp.Protocol = &synced.Protocol
+		resp.MemberAssignment = synced.Assignment
 	}
 }
 
@@ -28,9 +31,16 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 // of the largest group can send its request to a small node.
 func readSyncGroup(req *kmsg.SyncGroupRequest, body []byte) error {
 	r := &kbin.Reader{Src: body}
-	text, nullable, data, length, skipTags := r.String, r.NullableString, r.Bytes, r.ArrayLen, func() {}
+	text := r.String
+	nullable := r.NullableString
+	data := r.Bytes
+	length := r.ArrayLen
+	skipTags := func() {}
 	if req.IsFlexible() {
-		text, nullable, data, length = r.CompactString, r.CompactNullableString, r.CompactBytes, r.CompactArrayLen
+		text = r.CompactString
+		nullable = r.CompactNullableString
+		data = r.CompactBytes
+		length = r.CompactArrayLen
 		skipTags = func() {
 			for n := r.Uvarint(); n > 0 && r.Ok(); n-- {
 				r.Uvarint()

@@ -33,7 +33,8 @@ func (c *conn) overtakes(group uint64, b *produced) bool {
 		return false
 	}
 	follows := b.epoch == t.epoch && b.sequence != t.sequence
-	if t.later++; !follows || t.later >= mostInFlight {
+	t.later++
+	if !follows || t.later >= mostInFlight {
 		delete(c.timedOut, group)
 		return false
 	}

@@ -31,7 +31,8 @@ func (f *finder) surely(find func() error) error {
 	if !f.confirmed {
 		ctx, cancel := context.WithTimeout(f.door.reading, replica.ConfirmTime)
 		defer cancel()
-		f.confirmed, f.doubt = true, f.door.Catalog.Confirm(ctx)
+		f.confirmed = true
+		f.doubt = f.door.Catalog.Confirm(ctx)
 		err = find()
 	}
 	if err != nil && f.doubt != nil {

@@ -45,8 +45,10 @@ func (u *unpacker) unpack(c codec, packed []byte, room int) (raw []byte, err err
 		return packed, nil
 	}
 	if u.raw == nil {
-		u.raw, u.lz4 = make([]byte, wire.MaxBatch+1), lz4.NewReader(nil)
-		if u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(mostWindow)); err != nil {
+		u.raw = make([]byte, wire.MaxBatch+1)
+		u.lz4 = lz4.NewReader(nil)
+		u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(mostWindow))
+		if err != nil {
 			panic(err) // the options are constant
 		}
 	}

@@ -143,7 +143,8 @@ func (q *Search) run(ctx context.Context, c *client.Client) (*Found, error) {
 		return nil, err
 	}
 	named := *q
-	q, named.Stream = &named, st.Name
+	q = &named
+	named.Stream = st.Name
 	scans, err := q.plan(c, st.Partitions)
 	if err != nil {
 		return nil, err
@@ -216,7 +217,8 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 	if len(numbers) > mostPartitions {
 		return nil, calls.BadField("partition", fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", mostPartitions, len(numbers)))
 	}
-	until, heavy := time.Now().Add(q.Patience), new(atomic.Bool)
+	until := time.Now().Add(q.Patience)
+	heavy := new(atomic.Bool)
 	for _, number := range numbers {
 		if int64(number) >= int64(len(partitions)) {
 			return nil, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", q.Stream, len(partitions), number)}
@@ -336,8 +338,10 @@ func (sc *scan) forward(ctx context.Context) error {
 		if room := sc.Limit - len(sc.hits); len(records) > room {
 			records, next = records[:room], records[room].Offset
 		}
-		sc.hits, sc.start = append(sc.hits, sc.hitsOf(records)...), next
-		if sc.stepped(); sc.late() {
+		sc.hits = append(sc.hits, sc.hitsOf(records)...)
+		sc.start = next
+		sc.stepped()
+		if sc.late() {
 			break
 		}
 	}
@@ -349,7 +353,8 @@ func (sc *scan) forward(ctx context.Context) error {
 func (sc *scan) backward(ctx context.Context) error {
 windows:
 	for window, first := uint64(sc.Limit), true; sc.start < sc.end && len(sc.hits) < sc.Limit; {
-		begin, room := sc.end-min(window, sc.end-sc.start), sc.Limit-len(sc.hits)
+		begin := sc.end - min(window, sc.end-sc.start)
+		room := sc.Limit - len(sc.hits)
 		var newest []Hit
 		sc.large = 0
 		for at := begin; at < sc.end; {
@@ -365,9 +370,11 @@ windows:
 				return err
 			}
 			newest = append(newest, sc.hitsOf(records[max(0, len(records)-room):])...)
-			newest, at = newest[max(0, len(newest)-room):], next
+			newest = newest[max(0, len(newest)-room):]
+			at = next
 		}
-		if sc.end = begin; len(newest) == room {
+		sc.end = begin
+		if len(newest) == room {
 			sc.end = newest[0].Offset
 		}
 		if len(newest) == 0 && window == largestWindow { // a recovery skips very many offsets
@@ -378,7 +385,9 @@ windows:
 		}
 		slices.Reverse(newest)
 		sc.stepped()
-		if sc.hits, first = append(sc.hits, newest...), false; sc.large == 0 {
+		sc.hits = append(sc.hits, newest...)
+		first = false
+		if sc.large == 0 {
 			window = min(4*window, largestWindow)
 		}
 	}
@@ -485,7 +494,9 @@ func (sc *scan) hitsOf(found []client.Record) []Hit {
 			continue
 		}
 		hits[i].ValueStart = previewStart(r.Value, sc.Text)
-		r.Key, r.Value, r.Headers = preview(r.Key), preview(r.Value[hits[i].ValueStart:]), nil
+		r.Key = preview(r.Key)
+		r.Value = preview(r.Value[hits[i].ValueStart:])
+		r.Headers = nil
 		for _, name := range sc.Headers {
 			if value, has := found[i].Header(name); has {
 				r.Headers = append(r.Headers, &logv1.Header{Name: name, Value: preview(value)})

@@ -70,7 +70,8 @@ func (s *Service) GetHistory(r *logv1.GetHistoryRequest, stream grpc.ServerStrea
 
 // ConsumeStream implements logv1.LogServiceServer.
 func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse]) error {
-	ctx, requests := stream.Context(), make(chan records.Received)
+	ctx := stream.Context()
+	requests := make(chan records.Received)
 	go func() { // ends soon after the handler, which ends Recv
 		for r := (records.Received{}); r.Err == nil && ctx.Err() == nil; {
 			r.Request, r.Err = stream.Recv()

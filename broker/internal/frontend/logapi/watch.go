@@ -56,16 +56,20 @@ type watch struct {
 func (w *watch) join() (leave func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.callers++; w.callers == 1 {
+	w.callers++
+	if w.callers == 1 {
 		ctx, stop := context.WithCancel(context.Background())
 		now := w.node.Replicas()
-		w.now, w.changed, w.stop = &now, make(chan struct{}), stop
+		w.now = &now
+		w.changed = make(chan struct{})
+		w.stop = stop
 		go w.look(ctx)
 	}
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if w.callers--; w.callers == 0 {
+		w.callers--
+		if w.callers == 0 {
 			w.stop()
 		}
 	}

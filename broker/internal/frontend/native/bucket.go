@@ -48,7 +48,8 @@ func (s *session) newBucketWatch() *bucketWatch {
 
 // removals returns what REMOVALS says at present.
 func (c *cursor) removals() wire.Removals {
-	p, st := c.part, c.part.Stream()
+	p := c.part
+	st := c.part.Stream()
 	r := wire.Removals{Stream: st.ID, Partition: p.Number, LogStart: p.Start(), Scattered: p.Scattered(), MaxAge: p.ValueMaxAge()}
 	// All replicas have the same digest, so a client that changes its node need not list the keys.
 	r.Revision = p.Erasures.Removals()

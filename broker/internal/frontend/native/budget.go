@@ -32,7 +32,8 @@ func (m budgeted) proceed() {
 
 func (m budgeted) more(c wire.Credit) {
 	share := m.member.Share
-	switch share.Credit(c.Bytes); {
+	share.Credit(c.Bytes)
+	switch {
 	case c.Budget > 0:
 		share.Budget.Resize(int64(min(c.Budget, uint64(m.session.creditLimit()))))
 	case c.OnDemand:
@@ -43,7 +44,8 @@ func (m budgeted) more(c wire.Credit) {
 }
 
 func (m budgeted) pause(paused bool) {
-	if m.member.Share.Pause(paused); m.cursor != nil {
+	m.member.Share.Pause(paused)
+	if m.cursor != nil {
 		m.proceed()
 	}
 }

@@ -53,7 +53,8 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 		return err
 	}
 	s.spend(int64(q.Credit))
-	a, about := consume.Of(p), aboutConsumer(p, q)
+	a := consume.Of(p)
+	about := aboutConsumer(p, q)
 	ready, err := a.Prepare(q, s.caller.Applicant())
 	if err != nil {
 		return env.Concerning(err, about)
@@ -221,7 +222,8 @@ func (m *consumption) park() {
 	m.parked = true
 	time.AfterFunc(parkRetry, func() {
 		m.post(func() {
-			if m.session.account(); !m.session.mayRead() {
+			m.session.account()
+			if !m.session.mayRead() {
 				m.park()
 				return
 			}
@@ -285,7 +287,8 @@ func (s *session) pausedFrame(f wire.Frame) error {
 	var p wire.Paused
 	err := p.Decode(f.Body)
 	if m, ok := s.conversations[f.Corr].(*consumption); ok && err == nil {
-		if m.member.Paused.Store(p.Paused); m.member.Share != nil {
+		m.member.Paused.Store(p.Paused)
+		if m.member.Share != nil {
 			budgeted{m}.pause(p.Paused)
 		}
 	}
@@ -341,7 +344,8 @@ func (s *session) checkMembers(now time.Time) {
 		return
 	}
 	s.budgets.Sweep()
-	silent, catalogState := now.Sub(s.heard), s.server.Catalog.State()
+	silent := now.Sub(s.heard)
+	catalogState := s.server.Catalog.State()
 	for corr, conv := range s.conversations {
 		m, ok := conv.(*consumption)
 		switch {

@@ -93,7 +93,8 @@ func (c *cursor) nextFrame() frames.Frame {
 	f := frames.Frame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
 		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
 	if fetched, ok := c.sink.(*fetch); ok {
-		f.Check, f.More = fetched.check, fetched.pageLeft > 0
+		f.Check = fetched.check
+		f.More = fetched.pageLeft > 0
 	}
 	if c.bucket != nil {
 		c.bucket.rules = s.server.guard.Rules()
@@ -105,7 +106,9 @@ func (c *cursor) nextFrame() frames.Frame {
 // build appends the frame to dst, and notes what it has.
 func (c *cursor) build(dst []byte, f frames.Frame, chunk replica.Chunk, high uint64) ([]byte, error) {
 	dst, err := f.Build(dst, chunk, high)
-	c.frameEnd, c.batches, c.records = f.End, f.Batches, f.Records
+	c.frameEnd = f.End
+	c.batches = f.Batches
+	c.records = f.Records
 	return dst, err
 }
 
@@ -138,13 +141,15 @@ func (c *cursor) locate() error {
 	case wire.FromNext:
 		c.next = high
 	case wire.FromOffset:
-		if c.next = c.start.Value; c.beyondEnd() {
+		c.next = c.start.Value
+		if c.beyondEnd() {
 			return c.part.BeyondError(c.next, high)
 		}
 	case wire.FromTime:
 		return nil
 	}
-	c.located, c.announced = true, c.next
+	c.located = true
+	c.announced = c.next
 	if c.bucket != nil {
 		c.announced = 0 // the client may expect an earlier log start
 	}
@@ -258,7 +263,8 @@ const (
 
 // mayRead reports whether more may be read for the client: little waits for it, the node has memory, and the client is below its rates.
 func (s *session) mayRead() bool {
-	unsent, cfg := int64(s.backlog()), s.server.Config()
+	unsent := int64(s.backlog())
+	cfg := s.server.Config()
 	all, most := unsent+s.held, cfg.OutboundMemory
 	if all <= littleAhead {
 		most += most / 2 // clients that read go on while the node waits for those that do not
@@ -316,7 +322,8 @@ func (c *cursor) fail(err error) {
 	_, consumes := c.sink.(consume.Client)
 	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
 		told := *gap.Told
-		told.Bits, gap.Why = 0, replica.Lost
+		told.Bits = 0
+		gap.Why = replica.Lost
 		err = &told
 	}
 	passed := c.located && gap.Final() && gap.End > c.next
@@ -372,7 +379,8 @@ func (c *cursor) read(room int) {
 	c.ask = min(room, replica.ChunkBytes)
 	c.sink.reserve(c.ask)
 	if s := c.session; c.large > 0 {
-		c.state, s.readsLarge = cursorReading, true
+		c.state = cursorReading
+		s.readsLarge = true
 		c.memory = s.server.Memory.LargeOut.Reserve(c.large, func() { s.loop.post(func() { c.contained((*cursor).readLarge) }) })
 		return
 	}
@@ -403,7 +411,8 @@ func (c *cursor) run() {
 	defer func() {
 		if r := recover(); r != nil {
 			c.session.log.Error("panic while reading for a connection", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
-			c.frame, c.err = c.frame[:0], env.ErrPanic
+			c.frame = c.frame[:0]
+			c.err = env.ErrPanic
 		}
 	}()
 	if c.releasing {
@@ -443,7 +452,8 @@ func (c *cursor) readFrame() error {
 func (c *cursor) readDone() {
 	c.sink.release(c.ask)
 	if reserved := c.memory; reserved != nil {
-		c.memory, c.session.readsLarge = nil, false
+		c.memory = nil
+		c.session.readsLarge = false
 		defer reserved.Release() // after the output has its own reservation
 	}
 	c.ask = 0
@@ -461,11 +471,14 @@ func (c *cursor) readDone() {
 	case c.releasing:
 		c.releasing = false
 	case c.err != nil:
-		if c.large = memory.Needs(c.err); c.large == 0 {
+		c.large = memory.Needs(c.err)
+		if c.large == 0 {
 			c.fail(c.err)
 		}
 	case !c.located:
-		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
+		c.located = true
+		c.next = c.frameEnd
+		c.announced = c.frameEnd
 	case c.session.lost(c.corr), len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
 	case c.bucket != nil && c.bucket.outdated(): // it is read again at once
 	case c.passesTombstones():
@@ -479,8 +492,10 @@ func (c *cursor) readDone() {
 
 // sendFrame adds the frame that a reader goroutine has built to the session's output.
 func (c *cursor) sendFrame() {
-	s, size := c.session, len(c.frame)
-	if c.large = 0; s.writeLarge(c.frame) {
+	s := c.session
+	size := len(c.frame)
+	c.large = 0
+	if s.writeLarge(c.frame) {
 		c.frame = nil
 	} else if out := s.output(); len(out) == 0 {
 		s.out, c.frame = c.frame, out // swapped, not copied

@@ -88,7 +88,8 @@ func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
 func tooSlow(got int64, age, silent, limit time.Duration, needed bool) bool {
 	slowest := float64(slowestFrame)
 	if needed {
-		limit, slowest = limit/8, slowest*8
+		limit = limit / 8
+		slowest = slowest * 8
 	}
 	return silent > limit || age > limit && float64(got) < slowest*age.Seconds()
 }
@@ -106,7 +107,8 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 		limit /= 8
 	}
 	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {
-		p.taken, p.takenAt = taken, now
+		p.taken = taken
+		p.takenAt = now
 	}
 	return now.Sub(p.takenAt) > limit
 }

@@ -177,7 +177,8 @@ func (f *fetch) ready(c *cursor, size int) bool {
 	if f.pageEnd.IsZero() {
 		f.pageEnd, f.deadline = now.Add(pageTime), now // it waits for no further records
 	}
-	if f.pageLeft -= int64(size); f.pageLeft > 0 && c.readable() && now.Before(f.pageEnd) {
+	f.pageLeft -= int64(size)
+	if f.pageLeft > 0 && c.readable() && now.Before(f.pageEnd) {
 		return true
 	}
 	f.empty()
@@ -207,7 +208,8 @@ func (f *fetch) timeout() {
 
 // empty answers without records.
 func (f *fetch) empty() {
-	s, c := f.session, f.cursor
+	s := f.session
+	c := f.cursor
 	s.finish(f.corr)
 	out, at := wire.BeginRecords(s.output(), f.corr, &wire.RecordsHeader{
 		Stream: c.part.Stream().ID, Partition: c.part.Number, LogStart: c.part.Start(),

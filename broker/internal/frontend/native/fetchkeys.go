@@ -19,11 +19,14 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them by key", p.Stream().Name)}
 	}
-	wanted, least := q.Read, q.MinOffset
+	wanted := q.Read
+	least := q.MinOffset
 	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
-	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), q.Below, s.frameLimit-frameHead
+	count := int(min(q.Latest, wire.MaxKeepLatest))
+	below := q.Below
+	room := s.frameLimit - frameHead
 	behind := func() bool {
 		return wanted == wire.ReadLinearizable && p.MayLag() || wanted == wire.ReadMinOffset && p.High() <= least
 	}
@@ -34,7 +37,8 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			return nil
 		}
 	}
-	key, subject := []byte(q.Key), q.Subject
+	key := []byte(q.Key)
+	subject := q.Subject
 	var runs []*wire.Run
 	var high, next uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
@@ -93,9 +97,12 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
-	from, read, least := q.Start.Value, q.Read, q.MinOffset
+	from := q.Start.Value
+	read := q.Read
+	least := q.MinOffset
 	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
-	named, subjects := q.Filter, s.newReadable()
+	named := q.Filter
+	subjects := s.newReadable()
 	if q.Bucket {
 		what.Filter = ">"
 		what.Subjects = subjects
@@ -150,7 +157,8 @@ func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHea
 			return
 		}
 	}
-	out, large := s.output(), latest.Size(runs...) >= memory.LargeBytes
+	out := s.output()
+	large := latest.Size(runs...) >= memory.LargeBytes
 	if large {
 		out = nil
 	}
@@ -166,7 +174,8 @@ func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHea
 		}
 		out = run.AppendTo(out)
 	}
-	if out = wire.EndRecords(out, at); !large {
+	out = wire.EndRecords(out, at)
+	if !large {
 		s.out = out
 	} else if !s.writeLarge(out) {
 		s.write(out)

@@ -55,7 +55,8 @@ func (s *session) traffic() {
 		}
 		if used > 0 { // gnet takes 0 for everything
 			_, _ = s.conn.Discard(used)
-			moved, s.progress.consumed = true, s.progress.consumed+int64(used)
+			moved = true
+			s.progress.consumed += int64(used)
 		}
 		if over {
 			s.giveWay()
@@ -90,7 +91,8 @@ func (s *session) serve(buf []byte) (used int, over bool) {
 			break
 		}
 		used += n
-		if s.waiting -= n; s.waiting <= 0 && s.state < stateClosing {
+		s.waiting -= n
+		if s.waiting <= 0 && s.state < stateClosing {
 			s.asked, s.waiting = 0, s.conn.InboundBuffered()-used
 		}
 	}
@@ -126,7 +128,8 @@ func (s *session) step(b []byte) (n int, err error) {
 	if s.state == stateSniff {
 		return s.sniff(b)
 	}
-	if s.need = 1; s.missing > 0 {
+	s.need = 1
+	if s.missing > 0 {
 		return s.receive(b)
 	}
 	if frames.Size(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
@@ -195,7 +198,8 @@ func (s *session) leaveReserve() {
 func (s *session) discard() {
 	n, _ := s.conn.Discard(-1)
 	s.countPartial()
-	if s.ignored += int64(n); s.ignored > s.mostIgnored() {
+	s.ignored += int64(n)
+	if s.ignored > s.mostIgnored() {
 		s.drop(env.ClosedUnsent, "connection closed: the client keeps sending after it was refused")
 	}
 }

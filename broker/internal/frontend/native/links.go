@@ -16,7 +16,8 @@ func (s *session) reassure() {
 	switch p := &s.progress; {
 	case !s.knowsLinks():
 	case p.written != p.writtenBefore:
-		p.writtenBefore, p.unanswered = p.written, s.heard
+		p.writtenBefore = p.written
+		p.unanswered = s.heard
 	case s.heard.Sub(p.unanswered) >= reassureAfter && s.backlog() == 0:
 		s.out = wire.Ping{}.AppendTo(s.output(), wire.OpPong, 0)
 	}
@@ -31,7 +32,8 @@ func (s *session) pong(f wire.Frame) error {
 	}
 	p := &s.progress
 	if n := int64(min(received.Data, uint64(p.written))); n-p.reported >= leastTaken {
-		p.reported, p.takenAt = n, time.Time{}
+		p.reported = n
+		p.takenAt = time.Time{}
 	}
 	return nil
 }

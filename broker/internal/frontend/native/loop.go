@@ -111,7 +111,8 @@ func (l *Loop) resume() {
 	for len(l.yielded) > 0 && !l.over() {
 		f := l.yielded[0]
 		l.yielded[0] = nil
-		if l.yielded = l.yielded[1:]; len(l.yielded) == 0 {
+		l.yielded = l.yielded[1:]
+		if len(l.yielded) == 0 {
 			l.yielded = nil
 		}
 		f()
@@ -285,7 +286,8 @@ func (l *Loop) unpark() {
 		parked[i] = nil
 	}
 	l.unparked = parked[:0]
-	if l.unparking = len(l.parked) > 0; l.unparking {
+	l.unparking = len(l.parked) > 0
+	if l.unparking {
 		l.unparkLater()
 	}
 }

@@ -19,7 +19,8 @@ func (l *Loop) noteSpread(p *replica.Partition) {
 	if p == l.spread.last {
 		return
 	}
-	if l.spread = (spread{p, l.spread.switches + 1}); l.spread.switches == manySwitches {
+	l.spread = spread{p, l.spread.switches + 1}
+	if l.spread.switches == manySwitches {
 		l.joinPoller()
 	}
 }

@@ -63,7 +63,8 @@ func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64, a amount)
 	var left func()
 	if err == nil {
 		// After a refusal, later batches of the producer would overtake the refused one.
-		if p.overrun = p.overrun && p.waiting > 0; !p.overrun {
+		p.overrun = p.overrun && p.waiting > 0
+		if !p.overrun {
 			left = s.roomToWait(size)
 			p.overrun = left == nil
 		}
@@ -168,7 +169,8 @@ func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
 
 // converseCounted is converse for a conversation that counts as a subscription in the client's quotas, until it calls uncount.
 func (s *session) converseCounted(meter *quota.Meter, corr uint32, c conversation, uncount *func()) (err error) {
-	if *uncount, err = meter.Open(auth.Subscriptions); err == nil {
+	*uncount, err = meter.Open(auth.Subscriptions)
+	if err == nil {
 		if err = s.converse(corr, c); err != nil {
 			(*uncount)()
 		}

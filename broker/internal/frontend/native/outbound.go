@@ -35,7 +35,8 @@ func (s *session) writeLarge(frame []byte) bool {
 	if len(frame) < memory.LargeBytes {
 		return false
 	}
-	if s.touch(); s.state < stateClosing {
+	s.touch()
+	if s.state < stateClosing {
 		s.progress.written += int64(len(s.out) + len(frame))
 		s.queue.Append(s.out)
 		s.queue.Keep(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
@@ -52,7 +53,8 @@ func (s *session) trickle() {
 		if err != nil || s.state == stateClosed {
 			return
 		}
-		if s.progress.written += int64(n - (before - s.queue.Len())); s.loop.over() { // TLS adds bytes
+		s.progress.written += int64(n - (before - s.queue.Len()))
+		if s.loop.over() { // TLS adds bytes
 			s.loop.yield(func() { s.contained((*session).touch); s.loop.flush() })
 			return
 		}
@@ -88,7 +90,8 @@ func (s *session) flush() {
 	s.touched = false // flushAcks touches
 	if s.state >= stateClosing {
 		// Later answers are dropped: after a write to a client that has closed, TCP would discard the error that the client has yet to read.
-		s.out, s.final = s.out[:s.final], 0
+		s.out = s.out[:s.final]
+		s.final = 0
 	}
 	if out := s.out; len(out)+s.queue.Len() > 0 {
 		s.out = nil
@@ -127,7 +130,8 @@ func (s *session) send(out []byte) (err error) {
 
 // closeAfterOutput has the connection end when the client has what is in the output now.
 func (s *session) closeAfterOutput() {
-	s.state, s.final = stateClosing, len(s.out)
+	s.state = stateClosing
+	s.final = len(s.out)
 	s.touch()
 }
 

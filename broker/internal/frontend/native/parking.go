@@ -48,7 +48,8 @@ func (s *session) unpark() {
 		}
 		c := s.parked[0]
 		s.parked[0] = nil
-		if s.parked = s.parked[1:]; len(s.parked) == 0 {
+		s.parked = s.parked[1:]
+		if len(s.parked) == 0 {
 			s.parked = nil
 		}
 		if c.state != cursorParked {
@@ -63,7 +64,8 @@ func (s *session) unpark() {
 // unparked notes that a parked cursor has ended. Those are forgotten when they are many: a client that reads nothing may end subscriptions
 // again and again.
 func (s *session) unparked() {
-	if s.ended++; s.ended >= max(64, len(s.parked)/2) {
+	s.ended++
+	if s.ended >= max(64, len(s.parked)/2) {
 		s.parked = slices.DeleteFunc(s.parked, func(c *cursor) bool { return c.state != cursorParked })
 		s.ended = 0
 	}

@@ -34,7 +34,8 @@ func (m *consumption) begin(at uint64) {
 	}
 	m.member.Skipped.Store(at)
 	m.member.Sent.Store(at)
-	if m.granted = at; !m.member.Recalled() {
+	m.granted = at
+	if !m.member.Recalled() {
 		m.readFrom(at)
 	}
 }
@@ -45,7 +46,9 @@ func (m *consumption) readFrom(at uint64) {
 	if m.member.Share != nil {
 		c.sink = budgeted{m}
 	}
-	c.located, c.next, c.announced = true, at, at
+	c.located = true
+	c.next = at
+	c.announced = at
 	c.reader = m.part.Reader(at)
 	m.cursor = c
 	s.cursors++
@@ -73,7 +76,8 @@ func (m *consumption) stop() {
 	if m.cursor != nil {
 		m.cursor.end()
 		m.cursor = nil
-		if m.session.cursors--; m.member.Share != nil {
+		m.session.cursors--
+		if m.member.Share != nil {
 			m.member.Share.Pass()
 		}
 	}
@@ -87,7 +91,8 @@ func (s *session) ownership(f wire.Frame) error {
 	}
 	m, ok := s.conversations[f.Corr].(*consumption)
 	if ok && o.Change == wire.OwnershipRewound && m.member.Share != nil {
-		s.out, s.costly = o.AppendTo(s.output(), m.corr), true
+		s.out = o.AppendTo(s.output(), m.corr)
+		s.costly = true
 		if c := m.cursor; c != nil {
 			m.stop()
 			m.readFrom(min(max(o.Offset, m.granted), c.next))
@@ -125,7 +130,8 @@ func (m *consumption) woken() { m.feed() }
 // feed has the cursor go on after it got credit.
 func (m *consumption) feed() {
 	if c := m.cursor; c != nil && m.starving && c.state == cursorStarved && m.room() > 0 {
-		m.starving, c.state = false, cursorIdle
+		m.starving = false
+		c.state = cursorIdle
 		c.feed()
 	}
 }

@@ -50,7 +50,8 @@ func (p *producer) contained(pub *publication) {
 // or when the next range does not continue it.
 func (p *producer) done(pub *publication) {
 	s := p.session
-	if pub.memory.Release(); pub.memory == nil {
+	pub.memory.Release()
+	if pub.memory == nil {
 		s.inFlight -= pub.bytes
 	}
 	p.waiting--
@@ -176,7 +177,8 @@ func (s *session) producerOf(f wire.Frame) *producer {
 				Message: fmt.Sprintf("%s on Corr %d: no producer is open there", f.Op, f.Corr)})
 			return nil
 		}
-		s.last, s.lastCorr = p, f.Corr
+		s.last = p
+		s.lastCorr = f.Corr
 	}
 	return s.last
 }
@@ -210,7 +212,8 @@ func (s *session) publish(f wire.Frame) error {
 
 // refuseBatch answers a batch that does not get to the log.
 func (p *producer) refuseBatch(sequence uint64, size int64, err error) {
-	if p.session.costly = true; !engine.Throttled(err) {
+	p.session.costly = true
+	if !engine.Throttled(err) {
 		p.session.loop.count.RefusedBatch(p.session.server.CodeOf(err), size)
 	}
 	p.flushAck() // the answers keep the order of the sequences
@@ -226,7 +229,8 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 		refusal = p.admit(b, conditions, &pub.Batch)
 	}
 	if u != nil {
-		pub.memory, pub.Buffer = u.memory, u.buffer
+		pub.memory = u.memory
+		pub.Buffer = u.buffer
 	}
 	if refusal != nil {
 		pub.memory.Release()
@@ -237,7 +241,9 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 		return
 	}
 	s.costly = b.Compressed() || b.Mixed() || conditions != nil
-	pub.Owner, pub.producer, pub.bytes = pub, p, size
+	pub.Owner = pub
+	pub.producer = p
+	pub.bytes = size
 	if s.server.Tracer.Sample() {
 		pub.span = s.server.Tracer.Publish(p.Partition().Stream().Name, p.Partition().Number, b.Count, len(b.Bytes))
 		pub.Times = &pub.span.Times

@@ -36,7 +36,8 @@ func (s *session) request(f wire.Frame) error {
 		return err // before anything else: another answer would seem to belong to the open conversation
 	}
 	s.costly = true
-	if s.asked++; (s.asked-1)/s.clients() >= s.server.Config().MaxRequests {
+	s.asked++
+	if (s.asked-1)/s.clients() >= s.server.Config().MaxRequests {
 		s.refuseRequest(f.Corr, errTooManyRequests)
 		return nil
 	}

@@ -95,7 +95,9 @@ func (s *handler) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
 		if e.TLS != nil {
 			sess.secure(e)
 		} else if e.Gateway {
-			sess.identity, sess.gateway, sess.chargesReads = e.Identity, true, e.ChargesReads
+			sess.identity = e.Identity
+			sess.gateway = true
+			sess.chargesReads = e.ChargesReads
 			sess.log = s.server.Log.WithLazy(zap.Stringer("client", &sess.identity))
 		}
 	})
@@ -173,7 +175,8 @@ type enrollment struct {
 func (srv *Server) StartLoops() (err error) {
 	srv.readers, srv.storeReaders = srv.newReaders(readerCount), srv.newReaders(tierReaders)
 	if host, ok := srv.Host.(loopHost); ok {
-		srv.gnet, srv.booted = host.Loops(&handler{server: srv}, len(srv.loops)), true
+		srv.gnet = host.Loops(&handler{server: srv}, len(srv.loops))
+		srv.booted = true
 		return srv.gnet.Start()
 	}
 	srv.gnet, err = gnet.NewClient(&handler{server: srv},

@@ -92,7 +92,8 @@ type session struct {
 func newSession(l *Loop, c gnet.Conn) *session {
 	now := time.Now()
 	s := &session{server: l.server, loop: l, conn: c, whileStopping: l.server.Draining.Load(), since: now, heard: now, frameLimit: wire.DefaultFrameLimit}
-	s.need, s.memory = 1, l.server.Memory.State.Open()
+	s.need = 1
+	s.memory = l.server.Memory.State.Open()
 	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok { // nil after the connection closes, so it is stored here
 		s.identity.Remote = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 	}
@@ -160,8 +161,10 @@ func (s *session) hello(f wire.Frame) error {
 // welcome answers HELLO.
 func (s *session) welcome(h *wire.Hello) (err error) {
 	srv := s.server
-	s.caller, s.checked = srv.engine.As(s.identity), srv.guard.Rules()
-	if s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" "); !s.forNATS {
+	s.caller = srv.engine.As(s.identity)
+	s.checked = srv.guard.Rules()
+	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" ")
+	if !s.forNATS {
 		s.meter = s.caller.Meter()
 	}
 	if !s.chargesReads {
@@ -169,7 +172,8 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	}
 	s.memory.For(s.identity.Name)
 	if !s.gateway {
-		if s.disconnect, err = s.meter.Open(auth.Connections); err != nil {
+		s.disconnect, err = s.meter.Open(auth.Connections)
+		if err != nil {
 			return err
 		}
 	}

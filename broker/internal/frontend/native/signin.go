@@ -51,14 +51,16 @@ func (s *session) renew(f wire.Frame) error {
 
 // prove checks a proof off the loop, and calls then on it. An error of then ends the connection.
 func (s *session) prove(proof access.Proof, then func(auth.Identity, error) error) error {
-	id, srv := s.identity, s.server
+	id := s.identity
+	srv := s.server
 	s.proving = srv.Requests.Go(func() {
 		ctx, cancel := context.WithTimeout(srv.Ctx, srv.Config().HandshakeTimeout/2)
 		defer cancel()
 		refused := srv.Guarded(func() error { return srv.guard.Prove(ctx, &id, proof) })
 		s.loop.post(func() {
 			defer s.contain()
-			if s.proving = false; s.state >= stateClosing {
+			s.proving = false
+			if s.state >= stateClosing {
 				return
 			}
 			if err := then(id, refused); err != nil {

@@ -171,7 +171,8 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		st := state{p.Stream(), p.Upcoming.Load()}
 		of, known := seen[st]
 		if !known {
-			if of.meets = env.Overlaps(st.now, q.Filter); of.meets {
+			of.meets = env.Overlaps(st.now, q.Filter)
+			if of.meets {
 				of.filter = filterFor(q.Filter, st.now, st.upcoming)
 			}
 			seen[st] = of
@@ -186,9 +187,11 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 	}
 	given := make(map[replica.Key]struct{})
 	for _, p := range q.Positions { // there may be hundreds of thousands: remember bounds those that the filter does not meet
-		key, start := replica.Key{Stream: p.Stream, Number: p.Partition}, wire.Start{From: wire.FromOffset, Value: p.Offset}
+		key := replica.Key{Stream: p.Stream, Number: p.Partition}
+		start := wire.Start{From: wire.FromOffset, Value: p.Offset}
 		if at, met := resume[key]; met {
-			resume[key], given[key] = place{start, at.filter}, struct{}{}
+			resume[key] = place{start, at.filter}
+			given[key] = struct{}{}
 		} else { // perhaps the stream is deleted at present
 			sub.remember(key, start)
 		}
@@ -201,7 +204,8 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
 	for key, at := range resume {
-		if sub.attach(key, all[key], at.filter, at.start); s.conversations[corr] != conversation(sub) {
+		sub.attach(key, all[key], at.filter, at.start)
+		if s.conversations[corr] != conversation(sub) {
 			return nil // the position does not exist, and the client has been told
 		}
 	}
@@ -317,7 +321,8 @@ func (sub *subscription) end() {
 	sub.session.loop.count.Subscriptions.Add(-1)
 	sub.uncount()
 	sub.session.remembered -= len(sub.resumeAt)
-	sub.waiting, sub.resumeAt = nil, nil
+	sub.waiting = nil
+	sub.resumeAt = nil
 	for _, c := range sub.cursors {
 		c.part.Traffic.Unsubscribed()
 		c.end()

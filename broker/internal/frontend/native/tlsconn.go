@@ -20,7 +20,8 @@ func (s *session) received() {
 	s.traffic()
 	if err != nil && s.state != stateClosed {
 		s.log.Debug("TLS has ended", zap.Error(err))
-		if s.flush(); s.state != stateClosed {
+		s.flush()
+		if s.state != stateClosed {
 			s.hangUp()
 		}
 	}
@@ -37,7 +38,9 @@ func (s *session) socket() gnet.Conn {
 // secure has the session use TLS. It runs in OnOpen.
 func (s *session) secure(e *enrollment) {
 	c := looptls.New(s.conn, &e.Entrant, s.loop.buffer, s.loop.release)
-	s.conn, s.secured, s.identity = c, c, e.Identity
+	s.conn = c
+	s.secured = c
+	s.identity = e.Identity
 	s.loop.yield(func() { // more may have arrived with the handshake, and gnet does not know of it
 		if s.state != stateClosed {
 			s.contained((*session).received)

@@ -24,7 +24,8 @@ func (c *cursor) passesTombstones() bool {
 		if !sink.tombstones {
 			break
 		}
-		if notice = c.missedTombstones(); notice != nil {
+		notice = c.missedTombstones()
+		if notice != nil {
 			return sink.failed(c, notice, false)
 		}
 	case *subscription:

@@ -79,7 +79,8 @@ func (s *session) reserveUpload() {
 
 // allow checks the batch again after its wait for memory, and sends CONTINUE or a refusal.
 func (u *upload) allow(buffer *engine.LargeBuffer) {
-	p, s := u.producer, u.producer.session
+	p := u.producer
+	s := u.producer.session
 	if p.upload != u || s.state >= stateClosing {
 		return
 	}
@@ -92,17 +93,21 @@ func (u *upload) allow(buffer *engine.LargeBuffer) {
 		p.refuseBatch(u.Sequence, int64(u.BodyBytes), err)
 		return
 	}
-	u.buffer, u.since, u.consumed = buffer, time.Now(), s.progress.consumed
+	u.buffer = buffer
+	u.since = time.Now()
+	u.consumed = s.progress.consumed
 	s.out = wire.AppendEmpty(s.output(), wire.OpContinue, p.corr)
 }
 
 // takeUpload removes the producer's upload from the session, and lets the next one begin.
 func (p *producer) takeUpload() *upload {
-	s, u := p.session, p.upload
+	s := p.session
+	u := p.upload
 	if s.announced[0] == u {
 		s.arriving.Body = nil
 	}
-	p.upload, p.waiting = nil, p.waiting-1
+	p.upload = nil
+	p.waiting--
 	s.announced = slices.DeleteFunc(s.announced, func(other *upload) bool { return other == u })
 	s.reserveUpload()
 	return u
@@ -131,19 +136,22 @@ func (s *session) beginUpload(b []byte) (n int, err error) {
 		}
 		f.Body = p.upload.buffer.Bytes()[:0]
 	}
-	s.arriving, s.missing = f, body
+	s.arriving = f
+	s.missing = body
 	return wire.HeaderBytes, nil
 }
 
 // receive takes the next bytes of the frame that beginUpload has begun, and serves the frame when it is complete.
 func (s *session) receive(b []byte) (n int, err error) {
-	if n = min(len(b), s.missing); n == 0 {
+	n = min(len(b), s.missing)
+	if n == 0 {
 		return 0, wire.ErrShort
 	}
 	if s.arriving.Body != nil {
 		s.arriving.Body = append(s.arriving.Body, b[:n]...)
 	}
-	if s.missing -= n; s.missing > 0 {
+	s.missing -= n
+	if s.missing > 0 {
 		return n, nil
 	}
 	return n, s.frame(s.arriving)
@@ -156,7 +164,8 @@ func (s *session) uploadLate(now time.Time, limit time.Duration) bool {
 	}
 	u := s.announced[0]
 	if s.missing == 0 && s.unsent() > 0 { // CONTINUE may not have arrived
-		u.since, u.consumed = now, s.progress.consumed
+		u.since = now
+		u.consumed = s.progress.consumed
 	}
 	got := min(s.progress.consumed-u.consumed, int64(u.BodyBytes)+s.inFlightLimit())
 	return tooSlow(got, now.Sub(u.since), min(now.Sub(s.heard), now.Sub(u.since)), limit, s.server.Memory.LargeIn.Crowded())

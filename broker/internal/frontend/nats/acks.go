@@ -17,7 +17,10 @@ func (c *conn) ack(o *protocol.Operation) error {
 	if err != nil {
 		return err
 	}
-	subject, reply, size, told := string(o.Subject), string(o.Reply), len(o.Subject)+len(o.Data)+len(o.Reply), c.options.NoResponders
+	subject := string(o.Subject)
+	reply := string(o.Reply)
+	size := len(o.Subject) + len(o.Data) + len(o.Reply)
+	told := c.options.NoResponders
 	c.server.withConsumer(a.Stream, a.Consumer, c.transit, size, func(k *consumer, err error) {
 		if err == nil {
 			if err = c.mayLookAt(k); err != nil {

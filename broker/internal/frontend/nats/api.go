@@ -186,7 +186,9 @@ func (q *call) decode(into any) error {
 func (q *call) accountInfo() (any, error) {
 	ctx, cancel := context.WithTimeout(q.server.ctx, time.Second) // a stream without a leader must not hold up the answer
 	defer cancel()
-	streams, consumers, bytes := q.listed(""), 0, int64(0)
+	streams := q.listed("")
+	consumers := 0
+	bytes := int64(0)
 	for _, st := range streams {
 		consumers += q.server.countConsumers(ctx, st)
 		if log, err := q.server.node.Log(st.ID, 0); err == nil { // otherwise other nodes have the stream

@@ -90,7 +90,10 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
 		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
-	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
+	c.state = s.memory.State.Open()
+	c.transit = s.memory.Transit.Open()
+	c.spare = s.memory.Transit.Open()
+	c.usual = smallBuffer
 	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.Batch) { c.refund(b.Charged, b.ChargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
@@ -101,7 +104,10 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 // read serves what the client sends, until the connection ends.
 func (c *conn) read() {
 	defer c.end()
-	buf, have, need, filled := make([]byte, smallBuffer), 0, 1, false
+	buf := make([]byte, smallBuffer)
+	have := 0
+	need := 1
+	filled := false
 	for {
 		if filled && c.usual < largeBuffer && (c.route != nil || c.spare.TakeSpare(int64(c.usual))) {
 			c.usual *= 2
@@ -121,7 +127,8 @@ func (c *conn) read() {
 		now := time.Now()
 		c.heard.Store(c.ageAt(now))
 		have += n
-		if filled = have == len(buf); have < need {
+		filled = have == len(buf)
+		if have < need {
 			continue
 		}
 		used, err := c.serve(buf[:have], &need)
@@ -391,9 +398,11 @@ func (c *conn) recheck() {
 		return
 	}
 	c.deciding.Lock()
-	id, before := c.identity, c.rules
+	id := c.identity
+	before := c.rules
 	rules, err := c.server.node.Valid(&id)
-	if c.rules = rules; err != nil {
+	c.rules = rules
+	if err != nil {
 		c.rules = errEnded
 	}
 	c.deciding.Unlock()
@@ -427,7 +436,8 @@ func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heard.
 // look closes the connection if the client does not do its part. It is called from time to time.
 func (c *conn) look(now time.Time, l *Limits) {
 	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
-	partial, silent := c.partial.Load(), since(c.heard.Load())
+	partial := c.partial.Load()
+	silent := since(c.heard.Load())
 	stall := l.Slow / 8
 	if c.inside { // the other node may wait for memory, and it disconnects its own clients sooner
 		stall = l.Slow / 2

@@ -61,10 +61,13 @@ type consumer struct {
 }
 
 func newConsumer(s *stream, known *jsapi.Kept) *consumer {
-	c, name := known.Config, s.log.Stream().Name
+	c := known.Config
+	name := s.log.Stream().Name
 	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
-	k.state, k.transit, k.inbox = s.server.memory.State.Open().For(unowned), s.server.memory.Transit.Open(), inbox.New()
+	k.state = s.server.memory.State.Open().For(unowned)
+	k.transit = s.server.memory.Transit.Open()
+	k.inbox = inbox.New()
 	if known.Maker != nil {
 		k.ownAccounts(known.Maker.Name)
 	}
@@ -78,7 +81,10 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 
 // configure has the consumer work with other settings.
 func (k *consumer) configure(known *jsapi.Kept) {
-	k.config, k.baseBytes, k.ahead, k.retry = known.Config, consumerBytes+configSize(known.Config), nil, time.Time{}
+	k.config = known.Config
+	k.baseBytes = consumerBytes + configSize(known.Config)
+	k.ahead = nil
+	k.retry = time.Time{}
 	k.shown.Store(known)
 	k.ledger.Configure(k.config)
 	k.pace.Forgive()
@@ -238,7 +244,8 @@ func (k *consumer) expired(now time.Time) bool {
 	if k.config.Inactive == 0 || now.Sub(k.used) < k.config.Inactive {
 		return false
 	}
-	if k.forget(); k.attended() || k.config.Pause(now).Paused {
+	k.forget()
+	if k.attended() || k.config.Pause(now).Paused {
 		k.used = now
 	} else if held := k.ledger.HeldUntil(); k.config.DeliverTo == "" && held.After(k.used) {
 		k.used = held
@@ -317,7 +324,8 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 
 // giveBack undoes next.
 func (k *consumer) giveBack(r *messages.Message) {
-	if r.Hold.Release(); k.ledger.GiveBack(r.Offset) && r.Hold == nil {
+	r.Hold.Release()
+	if k.ledger.GiveBack(r.Offset) && r.Hold == nil {
 		k.ahead = slices.Insert(k.ahead, 0, r)
 	}
 }
@@ -337,7 +345,8 @@ func (k *consumer) single(offset uint64) (r *messages.Message, err error) {
 // gone.
 func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	if now := k.stream.log.Erasures(); now != k.erasures { // what was read ahead may be erased
-		k.erasures, k.ahead = now, nil
+		k.erasures = now
+		k.ahead = nil
 	}
 	if offset >= k.lost.Start && offset < k.lost.End {
 		return nil, ErrLost
@@ -346,7 +355,8 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	for passed < len(k.ahead) && k.ahead[passed].Offset < offset {
 		passed++
 	}
-	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 || k.ahead[0].Offset > offset {
+	k.ahead = k.ahead[passed:]
+	if len(k.ahead) == 0 || k.ahead[0].Offset > offset {
 		if err := k.fill(offset); memory.Needs(err) > 0 {
 			return k.single(offset)
 		} else if err != nil {
@@ -378,13 +388,15 @@ const farAhead = 1 << 10
 // fill reads records from an offset on.
 func (k *consumer) fill(offset uint64) error {
 	if k.reader == nil {
-		k.reader, k.through = k.stream.log.Reader(offset), offset
+		k.reader = k.stream.log.Reader(offset)
+		k.through = offset
 		k.reader.Allow(0)
 	} else if offset < k.through || offset > k.through+farAhead {
 		k.reader.Seek(offset)
 		k.through = offset
 	}
-	k.ahead, k.aheadBytes = nil, 0
+	k.ahead = nil
+	k.aheadBytes = 0
 	for k.through <= offset {
 		before := k.through
 		next, err := k.reader.Next(func(r *Record) {
@@ -394,7 +406,9 @@ func (k *consumer) fill(offset uint64) error {
 			}
 		})
 		if errors.Is(err, ErrLost) && next > before {
-			if k.through, k.lost = next, (subjectindex.Loss{Start: before, End: next}); offset < next {
+			k.through = next
+			k.lost = subjectindex.Loss{Start: before, End: next}
+			if offset < next {
 				return err
 			}
 			continue
@@ -406,10 +420,12 @@ func (k *consumer) fill(offset uint64) error {
 		}
 		if err != nil {
 			k.reader.Close()
-			k.reader, k.ahead = nil, nil
+			k.reader = nil
+			k.ahead = nil
 			return err
 		}
-		if k.through = next; next == before {
+		k.through = next
+		if next == before {
 			break
 		}
 	}
@@ -420,7 +436,8 @@ func (k *consumer) fill(offset uint64) error {
 func (k *consumer) offer(r *messages.Message, o ledger.Offer) message {
 	m := message{shown: r.Subject, head: r.Head, data: r.Data, hold: r.Hold}
 	if k.config.HeadersOnly {
-		m.head, m.data = protocol.WithHeader(r.Head, "Nats-Msg-Size", strconv.Itoa(len(r.Data))), nil
+		m.head = protocol.WithHeader(r.Head, "Nats-Msg-Size", strconv.Itoa(len(r.Data)))
+		m.data = nil
 	}
 	if lost, some := k.ledger.Missed(); some {
 		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", messages.Sequence(lost.Start), messages.Sequence(lost.End-1)))

@@ -157,7 +157,8 @@ func (s *stream) purged(filter string) {
 // start runs a consumer. It continues where state says; without one it is new, and begins at position unless that is nil. With keep,
 // the cluster first gets its settings. creator is nil if the consumer exists already.
 func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
-	k, timed := newConsumer(s, known), uint64(0)
+	k := newConsumer(s, known)
+	timed := uint64(0)
 	var from uint64
 	if state == nil {
 		from, err = s.messages().CoverStart(k.config, position)
@@ -175,7 +176,8 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 	}
 	if err == nil {
 		err = s.messages().LookAtStart(k.config, state == nil, from, func(x *subjectindex.Index) {
-			if k.pace.Replayed = x.Next; state == nil {
+			k.pace.Replayed = x.Next
+			if state == nil {
 				k.ledger.BeginLocked(x, timed, x.Kept())
 			} else {
 				k.id.Store(state.ID)
@@ -312,7 +314,8 @@ var errNameInUse = jsapi.Refuse(400, 10013, "consumer name already in use")
 
 // update gives a consumer the settings of a request.
 func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) error {
-	has, c := k.shown.Load(), next.Config
+	has := k.shown.Load()
+	c := next.Config
 	if err := q.mayConsume(k); err != nil {
 		return err
 	}

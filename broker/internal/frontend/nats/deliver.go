@@ -60,7 +60,8 @@ func (r *router) passNew(from *tails.Tail, rec *Record, hold *large.Hold) (ahead
 	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
 		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value
 		if hold != nil { // the reader reuses its bytes
-			m.data, m.hold = slices.Clone(m.data), hold
+			m.data = slices.Clone(m.data)
+			m.hold = hold
 		}
 		r.deliver(&m)
 	}
@@ -89,7 +90,8 @@ func (r *router) deliver(m *message) bool {
 	room := recipients.Get().(*[]*subscription)
 	found := r.find(m, (*room)[:0])
 	defer recycle(room, found)
-	heard, grouped := false, 0
+	heard := false
+	grouped := 0
 	routes := make([]*conn, 0, 8) // have got the message for their plain subscribers
 	for _, s := range found {
 		switch {
@@ -100,7 +102,8 @@ func (r *router) deliver(m *message) bool {
 			heard = s.deliver(m) || heard
 		case !slices.Contains(routes, s.conn):
 			if s.deliver(m) {
-				routes, heard = append(routes, s.conn), true
+				routes = append(routes, s.conn)
+				heard = true
 			}
 		}
 	}

@@ -41,7 +41,8 @@ const mostAdvisories = 1000
 
 // storeAdvisory begins to store the first advisory that waits. It tries until the consumer ends.
 func (k *consumer) storeAdvisory() {
-	s, a := k.stream.server, k.advisories[0]
+	s := k.stream.server
+	a := k.advisories[0]
 	id := wire.IDOf(fmt.Sprint(a.Subject, " ", k.shown.Load().Created.UnixNano(), " ", k.id.Load(), " ", a.StreamSeq))
 	s.done.Go(func() {
 		for tries := 0; ; tries++ {
@@ -59,7 +60,8 @@ func (k *consumer) storeAdvisory() {
 			}
 		}
 		k.inbox.Do(func() {
-			if k.advisories = k.advisories[1:]; len(k.advisories) > 0 && !k.over {
+			k.advisories = k.advisories[1:]
+			if len(k.advisories) > 0 && !k.over {
 				k.storeAdvisory()
 			}
 			a.then()

@@ -34,7 +34,8 @@ func (c *conn) refusedWith(what string, about wire.About, err error) {
 			return
 		}
 	} else if e, is := errors.AsType[*client.Error](err); is {
-		reason, about = e.Code.String(), e.Or(about)
+		reason = e.Code.String()
+		about = e.Or(about)
 	} else if we := env.ToWire(err); we != nil {
 		reason = we.Code.String()
 	}

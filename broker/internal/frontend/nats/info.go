@@ -73,7 +73,11 @@ func (c *conn) info(secure bool, addresses []string, leaving bool) string {
 	i := c.server.info()
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
 	i.Port, _ = strconv.Atoi(port)
-	i.Host, i.ClientID, i.TLSRequired, i.Addresses, i.Leaving = host, c.id, secure, addresses, leaving
+	i.Host = host
+	i.ClientID = c.id
+	i.TLSRequired = secure
+	i.Addresses = addresses
+	i.Leaving = leaving
 	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
 	return i.Line()
 }

@@ -46,11 +46,13 @@ func (c *conn) serveLarge(begun []byte) error {
 	}
 	c.partial.Store(c.ageAt(time.Now()))
 	all, err := large.Receive(c.socket, begun, size, keep, func(piece bool) {
-		if c.heard.Store(c.ageAt(time.Now())); piece {
+		c.heard.Store(c.ageAt(time.Now()))
+		if piece {
 			c.partial.Store(c.heard.Load())
 		}
 	})
-	if c.partial.Store(0); err != nil {
+	c.partial.Store(0)
+	if err != nil {
 		c.countEnd(err)
 		return errEnded
 	} else if !keep {

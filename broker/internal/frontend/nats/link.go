@@ -89,7 +89,8 @@ func (c *conn) link(address string) (*link, error) {
 	ctx, cancel := c.server.bounded()
 	defer cancel()
 	c.linking.Lock()
-	c.dialing, c.abort = address, cancel
+	c.dialing = address
+	c.abort = cancel
 	c.linking.Unlock()
 	socket, err := c.server.node.Dial(ctx, address, c.identity)
 	if err != nil {

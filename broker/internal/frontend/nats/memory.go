@@ -115,7 +115,8 @@ func (s *Server) rateLimit(t *target) uint64 {
 // tryTransit lets a stream hold at most what it leaves free. Its leader may be slow, or gone without the node knowing yet.
 // At a rate limit, a connection that holds little may go up to twice that. So the backlog of another one leaves it room.
 func (c *conn) tryTransit(t *target, bytes int64) error {
-	to, budget := t.backlog, &c.server.memory.Transit
+	to := t.backlog
+	budget := &c.server.memory.Transit
 	if held, most := to.bytes.Load(), budget.Free()-bytes; held > 0 && held+bytes > most {
 		modest := c.transit.Held() <= budget.Limit()/64 && held+bytes <= 2*most
 		if !modest || c.server.rateLimit(t) == 0 {

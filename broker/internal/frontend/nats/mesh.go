@@ -41,8 +41,11 @@ const (
 )
 
 func (m *mesh) init(s *Server) {
-	m.server, m.wake = s, make(chan struct{}, 1)
-	m.routes, m.dialing, m.subs = make(map[uint64]*conn), make(map[uint64]struct{}), make(map[*subscription][]byte)
+	m.server = s
+	m.wake = make(chan struct{}, 1)
+	m.routes = make(map[uint64]*conn)
+	m.dialing = make(map[uint64]struct{})
+	m.subs = make(map[*subscription][]byte)
 }
 
 // KeepRoutes has the server keep a route to each other node until it is closed. self is the number of this node. Only nodes that listen for clients

@@ -24,7 +24,8 @@ type metering struct {
 // countConnection returns an error if a quota of the client has no room for the connection. Clients know its first words, and try again later.
 func (c *conn) countConnection() (err error) {
 	m := c.server.usage.Meter(c.identity.Principal())
-	if c.disconnect, err = m.Open(auth.Connections); err != nil {
+	c.disconnect, err = m.Open(auth.Connections)
+	if err != nil {
 		return protocol.Error("maximum connections exceeded: " + c.server.node.WireError(err).Message)
 	}
 	c.meter = m

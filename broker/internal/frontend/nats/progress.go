@@ -50,7 +50,8 @@ func (k *consumer) whenKept(bytes int64, f func()) bool {
 	} else if len(p.answers) > 0 && k.state.Take(bytes) != nil {
 		return false
 	} else {
-		p.answers, p.answerBytes = append(p.answers, f), p.answerBytes+bytes
+		p.answers = append(p.answers, f)
+		p.answerBytes += bytes
 	}
 	return true
 }
@@ -62,7 +63,8 @@ func (k *consumer) flush(now time.Time) {
 		k.awaitStore()
 	}
 	some, urgent := k.ledger.Unsaved(k.stream.config().Retention != "limits")
-	switch urgent = urgent || len(p.answers) > 0; {
+	urgent = urgent || len(p.answers) > 0
+	switch {
 	case p.storing != nil || !some && !urgent:
 	case urgent && !p.failed || !p.due.IsZero() && !p.due.After(now):
 		k.store()
@@ -73,7 +75,10 @@ func (k *consumer) flush(now time.Time) {
 
 // store begins to store what was done.
 func (k *consumer) store() {
-	u, id, answers, end := k.ledger.Take(), k.id.Load(), k.progress.answers, make(chan func(), 1)
+	u := k.ledger.Take()
+	id := k.id.Load()
+	answers := k.progress.answers
+	end := make(chan func(), 1)
 	k.progress = progress{storing: end}
 	k.stream.server.done.Go(func() {
 		cs := k.stream.kept()

@@ -39,7 +39,8 @@ type publishing struct {
 }
 
 func (p *publishing) init(s *Server) {
-	p.from.HasRoom, p.from.Patience = s.memory.Transit.HasRoomToWait, leaderTime
+	p.from.HasRoom = s.memory.Transit.HasRoomToWait
+	p.from.Patience = leaderTime
 	p.storing = shared.WithPublisher(s.ctx, &p.from)
 }
 
@@ -102,7 +103,8 @@ func (c *conn) target(subject []byte) *target {
 
 func (c *conn) forgetTargets() {
 	c.spare.Add(-c.capturing.bytes)
-	c.capturing.known, c.capturing.bytes = make(map[string]*target), 0
+	c.capturing.known = make(map[string]*target)
+	c.capturing.bytes = 0
 }
 
 // publication is a message on its way to a stream.
@@ -136,7 +138,9 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	e, err := p.read(o)
 	err = cmp.Or(err, c.charge(quota.Store, o), c.paced.Meter.Load().MayStore()) // refuse refunds the charge
 	if t.passesFirst(o) {
-		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: importnames.PassedHeader})
+		p.reply = ""
+		p.passed = true
+		p.Headers = append(p.Headers, client.Header{Name: importnames.PassedHeader})
 		p.delivered = true
 	}
 	if err == nil && c.server.cutOff.Load() {
@@ -152,9 +156,11 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	}
 	batched := batches.Has(p.Headers)
 	if batched && !t.config.AllowAtomic {
-		batched, err = false, jsapi.Refuse(400, 10174, "atomic publish is disabled")
+		batched = false
+		err = jsapi.Refuse(400, 10174, "atomic publish is disabled")
 	}
-	if p.passed = p.passed || batched; err != nil && !batched {
+	p.passed = p.passed || batched
+	if err != nil && !batched {
 		p.refuse(err)
 		return
 	}
@@ -175,7 +181,8 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		}
 		err = c.takeTransit(t, p.size)
 	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
-		p.size, p.ID = p.batch.Held, ""
+		p.size = p.batch.Held
+		p.ID = ""
 		t.backlog.bytes.Add(p.size)
 	} else if err == nil { // more messages are to come
 		c.send(p.reply, nil, nil)
@@ -191,10 +198,13 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 
 // publish gives the message or its batch to the native client, if the stream takes it. looks says that this node leads the stream.
 func (p *publication) publish(e jsapi.Expectations, looks bool) {
-	c, t := p.conn, p.target
-	messages, expected := []client.Message{p.Message}, []jsapi.Expectations{e}
+	c := p.conn
+	t := p.target
+	messages := []client.Message{p.Message}
+	expected := []jsapi.Expectations{e}
 	if p.batch != nil {
-		messages, expected = p.batch.Messages, p.batch.Expected
+		messages = p.batch.Messages
+		expected = p.batch.Expected
 	}
 	var err error
 	if looks {
@@ -289,7 +299,9 @@ func (p *publication) keep() {
 	if p.kept {
 		return
 	}
-	p.kept, p.Value, p.head = true, bytes.Clone(p.Value), bytes.Clone(p.head)
+	p.kept = true
+	p.Value = bytes.Clone(p.Value)
+	p.head = bytes.Clone(p.head)
 	for i := range p.Headers {
 		p.Headers[i].Value = bytes.Clone(p.Headers[i].Value)
 	}

@@ -137,7 +137,8 @@ func (k *consumer) pullAll(now time.Time) {
 			drained = !k.covering && !k.turn.Waits()
 			break
 		}
-		m.subject, m.only = p.reply, p.only
+		m.subject = p.reply
+		m.only = p.only
 		size := m.size()
 		if p.bytes > 0 && size > p.bytes {
 			k.giveBack(r)
@@ -153,11 +154,13 @@ func (k *consumer) pullAll(now time.Time) {
 		p.left--
 		p.got++
 		if p.bytes > 0 {
-			if p.bytes -= size; p.bytes <= 0 {
+			p.bytes -= size
+			if p.bytes <= 0 {
 				p.left = 0
 			}
 		}
-		if k.waiting = k.waiting[1:]; p.left > 0 {
+		k.waiting = k.waiting[1:]
+		if p.left > 0 {
 			if p.heartbeat > 0 {
 				p.beat = now.Add(p.heartbeat)
 			}

@@ -54,9 +54,11 @@ func (s *Server) lastingRights(maker *auth.Identity) Rights {
 // halts reports whether the maker of the consumer lacks a right.
 func (k *consumer) halts() bool {
 	was := k.push.halted
-	if k.push.halted = ""; k.push.rights != nil {
+	k.push.halted = ""
+	if k.push.rights != nil {
 		if err := scope.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
-			if k.push.halted = err.Error(); was == "" {
+			k.push.halted = err.Error()
+			if was == "" {
 				k.log.Warn("a push consumer delivers nothing, because the client that created it has lost a permission", zap.Error(err))
 			}
 		}
@@ -79,11 +81,13 @@ func (k *consumer) pushAll(now time.Time) {
 		if r == nil {
 			break
 		}
-		m.subject, m.group = []byte(k.config.DeliverTo), k.config.DeliverGroup
+		m.subject = []byte(k.config.DeliverTo)
+		m.group = k.config.DeliverGroup
 		if !k.deliver(&m, r, now) {
 			break
 		}
-		k.push.to, k.push.beat = m.taker, time.Time{}
+		k.push.to = m.taker
+		k.push.beat = time.Time{}
 		k.push.unread += m.size()
 	}
 	if k.config.Heartbeat == 0 {
@@ -133,7 +137,8 @@ func (c *conn) flow(o *protocol.Operation) error {
 	c.tell(k, len(subject), func() {
 		if k.push.asked == subject { // only a subscriber knows its last token
 			k.push.unread -= k.push.askedFor
-			k.push.asked, k.push.askedFor = "", 0
+			k.push.asked = ""
+			k.push.askedFor = 0
 		}
 	})
 	return nil

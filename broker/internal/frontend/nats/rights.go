@@ -77,7 +77,8 @@ func (c *conn) maySubscribe(filter string) error {
 // mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request
 // to JetStream or an ack tells of the records of its stream. In a short inbox, only the answers to the client itself need no right.
 func (s *subscription) mayGet(m *message) bool {
-	c, subjects := s.conn, []string(nil)
+	c := s.conn
+	subjects := []string(nil)
 	switch {
 	case c.open && s.rights == nil:
 		return true

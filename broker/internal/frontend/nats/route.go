@@ -33,7 +33,8 @@ const (
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
-	c.route, c.open = &route{ended: make(chan struct{}), accounts: make(subscribers.Accounts)}, true
+	c.route = &route{ended: make(chan struct{}), accounts: make(subscribers.Accounts)}
+	c.open = true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
 	return c

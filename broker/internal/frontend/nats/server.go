@@ -73,7 +73,8 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{}), counts: monitor.NewCounts()}
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
-	s.largeIn, s.largeOut = large.NewPool(&s.memory.LargeTransit), large.NewPool(&s.memory.LargeOut)
+	s.largeIn = large.NewPool(&s.memory.LargeTransit)
+	s.largeOut = large.NewPool(&s.memory.LargeOut)
 	s.tails = tails.New(tails.Server{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
 		Log: func(stream uint64, partition uint32) (tails.Log, error) { return node.Log(stream, partition) }})
 	s.resuming = s.memory.State.Open()
@@ -105,7 +106,8 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 			return
 		}
 		var err error
-		if c.socket, c.identity, err = secure(); err != nil {
+		c.socket, c.identity, err = secure()
+		if err != nil {
 			_ = socket.Close()
 			return
 		}
@@ -121,7 +123,9 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 // ServeInside serves a client of another node, which has found out who it is.
 func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
-	c.inside, c.rights, c.state = true, s.node.Rights(id), s.memory.State.OpenForPeer()
+	c.inside = true
+	c.rights = s.node.Rights(id)
+	c.state = s.memory.State.OpenForPeer()
 	c.open = c.rights == nil
 	c.ownAccounts()
 	c.paced.Meter.Store(s.usage.Meter(id.Principal()))
@@ -270,7 +274,9 @@ func (s *Server) watch() {
 	for {
 		select {
 		case now := <-tick.C:
-			limits, lists, payload := s.node.Limits(), s.addresses(false), s.maxPayload()
+			limits := s.node.Limits()
+			lists := s.addresses(false)
+			payload := s.maxPayload()
 			for _, c := range s.all() {
 				if c.news.Update(lists, payload) {
 					c.say(c.info(s.node.Secure(), c.news.Addresses, false))

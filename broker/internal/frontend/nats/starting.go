@@ -84,7 +84,8 @@ func (s *Server) withConsumer(stream, name string, account *memory.Account, byte
 		return
 	}
 	opened.mu.Lock()
-	k, queued := opened.consumers[name], opened.starting[name] != nil
+	k := opened.consumers[name]
+	queued := opened.starting[name] != nil
 	opened.mu.Unlock()
 	switch size := int64(workBytes + bytes); {
 	case !queued && k != nil:
@@ -103,7 +104,8 @@ func (s *Server) withConsumer(stream, name string, account *memory.Account, byte
 func (s *stream) whenStarted(name string, f func(*consumer, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.starting[name] = append(s.starting[name], f); len(s.starting[name]) > 1 {
+	s.starting[name] = append(s.starting[name], f)
+	if len(s.starting[name]) > 1 {
 		return
 	}
 	s.server.done.Go(func() {

@@ -46,7 +46,8 @@ func (s *stream) messages() messages.Stream {
 
 // config returns configOf the stream. It parses the settings only after they have changed.
 func (s *stream) config() *jsapi.StreamConfig {
-	st, known := s.log.Stream(), s.settings.Load()
+	st := s.log.Stream()
+	known := s.settings.Load()
 	if known == nil || known.stream != st {
 		known = &target{stream: st, config: jsapi.ConfigOf(st)}
 		s.settings.Store(known)
@@ -86,7 +87,8 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	}
 	now := &stream{server: s, name: jsapi.NameOf(st), log: log, held: log.Rules(), consumers: make(map[string]*consumer),
 		starting: make(map[string][]func(*consumer, error))}
-	now.mu, now.index = &now.held.Mu, now.held.Index
+	now.mu = &now.held.Mu
+	now.index = now.held.Index
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
 	return now, nil
@@ -112,9 +114,11 @@ func (s *Server) bounded() (context.Context, context.CancelFunc) {
 
 // admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
 func (s *stream) admit(m *client.Message) (release func(), err error) {
-	headers, rollsUp := 0, false
+	headers := 0
+	rollsUp := false
 	for _, h := range m.Headers {
-		headers, rollsUp = headers+natssize.Header(len(h.Name), len(h.Value)), rollsUp || h.Name == streamrules.RollupHeader
+		headers = headers + natssize.Header(len(h.Name), len(h.Value))
+		rollsUp = rollsUp || h.Name == streamrules.RollupHeader
 	}
 	release, err = s.held.Admit(m.Subject, natssize.Message(len(m.Subject), headers, len(m.Value)), rollsUp)
 	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) {

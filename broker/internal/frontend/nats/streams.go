@@ -52,7 +52,8 @@ func (q *call) createStream() (any, error) {
 		} else if err != nil {
 			return nil, err
 		}
-		if made = err == nil; st == nil {
+		made = err == nil
+		if st == nil {
 			return nil, err
 		}
 	}
@@ -193,7 +194,8 @@ func (q *call) listStreams() (any, error) {
 		return nil, err
 	}
 	part, place := jsapi.Paged(q.listed(r.Subject), r.Offset, infosPage)
-	infos, missing := []*jsapi.StreamInfo{}, []string(nil)
+	infos := []*jsapi.StreamInfo{}
+	missing := []string(nil)
 	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTime)
 	defer cancel()
 	for _, st := range part {

@@ -31,11 +31,13 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
 	if c.route != nil {
 		if id, named := c.route.got.Decode(o.Head); named {
-			s.rights, s.owner = c.server.node.Rights(id), id.Name
+			s.rights = c.server.node.Rights(id)
+			s.owner = id.Name
 		}
 	}
 	c.mu.Lock()
-	repeated, count := c.subs[s.sid] != nil, len(c.subs)
+	repeated := c.subs[s.sid] != nil
+	count := len(c.subs)
 	c.mu.Unlock()
 	var err error
 	switch {
@@ -94,7 +96,8 @@ func (c *conn) reserve(s *subscription, others int) (err error) {
 	if others >= mostSubscriptions {
 		return errSubscriptions
 	}
-	if s.uncount, err = c.meter.Open(auth.Subscriptions); err == nil {
+	s.uncount, err = c.meter.Open(auth.Subscriptions)
+	if err == nil {
 		if err = c.state.Take(s.size()); err != nil {
 			s.uncount()
 		}
@@ -120,7 +123,8 @@ func (c *conn) noRoom(err error) {
 	default:
 		c.log.Info("a subscription is refused", zap.Error(err))
 	}
-	if c.full = true; c.route == nil {
+	c.full = true
+	if c.route == nil {
 		c.say(protocol.NoRoom(err.Error()))
 	}
 }

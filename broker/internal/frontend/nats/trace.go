@@ -26,7 +26,8 @@ func (c *conn) trace(o *protocol.Operation, dest string) {
 		c.violates("Publish", dest, err)
 		return
 	}
-	s, now := c.server, time.Now().UTC()
+	s := c.server
+	now := time.Now().UTC()
 	trace := protocol.Trace{Events: c.stepsOf(o),
 		Server: protocol.TraceServer{Name: s.name, ID: s.name, Cluster: s.self.Cluster, Version: jsapi.Version, Time: now}}
 	trace.Request.Size = len(o.Head) + len(o.Data)
@@ -61,7 +62,8 @@ func (c *conn) stepsOf(o *protocol.Operation) []protocol.TraceEvent {
 	} else if !c.options.Echo {
 		m.without = c
 	}
-	groups, found := make(map[string]bool), c.server.router.find(&m, nil)
+	groups := make(map[string]bool)
+	found := c.server.router.find(&m, nil)
 	for _, s := range found[:min(len(found), mostTraced)] {
 		if groups[s.queue] { // only one member gets the message
 			continue

@@ -26,7 +26,8 @@ type queued struct {
 
 // enqueue has a message wait if its stream has a rate limit, or if earlier messages wait. It reports whether it has.
 func (c *conn) enqueue(m queued) bool {
-	q, name := &c.queues, m.target.stream.Name
+	q := &c.queues
+	name := m.target.stream.Name
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	waiting, served := q.byStream[name]

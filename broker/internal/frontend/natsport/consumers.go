@@ -37,7 +37,8 @@ func (a natsNode) LastingRights(id auth.Identity) nats.Rights {
 	if a.Rights(id) == nil {
 		return nil
 	}
-	guard, known := a.np.guard, new(access.Answers)
+	guard := a.np.guard
+	known := new(access.Answers)
 	return func(action auth.Action, resource string, subjects ...string) error {
 		if err := guard.Valid(&id, time.Now()); err != nil {
 			return err

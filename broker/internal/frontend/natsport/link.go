@@ -106,7 +106,8 @@ func (a natsNode) Replicas(st *catalog.Stream) (all []nats.Replica) {
 	for _, id := range st.Partitions[0].Nodes {
 		r := nats.Replica{Name: natsName(id), Leads: here, Up: true}
 		if m := np.Catalog.State().Nodes[id]; id != np.Identity.Node {
-			if r.Up = m != nil && np.peers.IsUp(m.Server()); m != nil && p != nil {
+			r.Up = m != nil && np.peers.IsUp(m.Server())
+			if m != nil && p != nil {
 				r.Lag = p.LagOf(m.Server())
 			}
 			r.Leads = r.Up && !here && np.peers.AddressOfServer(m.Server()) == address

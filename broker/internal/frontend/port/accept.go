@@ -202,7 +202,8 @@ func (a *acceptor) warn(what string, err error) {
 		return
 	}
 	a.port.Log.Warn(what, zap.Int("connections", a.notLogged), zap.Error(err))
-	a.lastLogged, a.notLogged = time.Now(), 0
+	a.lastLogged = time.Now()
+	a.notLogged = 0
 }
 
 // AcceptPause is how long a listener waits after it could not accept.

@@ -92,11 +92,14 @@ func (a *AdminPort) sniff(c sys.Conn) {
 	defer pt.Connections.Add(-1) // a connection that goes on is counted again
 	_ = c.SetDeadline(time.Now().Add(pt.Config().HandshakeTimeout))
 	conn, id := net.Conn(c), access.Anonymous(c.RemoteAddr())
-	said, first, err := sniff.Foreign, []byte(nil), error(nil)
+	said := sniff.Foreign
+	first := []byte(nil)
+	err := error(nil)
 	if pt.Certs != nil {
 		var s *TLSStream
 		if s, err = pt.ShakeHands(c); err == nil {
-			conn, id = s, s.Identity
+			conn = s
+			id = s.Identity
 		}
 	}
 	if err == nil {
@@ -109,7 +112,8 @@ func (a *AdminPort) sniff(c sys.Conn) {
 	switch h := map[sniff.Protocol]*Handoff{sniff.HTTP1: pt.HTTP1, sniff.HTTP2: pt.HTTP2}[said]; {
 	case h != nil:
 		d := pt.NewDetached(conn, first, c.RemoteAddr(), id, &h.Open)
-		if d.adminAt = ""; !h.Offer(d) {
+		d.adminAt = ""
+		if !h.Offer(d) {
 			_ = d.Close()
 		}
 		return

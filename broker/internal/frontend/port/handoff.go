@@ -154,7 +154,8 @@ func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.I
 	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle,
 		failures: &pt.Failures, since: time.Now()}
 	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
-	if d.kafka = speaks == &pt.Kafka.Open; d.kafka {
+	d.kafka = speaks == &pt.Kafka.Open
+	if d.kafka {
 		pt.Failures.WatchLink(d.socket(), id)
 	}
 	if pt.AdminPort != nil {

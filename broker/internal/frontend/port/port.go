@@ -66,7 +66,9 @@ func (pt *Port) Listen() error {
 	if err != nil {
 		return err
 	}
-	pt.accepting, pt.Bound, pt.Address = newAcceptor(pt, l), l.Addr(), l.Addr().String()
+	pt.accepting = newAcceptor(pt, l)
+	pt.Bound = l.Addr()
+	pt.Address = l.Addr().String()
 	if pt.Clustered || pt.Config().Advertise != "" {
 		pt.Address = pt.peers.Advertised()
 	}

@@ -10,7 +10,8 @@ import (
 // memory. The caller subtracts it from Connections when it ends.
 func (pt *Port) Admit(reserve int) bool {
 	have, limit := pt.Connections.Add(1), int64(pt.Config().MaxConnections)
-	free, many := pt.Memory.Free(), pt.ConnectionMemory() > pt.Memory.Total()/8
+	free := pt.Memory.Free()
+	many := pt.ConnectionMemory() > pt.Memory.Total()/8
 	if have > limit-limit/8 || many && free < pt.Memory.Total()/6 {
 		pt.idle.closeOldest()
 	}

@@ -210,11 +210,13 @@ var rejectedByClient = regexp.MustCompile(`^remote error: .*certificate|bad reco
 
 // countHandshake counts a failed handshake as a refusal, unless the client has only gone, as probes do.
 func (pt *Port) countHandshake(id *auth.Identity, result TLSResult, err error) {
-	words, about := err.Error(), wire.About{}
+	words := err.Error()
+	about := wire.About{}
 	if e, is := errors.AsType[*tls.CertificateVerificationError](err); is && len(e.UnverifiedCertificates) > 0 {
 		words = fmt.Sprintf("the client shows a certificate for %q: %v", e.UnverifiedCertificates[0].Subject.CommonName, e.Err)
 	} else if rejectedByClient.MatchString(words) {
-		words, about.Detail = "the client seems to reject the certificate of the node ("+words+")", wire.DetailDistrusted
+		words = "the client seems to reject the certificate of the node (" + words + ")"
+		about.Detail = wire.DetailDistrusted
 	} else if result == tlsPlain {
 		words = "the client does not use TLS"
 	} else if _, gone := errors.AsType[syscall.Errno](err); gone || result == tlsSilent {

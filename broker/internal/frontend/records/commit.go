@@ -119,7 +119,8 @@ func (c *committer) run(ctx context.Context) {
 		for at, p := range c.wanted {
 			r := c.seen[at].last
 			r.Offset = p.Offset - 1
-			records, stored = append(records, r), append(stored, p)
+			records = append(records, r)
+			stored = append(stored, p)
 		}
 		clear(c.wanted)
 		c.mu.Unlock()

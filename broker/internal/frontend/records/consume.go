@@ -108,10 +108,12 @@ func fetch(ctx context.Context, c *client.Client, r *logv1.ConsumeRequest, optio
 		return nil, err
 	}
 	out := &logv1.ConsumeResponse{StreamId: id, NextOffset: got.Next, HighWatermark: got.HighWatermark, LogStart: got.LogStart}
-	size, meter := 0, calls.Of(ctx).Meter()
+	size := 0
+	meter := calls.Of(ctx).Meter()
 	for i := range got.Records {
 		rec := RecordOf(&got.Records[i])
-		if size += proto.Size(rec) + 4; i > 0 && (size > responseBytes || meter.Part(i+1, size) < 1) {
+		size += proto.Size(rec) + 4
+		if i > 0 && (size > responseBytes || meter.Part(i+1, size) < 1) {
 			out.NextOffset = rec.Offset
 			break
 		}

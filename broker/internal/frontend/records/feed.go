@@ -70,7 +70,8 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	}
 	f.out[last].Records = append(f.out[last].Records, rec)
 	f.records++
-	if f.bytes += size; f.bytes > f.counted { // rarely for each record
+	f.bytes += size
+	if f.bytes > f.counted { // rarely for each record
 		more := f.bytes + min(f.bytes, 16<<10) - f.counted
 		f.ahead.unsent.Add(int64(more))
 		f.counted += more
@@ -118,7 +119,8 @@ func (f *feed) report(r *logv1.ConsumeStreamResponse) {
 	if last := len(f.out) - 1; last >= 0 && f.out[last] == f.reported {
 		f.out = f.out[:last]
 	}
-	f.out, f.reported = append(f.out, r), r
+	f.out = append(f.out, r)
+	f.reported = r
 	f.mu.Unlock()
 	signal(f.wake)
 }
@@ -138,7 +140,8 @@ func (f *feed) give(credit uint64) {
 func (f *feed) end(err error) {
 	f.mu.Lock()
 	if !f.ended {
-		f.ended, f.err = true, err
+		f.ended = true
+		f.err = err
 	}
 	f.mu.Unlock()
 	signal(f.wake)
@@ -149,8 +152,12 @@ func (f *feed) flush(send func(*logv1.ConsumeStreamResponse) error) (done bool, 
 	f.mu.Lock()
 	out := f.out
 	defer f.ahead.unsent.Add(-int64(f.counted))
-	f.out, f.bytes, f.records, f.counted = nil, 0, 0, 0
-	done, err = f.ended, f.err
+	f.out = nil
+	f.bytes = 0
+	f.records = 0
+	f.counted = 0
+	done = f.ended
+	err = f.err
 	f.mu.Unlock()
 	signal(f.room)
 	for _, r := range out {

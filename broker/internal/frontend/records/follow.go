@@ -84,7 +84,8 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer uncount()
 	}
 	return s.With(call, use, auth.Read, func(c *client.Client) error {
-		state, transit := account(call, &s.memory.State), account(call, &s.memory.Transit)
+		state := account(call, &s.memory.State)
+		transit := account(call, &s.memory.Transit)
 		defer state.Close()
 		defer transit.Close()
 		if err := state.TakeShare(int64(readerBytes + positionBytes*len(r.First.Positions))); err != nil {

@@ -35,7 +35,8 @@ func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest,
 		return calls.BadField("key", "is empty")
 	}
 	err := s.With(ctx, inside.Requests, action, func(c *client.Client) error {
-		ticket, answered := s.shares.recordTicket(action, r), false
+		ticket := s.shares.recordTicket(action, r)
+		answered := false
 		defer func() { ticket.leave(answered) }()
 		if st := s.node.State().Stream(r.GetStream()); st != nil {
 			if err := ticket.enter(st.Name, wire.PartitionOf("", r.GetKey(), uint32(len(st.Partitions)))); err != nil {

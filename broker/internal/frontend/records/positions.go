@@ -30,7 +30,8 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 				id := rec.StreamID()
 				next[place{id, rec.Partition}], f.valid[id] = rec.Offset+1, s.ValidTime(id, f.valid[id], rec.Stored())
 			}
-			if due = errors.Is(err, errReportDue); due || !yield(rec, err) {
+			due = errors.Is(err, errReportDue)
+			if due || !yield(rec, err) {
 				break
 			}
 		}
@@ -48,7 +49,8 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 					}
 					// The subscription has passed records that do not match, and their times are unknown.
 					if next[at] != p.Offset || f.valid[p.StreamID] == nil {
-						next[at], f.valid[p.StreamID] = p.Offset, s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
+						next[at] = p.Offset
+						f.valid[p.StreamID] = s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
 					}
 					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition,
 						Offset: p.Offset, ValidTime: f.valid[p.StreamID], StreamCreateTime: s.CreateTime(p.StreamID)})

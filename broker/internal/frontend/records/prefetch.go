@@ -73,7 +73,8 @@ func (all *lines) count(name string, readers int) *line {
 		l = &line{turn: make(chan struct{}, 1)}
 		all.byName[name] = l
 	}
-	if l.readers += readers; l.readers == 0 {
+	l.readers += readers
+	if l.readers == 0 {
 		delete(all.byName, name)
 	}
 	return l
@@ -126,7 +127,9 @@ func (p *prefetch) Take(bytes int64) (err error) {
 		if p.held == 0 {
 			p.since = time.Now()
 		}
-		p.held, p.large, p.prepaid = p.held+bytes, large, nil
+		p.held += bytes
+		p.large = large
+		p.prepaid = nil
 	}
 	return err
 }

@@ -34,7 +34,8 @@ func messageOf(m *logv1.Message) (out client.Message, err error) {
 	for _, h := range m.GetHeaders() {
 		out.Headers = append(out.Headers, client.Header{Name: h.GetName(), Value: h.GetValue()})
 	}
-	if out.TTL, err = durationOf("message.ttl", m.GetTtl(), time.Millisecond); err != nil {
+	out.TTL, err = durationOf("message.ttl", m.GetTtl(), time.Millisecond)
+	if err != nil {
 		return out, err
 	}
 	out.Delay, err = durationOf("message.delay", m.GetDelay(), time.Millisecond)
@@ -263,7 +264,8 @@ func (p *production) publish(ctx context.Context, c *client.Client, number uint6
 		return false
 	}
 	if m.GetSubject() != p.subject || p.doubtful {
-		p.subject, p.doubtful = m.GetSubject(), wire.ValidSubject(m.GetSubject()) == nil && p.may(auth.Publish, "", m.GetSubject()) != nil
+		p.subject = m.GetSubject()
+		p.doubtful = wire.ValidSubject(m.GetSubject()) == nil && p.may(auth.Publish, "", m.GetSubject()) != nil
 	}
 	message, err := messageOf(m)
 	if err == nil {
@@ -348,7 +350,8 @@ func (p *production) answered(number uint64, size int, ack *client.Ack, err erro
 // failLocked ends the call because of one record. If several fail, the client learns of the first one that may be stored, or else of the first one.
 func (p *production) failLocked(number uint64, err error) {
 	p.ended = true
-	unknown, wasUnknown := errors.Is(err, client.ErrUnknownOutcome), errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome})
+	unknown := errors.Is(err, client.ErrUnknownOutcome)
+	wasUnknown := errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome})
 	if p.err == nil || unknown && !wasUnknown || unknown == wasUnknown && number < p.failed {
 		p.failed = number
 		e := publishError(err)
@@ -360,7 +363,8 @@ func (p *production) failLocked(number uint64, err error) {
 func (p *production) end(err error) {
 	p.mu.Lock()
 	if !p.ended {
-		p.ended, p.err = true, err
+		p.ended = true
+		p.err = err
 	}
 	p.mu.Unlock()
 	signal(p.room)

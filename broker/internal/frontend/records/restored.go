@@ -17,7 +17,8 @@ import (
 // is the previous value, and nil at first. The result is nil while the cluster may have nodes that refuse an event id
 // with a time.
 func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed time.Time) *timestamppb.Timestamp {
-	state, ms := s.node.State(), passed.UnixMilli()
+	state := s.node.State()
+	ms := passed.UnixMilli()
 	var created int64
 	if st := state.Streams[stream]; st != nil {
 		created = st.Created
@@ -44,7 +45,8 @@ func (s *Service) CreateTime(stream uint64) *timestamppb.Timestamp {
 // ValidHere returns the valid_time that a saved position has in this cluster. The reader may have stayed at the original
 // of a stream while this copy took its own records. It has had none of those, however late its time is.
 func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
-	st, created := s.node.State().Stream(p.Stream), p.StreamCreateTime.AsTime().UnixMilli()
+	st := s.node.State().Stream(p.Stream)
+	created := p.StreamCreateTime.AsTime().UnixMilli()
 	if st == nil || p.StreamCreateTime == nil || created == st.Created {
 		return p.ValidTime
 	}

@@ -39,7 +39,8 @@ type check struct {
 
 // resume returns where a reader continues, and starts the checks of its positions.
 func (s *Service) resume(ctx context.Context, c *client.Client, filter string, saved []*logv1.Position, f *feed, spawn func(func())) ([]client.Position, error) {
-	out, state := make([]client.Position, 0, len(saved)), s.node.State()
+	out := make([]client.Position, 0, len(saved))
+	state := s.node.State()
 	for _, p := range saved {
 		p = proto.CloneOf(p)
 		switch st, named := state.Streams[p.StreamId], state.Stream(p.Stream); {
@@ -121,7 +122,8 @@ func (c *checks) add(p *logv1.Position) *check {
 func (c *checks) end(k *check, first uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if k.first = first; first == k.saved.Offset {
+	k.first = first
+	if first == k.saved.Offset {
 		delete(c.open, place{k.saved.StreamId, k.saved.Partition})
 	} else if c.interrupt != nil {
 		c.interrupt(errTurnOver)

@@ -97,7 +97,9 @@ func (t *ticket) take(p partition, answered bool) (answer <-chan struct{}, patie
 	}
 	fits := s.memory.State.PartitionMayTake(held.state, memory.CallBytes) && s.memory.Transit.PartitionMayTake(held.transit, t.transit)
 	if fits || answered {
-		t.in, held.state, held.transit = p, held.state+memory.CallBytes, held.transit+t.transit
+		t.in = p
+		held.state += memory.CallBytes
+		held.transit += t.transit
 		return nil, 0
 	}
 	if held.answer == nil {
@@ -124,9 +126,12 @@ func (t *ticket) leave(answered bool) {
 		if held.answer != nil {
 			close(held.answer)
 		}
-		held.answer, held.delayed, held.silentSince = nil, 0, time.Now()
+		held.answer = nil
+		held.delayed = 0
+		held.silentSince = time.Now()
 	}
-	if held.state, held.transit = held.state-memory.CallBytes, held.transit-t.transit; held.state == 0 {
+	held.state, held.transit = held.state-memory.CallBytes, held.transit-t.transit
+	if held.state == 0 {
 		delete(s.held, t.in)
 	}
 }

@@ -94,7 +94,8 @@ func (s *streams) watch(ctx context.Context) {
 // rewound returns where a subscription continues that has not sent its last record. A partition without a position is
 // newer than the subscription. It gets offset 0, so that the client learns if retention has passed that.
 func (s *streams) rewound(positions []client.Position, unsent client.Position) []client.Position {
-	all, now := make(map[place]client.Position), s.node.State()
+	all := make(map[place]client.Position)
+	now := s.node.State()
 	for _, st := range now.Living() {
 		if env.Overlaps(st, s.filter) {
 			for i := range uint32(len(st.Partitions)) {
@@ -107,7 +108,9 @@ func (s *streams) rewound(positions []client.Position, unsent client.Position) [
 			p.Offset = unsent.Offset
 		}
 		if st := now.Streams[p.StreamID]; st != nil && st.Created == p.StreamCreated { // only a restored stream needs the check
-			p.Seen, p.SeenTime, p.StreamCreated = 0, 0, 0
+			p.Seen = 0
+			p.SeenTime = 0
+			p.StreamCreated = 0
 		}
 		all[place{p.StreamID, p.Partition}] = p
 	}

@@ -105,7 +105,8 @@ func (w *worker) read(ctx context.Context, f *feed) {
 		w.mu.Lock()
 		w.last++
 		w.open[w.last] = d
-		rec.Delivery, rec.Deliveries = w.last, uint32(d.Deliveries)
+		rec.Delivery = w.last
+		rec.Deliveries = uint32(d.Deliveries)
 		w.mu.Unlock()
 		if last = f.put(ctx, rec); last != nil || !f.await(ctx, false) {
 			break

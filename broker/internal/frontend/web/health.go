@@ -120,7 +120,8 @@ func (h *health) all(asked url.Values) (out []outcome, ok bool) {
 	var names []string
 	for _, c := range h.checks {
 		if c.With == "" || asked.Has(c.With) {
-			runs, names = append(runs, c.ask()), append(names, c.Name)
+			runs = append(runs, c.ask())
+			names = append(names, c.Name)
 		}
 	}
 	ok = true

@@ -117,7 +117,8 @@ func New(cfg Config) *Server {
 	}
 	s := &Server{cfg: cfg, scraping: make(chan struct{}, scrapes)}
 	metrics := http.TimeoutHandler(http.HandlerFunc(s.metrics), scrapeTimeout, "the node has not collected its metrics in time\n")
-	live, ready := newHealth(cfg.Live, cfg.Logger), newHealth(cfg.Ready, cfg.Logger)
+	live := newHealth(cfg.Live, cfg.Logger)
+	ready := newHealth(cfg.Ready, cfg.Logger)
 	s.paths = map[string]page{
 		"/":        {"", s.index},
 		"/metrics": {"metrics, for Prometheus", metrics.ServeHTTP},
@@ -147,9 +148,11 @@ func New(cfg Config) *Server {
 	if cfg.Pprof {
 		runtime.SetMutexProfileFraction(mutexSample)
 		runtime.SetBlockProfileRate(int(blockSample))
-		about, guarded := "profiles, for clients on this machine", local
+		about := "profiles, for clients on this machine"
+		guarded := local
 		if cfg.Authorize != nil {
-			about, guarded = "profiles, for administrators", func(serve http.HandlerFunc) http.HandlerFunc { return serve }
+			about = "profiles, for administrators"
+			guarded = func(serve http.HandlerFunc) http.HandlerFunc { return serve }
 		}
 		for name, serve := range map[string]http.HandlerFunc{"cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace} {
 			s.paths["/debug/pprof/"+name] = page{"", guarded(serve)}

@@ -123,7 +123,8 @@ func (a *accessService) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleReq
 	removed, err := a.manager.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, a.by(ctx)...)
 	out := &adminv1.RemoveRuleResponse{}
 	if len(removed) > 0 {
-		if out.Rule = ruleToProto(&removed[0]); removed[0].Effect != auth.Deny {
+		out.Rule = ruleToProto(&removed[0])
+		if removed[0].Effect != auth.Deny {
 			out.Warning = a.spread(ctx)
 		}
 	}
@@ -171,7 +172,8 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 
 // WhoAmI implements adminv1.AccessServiceServer.
 func (a *accessService) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv1.WhoAmIResponse, error) {
-	id, now := calls.Caller(ctx), a.manager.Catalog.State().CurrentAccess()
+	id := calls.Caller(ctx)
+	now := a.manager.Catalog.State().CurrentAccess()
 	out := &adminv1.WhoAmIResponse{Name: id.Name, Method: cmp.Or(id.Method, "none"), TokenId: id.Token, Groups: id.Groups(), Enforced: a.manager.guard.ByRules()}
 	if i := slices.IndexFunc(now.Tokens, func(t catalog.Token) bool { return t.ID == id.Token }); i >= 0 {
 		out.ExpireTime = tokenToProto(&now.Tokens[i]).ExpireTime
@@ -182,7 +184,8 @@ func (a *accessService) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*
 		return out, nil
 	}
 	for _, r := range auth.Concerning(now.Rules, id.Principal()) {
-		if out.Rules = append(out.Rules, ruleToProto(&r)); r.Effect == auth.Member {
+		out.Rules = append(out.Rules, ruleToProto(&r))
+		if r.Effect == auth.Member {
 			out.Roles = append(out.Roles, r.Role)
 		}
 	}
@@ -222,7 +225,8 @@ func (a *accessService) CreateToken(ctx context.Context, r *adminv1.CreateTokenR
 
 // ListTokens implements adminv1.AccessServiceServer.
 func (a *accessService) ListTokens(context.Context, *adminv1.ListTokensRequest) (*adminv1.ListTokensResponse, error) {
-	out, now := &adminv1.ListTokensResponse{}, a.manager.Config().Clock().UnixMilli()
+	out := &adminv1.ListTokensResponse{}
+	now := a.manager.Config().Clock().UnixMilli()
 	tokens := a.manager.Catalog.State().CurrentAccess().Tokens
 	for i := range tokens {
 		if now < tokens[i].Expires {

@@ -20,34 +20,41 @@ import (
 
 // activity measures what this node does. It waits for no loop and no disk.
 func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
-	disk, segment := mg.disk.State(), mg.Config().SegmentBytes
+	disk := mg.disk.State()
+	segment := mg.Config().SegmentBytes
 	node := &adminv1.NodeActivity{Node: mg.Identity.Node, Connections: uint64(max(mg.Connections.Load(), 0)), Sync: positive(mg.disk.SyncTimes.Median(now)),
 		WriteAge: durationpb.New(mg.replicas.WriteAge()), PublishMemory: min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1), DiskFull: disk.Full,
 		ClockDistrusted: mg.disk.ClockDoubt.Load(), CatalogOlder: mg.disk.CatalogOld.Load(), SegmentBytes: uint64(segment)}
 	node.DiskForecast, node.ConsumerForecasts = warnings(mg.latestForecast())
 	out := &placement.NodeActivity{Replicas: make(map[uint64]traffic.Rates)}
 	if lags := mg.lags.latest.Load(); lags != nil {
-		out.ForecastsLags, out.Lags = true, lags.encoded
+		out.ForecastsLags = true
+		out.Lags = lags.encoded
 	}
 	sizes := make(map[string]uint64)
 	for _, p := range mg.replicas.Partitions.All() {
 		if p.Gone.Load() {
 			continue
 		}
-		r, name, size := p.Traffic.Measure(now, p.Written.Load()), p.Stream().Name, p.Raft.Log().Bounds().Bytes
+		r := p.Traffic.Measure(now, p.Written.Load())
+		name := p.Stream().Name
+		size := p.Raft.Log().Bounds().Bytes
 		r.Subscriptions += uint32(p.Followers.Count.Load())
 		if r != (traffic.Rates{}) {
 			out.Replicas[p.Group] = r
 		}
 		node.PublishedRecords += r.Records
 		node.StoredBytes += r.Written
-		if sizes[name] += uint64(size); sizes[name] > node.LargestBytes {
-			node.LargestStream, node.LargestBytes = name, sizes[name]
+		sizes[name] += uint64(size)
+		if sizes[name] > node.LargestBytes {
+			node.LargestStream = name
+			node.LargestBytes = sizes[name]
 		}
 	}
 	if r := mg.reported.Load(); r != nil && disk.Total > 0 {
 		if f := r.Warning.Filling; f != nil {
-			node.FullAfter, node.FillingStream = durationpb.New(max(f.FullTime.AsTime().Sub(now), time.Second)), f.Stream
+			node.FullAfter = durationpb.New(max(f.FullTime.AsTime().Sub(now), time.Second))
+			node.FillingStream = f.Stream
 		}
 		node.SizeLimits = r.Warning.Limits
 	}
@@ -119,8 +126,11 @@ func addTraffic(to *adminv1.StreamActivity, st *catalog.Stream, statuses map[uin
 			r := s.Activity.Replicas[st.Partitions[i].Group]
 			to.PublishedRecords += r.Records
 			to.PublishedBytes += r.Bytes
-			entries, waited, subscriptions = entries+r.Entries, waited+r.Waited, subscriptions+r.Subscriptions
-			published, read = outlook.Lower(published, r.SincePublished), outlook.Lower(read, r.SinceRead)
+			entries += r.Entries
+			waited += r.Waited
+			subscriptions += r.Subscriptions
+			published = outlook.Lower(published, r.SincePublished)
+			read = outlook.Lower(read, r.SinceRead)
 		}
 		to.Subscriptions = max(to.Subscriptions, subscriptions)
 	}

@@ -33,8 +33,12 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 			s.Hears = append(s.Hears, mg.NodeOf(l.To))
 		}
 	}
-	s.Starting, s.Stopping, s.DiskFloor = mg.placer.CheckReplicas() != nil, mg.Draining.Load(), uint64(disk.Floor)
-	s.DiskFull, s.DiskSpare, s.Decision = disk.Full, uint64(mg.disk.Pool.Bytes()), mg.placer.Decision()
+	s.Starting = mg.placer.CheckReplicas() != nil
+	s.Stopping = mg.Draining.Load()
+	s.DiskFloor = uint64(disk.Floor)
+	s.DiskFull = disk.Full
+	s.DiskSpare = uint64(mg.disk.Pool.Bytes())
+	s.Decision = mg.placer.Decision()
 	s.Damaged, s.MoreDamaged = mg.replicas.Damaged()
 	s.Tiering, s.Unread = mg.replicas.Tiering.WhyUnmoved(), mg.replicas.Tiering.WhyUnread(time.Now())
 	for _, p := range mg.replicas.Partitions.All() {
@@ -64,18 +68,28 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 
 // addTroubles adds the parts of a status that only findings need.
 func (mg *Manager) addTroubles(s *placement.NodeStatus) {
-	s.Failures, s.HasAbout = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...), true
+	s.Failures = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...)
+	s.HasAbout = true
 	s.Budgets = mg.keyBudgets()
-	s.KafkaGroups, s.Restarts, s.NoInodes = mg.engine.GroupFacts(), mg.disk.Restarts.Recent(), mg.disk.NoInodes.Load()
+	s.KafkaGroups = mg.engine.GroupFacts()
+	s.Restarts = mg.disk.Restarts.Recent()
+	s.NoInodes = mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()
 	r := mg.peers.Monitor.Report()
-	s.Beat, s.Lateness, s.Pauses, s.RoundTrips = r.Beat, r.Lateness, r.Pauses, r.RoundTrips
-	s.Hosts, s.Load.Busiest = mg.Clients.Hosts(diagnose.MostHosts), mg.Clients.Busiest(time.Now())
-	if s.Load.Open, s.Load.Limit = int(mg.Connections.Load()), mg.Config().MaxConnections; s.Load.High() {
+	s.Beat = r.Beat
+	s.Lateness = r.Lateness
+	s.Pauses = r.Pauses
+	s.RoundTrips = r.RoundTrips
+	s.Hosts = mg.Clients.Hosts(diagnose.MostHosts)
+	s.Load.Busiest = mg.Clients.Busiest(time.Now())
+	s.Load.Open = int(mg.Connections.Load())
+	s.Load.Limit = mg.Config().MaxConnections
+	if s.Load.High() {
 		s.Load.Holder, s.Load.Held = mg.Clients.MostConnected()
 	}
 	if mg.Certs != nil {
-		s.Credentials, s.Issuers = mg.guard.InUse(), mg.guard.Issuers.Status()
+		s.Credentials = mg.guard.InUse()
+		s.Issuers = mg.guard.Issuers.Status()
 	}
 }
 
@@ -122,8 +136,10 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
 			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow,
 			External: mg.ExternalOf(m.Server()), Probation: m.Probation, Leads: leads[id]}
-		if one.NewestFormat = m.Knows(); id == mg.Identity.Node {
-			one.Heard, one.NewestFormat = time.Now(), catalog.NewestFormat
+		one.NewestFormat = m.Knows()
+		if id == mg.Identity.Node {
+			one.Heard = time.Now()
+			one.NewestFormat = catalog.NewestFormat
 		}
 		for _, r := range s.Replicas {
 			p := placed[r.Group]
@@ -157,7 +173,8 @@ func (mg *Manager) Replicas(ctx context.Context, st *catalog.Stream) [][]admin.R
 	out := make([][]admin.Replica, len(st.Partitions))
 	for i, p := range st.Partitions {
 		on := replicas[p.Group]
-		leader, high := on.Leader(), on.High()
+		leader := on.Leader()
+		high := on.High()
 		for _, id := range p.Nodes {
 			one := admin.Replica{Node: id}
 			if r, ok := on[id]; ok {

@@ -137,7 +137,8 @@ func (a *adminNode) PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Par
 	ctx, cancel := context.WithTimeout(a.manager.Ctx, peer.StatusTime)
 	defer cancel()
 	replicas := a.manager.replicas
-	looked, all := replicas.LookAt(ctx, streams, false), make(map[uint64][]api.Partition)
+	looked := replicas.LookAt(ctx, streams, false)
+	all := make(map[uint64][]api.Partition)
 	for _, st := range streams {
 		for i, info := range replicas.Describe(st, looked).Partitions {
 			if info.Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
@@ -161,7 +162,8 @@ func (a *adminNode) ArchivedBytes(st *catalog.Stream) []uint64 {
 	if st.Deleted != 0 { // its partitions do not run
 		return a.manager.replicas.ListedBytes(ctx, st)
 	}
-	looked, all := a.manager.replicas.LookAt(ctx, []*catalog.Stream{st}, false), a.manager.replicas.Partitions.All()
+	looked := a.manager.replicas.LookAt(ctx, []*catalog.Stream{st}, false)
+	all := a.manager.replicas.Partitions.All()
 	sizes := make([]uint64, len(st.Partitions))
 	for i := range st.Partitions {
 		sizes[i] = looked[st.Partitions[i].Group].Moved
@@ -191,7 +193,8 @@ func (a *adminNode) DeleteGrace() time.Duration { return a.manager.Config().Dele
 func (a *adminNode) WireError(err error) *wire.Error { return a.manager.WireError(err) }
 
 func (a *adminNode) Info() admin.Info {
-	mg, cfg := a.manager, a.manager.Config()
+	mg := a.manager
+	cfg := a.manager.Config()
 	disk := mg.disk.State()
 	return admin.Info{
 		ID: mg.Identity.Node, Incarnation: mg.Identity.Incarnation, Cluster: mg.Identity.ClusterHex, Version: mg.Built,

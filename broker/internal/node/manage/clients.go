@@ -42,7 +42,8 @@ func joinClients(responses iter.Seq[peer.Response[roster.Answer]], limit int) (a
 		case r.Err != nil:
 			all.Silent = append(all.Silent, r.Node)
 		default:
-			all.Clients, all.Count = append(all.Clients, r.Reply.Clients...), all.Count+r.Reply.Count
+			all.Clients = append(all.Clients, r.Reply.Clients...)
+			all.Count += r.Reply.Count
 		}
 	}
 	slices.SortFunc(all.Clients, func(a, b roster.Info) int { return strings.Compare(a.ID, b.ID) })

@@ -63,7 +63,8 @@ func (c consoleNode) Readable(id *auth.Identity, stream, filter string) []string
 
 // Others assumes that all nodes have the same port in admin.listen, because the catalog has only their client addresses.
 func (c consoleNode) Others(ctx context.Context) []wire.NodeInfo {
-	mg, side := c.manager, env.Inside
+	mg := c.manager
+	side := env.Inside
 	if p, ok := grpcpeer.FromContext(ctx); ok {
 		side = mg.SideOf(p.LocalAddr)
 	}
@@ -128,7 +129,8 @@ func (mg *Manager) measurePulse() (p console.Pulse, err error) {
 
 // answerPulse answers AskPulse.
 func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, err error) {
-	if a.Pulse, err = mg.measurePulse(); err != nil {
+	a.Pulse, err = mg.measurePulse()
+	if err != nil {
 		return a, err
 	}
 	a.Whole = true
@@ -141,12 +143,14 @@ func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []conso
 	mg := c.manager
 	ctx, cancel := context.WithTimeout(ctx, pulseTime)
 	defer cancel()
-	state, sees := mg.Catalog.State(), mg.guard.Sees(id)
+	state := mg.Catalog.State()
+	sees := mg.guard.Sees(id)
 	for r := range peer.AskAll[pulseAnswer](ctx, mg.peers, mg.peers.ConnectedServers(), peer.AskPulse, nil) {
 		p := r.Reply.Pulse
 		if r.Err == nil && len(r.Reply.Forecast) > 0 {
 			p.Forecast = new(adminv1.Forecast)
-			if r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast); !r.Reply.Whole {
+			r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast)
+			if !r.Reply.Whole {
 				p.Forecast.Consumers = nil
 			}
 		}

@@ -76,7 +76,8 @@ func (mg *Manager) noteHistory() {
 		return // the charts show a gap
 	}
 	pulse.Streams = nil
-	now, streams := time.Now(), make(map[uint64]share)
+	now := time.Now()
+	streams := make(map[uint64]share)
 	for _, p := range mg.replicas.Partitions.All() {
 		if p.Gone.Load() {
 			continue

@@ -128,16 +128,19 @@ func (f *forecasts) update(now time.Time) {
 	}
 	streams := f.streamsHere(now)
 	f.learn(streams, now)
-	window, recent := f.window(), f.recentRates(streams, now)
+	window := f.window()
+	recent := f.recentRates(streams, now)
 	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: f.pastRates(now)}
 	report := f.report(streams, now)
-	if f.last.full = report.Free < 0; window != nil && !window.troubled {
+	f.last.full = report.Free < 0
+	if window != nil && !window.troubled {
 		report.Proven = max(report.Proven, window.rate())
 	} else if window == nil && recent != nil && !mg.troubled() {
 		report.Proven = max(report.Proven, recent[len(recent)-1])
 	}
 
-	chosen, learned := outcome{Report: report}, f.lesson.all
+	chosen := outcome{Report: report}
+	learned := f.lesson.all
 	if learned != nil {
 		chosen = simulate(report, learned, streams, func(s *streamHere) (float64, *forecast.Forecast) { return f.lesson.rates[s.ID], f.lesson.of[s.ID] })
 		out.Stored.Basis = learnedBasis
@@ -148,10 +151,14 @@ func (f *forecasts) update(now time.Time) {
 			chosen, out.Stored.Basis, f.last.fills = present, presentBasis, present.fullWithin(presentWarns)
 		}
 	}
-	if out.Disk = chosen.disk; out.Disk == nil {
-		out.Stored.Reason, out.Stored.AnswerTime = "the node has not measured its rates yet", timestamppb.New(now.Add(firstRate-f.counted))
+	out.Disk = chosen.disk
+	if out.Disk == nil {
+		out.Stored.Reason = "the node has not measured its rates yet"
+		out.Stored.AnswerTime = timestamppb.New(now.Add(firstRate - f.counted))
 	} else {
-		if out.Disk.Warns, out.Disk.AlarmTime = warns(learned), nil; out.Disk.Warns {
+		out.Disk.Warns = warns(learned)
+		out.Disk.AlarmTime = nil
+		if out.Disk.Warns {
 			out.Disk.AlarmTime = alarm
 		}
 		describe(out.Stored, chosen.In, learned, now)
@@ -172,7 +179,8 @@ func (f *forecasts) warning(o outcome, streams []*streamHere) (w outlook.Warning
 	if !f.last.fills || f.last.full {
 		return w
 	}
-	lasting, within := outcome{Report: new(*o.Report)}, presentWarns
+	lasting := outcome{Report: new(*o.Report)}
+	within := presentWarns
 	lasting.Streams = slices.Clone(o.Streams)
 	for i, s := range streams {
 		if pace := f.paces[s.ID]; !pace.Continues() {
@@ -182,7 +190,8 @@ func (f *forecasts) warning(o outcome, streams []*streamHere) (w outlook.Warning
 	if o.disk.Warns {
 		within = diagnose.FullSoon
 	}
-	if lasting.disk = lasting.Disk(); lasting.fullWithin(within) {
+	lasting.disk = lasting.Disk()
+	if lasting.fullWithin(within) {
 		w.Filling = o.disk
 	}
 	return w
@@ -196,14 +205,19 @@ func (f *forecasts) pastRates(now time.Time) *adminv1.RateForecast {
 	out := &adminv1.RateForecast{Highest: f.lesson.highest, Past: f.stored.Recent(storedSeries, now)}
 	if len(out.Past) > 0 {
 		start := now.Truncate(forecast.Step).Add(-time.Duration(len(out.Past)) * forecast.Step)
-		out.PastStartTime, out.PastStep = timestamppb.New(start), durationpb.New(forecast.Step)
+		out.PastStartTime = timestamppb.New(start)
+		out.PastStep = durationpb.New(forecast.Step)
 	}
 	return out
 }
 
 // describe adds the forecast in, and the record of its basis. learned may be nil.
 func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time.Time) {
-	to.StartTime, to.Mean, to.Low, to.High, to.Sure = timestamppb.New(now.Truncate(forecast.Slot)), in.Mean[:], in.Low[:], in.High[:], in.Sure
+	to.StartTime = timestamppb.New(now.Truncate(forecast.Slot))
+	to.Mean = in.Mean[:]
+	to.Low = in.Low[:]
+	to.High = in.High[:]
+	to.Sure = in.Sure
 	if learned == nil {
 		return
 	}
@@ -211,14 +225,16 @@ func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time
 	if in != learned {
 		r.Error = r.Present
 	}
-	if to.Compared = uint32(r.Forecasts); r.Level > 0 {
+	to.Compared = uint32(r.Forecasts)
+	if r.Level > 0 {
 		to.Error, to.YesterdayError = r.Error/r.Level, r.Yesterday/r.Level
 	}
 }
 
 // latestForecast is the forecast for the admin API; nil if there is none yet.
 func (mg *Manager) latestForecast() *adminv1.Forecast {
-	f, lags := mg.lastForecast.Load(), mg.lags.latest.Load()
+	f := mg.lastForecast.Load()
+	lags := mg.lags.latest.Load()
 	if f == nil || lags == nil {
 		return f
 	}

@@ -79,7 +79,8 @@ func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
 	case errors.Is(err, raft.ErrRefused):
 		reason = "the node runs an older version"
 	case errors.Is(err, raft.ErrNoPeer):
-		reason, n.Down = "the node is down", true
+		reason = "the node is down"
+		n.Down = true
 	case err != nil:
 		reason = "the node does not answer"
 	case a.Report != nil && proto.Unmarshal(a.Forecast, n.Forecast) == nil && n.Forecast.Stored != nil:
@@ -97,12 +98,14 @@ func placeAhead(state *catalog.State, c *outlook.Cluster, lost []uint64, added i
 		return nil
 	}
 	next := *state
-	next.Nodes, next.Rebalance = make(map[uint64]*catalog.Node), state.Rebalance || added > 0
+	next.Nodes = make(map[uint64]*catalog.Node)
+	next.Rebalance = state.Rebalance || added > 0
 	maps.Copy(next.Nodes, state.Nodes)
 	running := func(id uint64) *catalog.Node { return &catalog.Node{ID: id, Run: "assumed"} }
 	for _, n := range c.Nodes {
 		m := *cmp.Or(state.Nodes[n.ID], running(n.ID)) // a lone node is not in its catalog
-		m.Removing, m.Drained = m.Removing || slices.Contains(lost, n.ID), m.Drained || n.Down
+		m.Removing = m.Removing || slices.Contains(lost, n.ID)
+		m.Drained = m.Drained || n.Down
 		next.Nodes[n.ID] = &m
 	}
 	for i := range uint64(added) {

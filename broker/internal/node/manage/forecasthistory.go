@@ -51,7 +51,8 @@ func (h *history) open(root *os.Root, now time.Time) (all error) {
 
 // keep stores the rates of the step that has just ended, and forgets the streams that were purged.
 func (h *history) keep(t *tally, state *catalog.State, now time.Time) error {
-	stored, replicas := map[string]float64{storedSeries: 0}, make(map[string]float64)
+	stored := map[string]float64{storedSeries: 0}
+	replicas := make(map[string]float64)
 	for id, c := range t.streams {
 		stored[streamSeries(id)] = c.amount / t.seconds
 		stored[storedSeries] += c.amount / t.seconds
@@ -98,7 +99,8 @@ func (h *history) asNow(step time.Duration, state *catalog.State, here []*stream
 	for _, s := range here {
 		byID[s.ID] = s
 	}
-	all, streams = ratesOf(h.stored, storedSeries, step, now), make(map[uint64][]float64)
+	all = ratesOf(h.stored, storedSeries, step, now)
+	streams = make(map[uint64][]float64)
 	for _, name := range h.stored.Names() {
 		st := state.Streams[streamOf(name)]
 		if st == nil || st.Deleted != 0 {
@@ -136,7 +138,8 @@ func addRates(sum, rates []float64, sign float64) {
 
 // rescale returns the rates that so many replicas would have had. counts say how many have had them. If one is unknown, the next counts.
 func rescale(rates, counts []float64, replicas float64) []float64 {
-	out, then := slices.Clone(rates), max(replicas, 1)
+	out := slices.Clone(rates)
+	then := max(replicas, 1)
 	for back := 1; back <= len(out); back++ {
 		if back <= len(counts) && counts[len(counts)-back] > 0 {
 			then = counts[len(counts)-back]
@@ -177,7 +180,8 @@ func meanOfKnown(rates []float64) (mean float64, known bool) {
 
 // highest returns the highest rate that the node has stored in a step, and the highest at which it has kept up.
 func (h *history) highest(step time.Duration, now time.Time) (ever, untroubled float64) {
-	all, troubled := ratesOf(h.stored, storedSeries, step, now), ratesOf(h.stored, troubledSeries, step, now)
+	all := ratesOf(h.stored, storedSeries, step, now)
+	troubled := ratesOf(h.stored, troubledSeries, step, now)
 	for i, v := range all {
 		if v > ever { // not for NaN
 			ever = v

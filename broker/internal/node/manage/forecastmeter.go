@@ -63,7 +63,8 @@ func newTally() *tally {
 }
 
 func (t *tally) add(other *tally) {
-	t.seconds, t.troubled = t.seconds+other.seconds, t.troubled || other.troubled
+	t.seconds += other.seconds
+	t.troubled = t.troubled || other.troubled
 	for id, c := range other.streams {
 		t.streams[id] = t.streams[id].plus(c)
 	}
@@ -79,7 +80,8 @@ func newMeter(now time.Time) meter {
 // It leaves out the time in which the counters do not show what clients publish: while the disk is full, while the replicas catch up after
 // the start, and if the machine was suspended.
 func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool) {
-	took, room := now.Sub(m.looked), m.room
+	took := now.Sub(m.looked)
+	room := m.room
 	catchesUp := now.Sub(m.began) < longestCatchUp && mg.placer.CheckReplicas() != nil
 	if t := m.read(mg, took.Seconds()); took > 0 && took <= 2*forecast.Step && !catchesUp && !mg.disk.Space.Stays.Load() {
 		m.step.add(t)
@@ -89,17 +91,20 @@ func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool)
 		m.counted += took
 	}
 	m.looked = now
-	if minuteOver = now.Sub(m.minuteBegan) >= time.Minute-forecastLook/2; minuteOver {
+	minuteOver = now.Sub(m.minuteBegan) >= time.Minute-forecastLook/2
+	if minuteOver {
 		if m.minute.seconds > 0 {
 			m.minutes = append(m.minutes[max(len(m.minutes)+1-windowMinutes, 0):], m.minute)
 		}
-		m.minute, m.minuteBegan = newTally(), now
+		m.minute = newTally()
+		m.minuteBegan = now
 	}
 	if !now.Truncate(forecast.Step).Equal(m.stepBegan.Truncate(forecast.Step)) {
 		if m.step.seconds >= shortestSample.Seconds() {
 			step = m.step
 		}
-		m.step, m.stepBegan = newTally(), now
+		m.step = newTally()
+		m.stepBegan = now
 	}
 	return step, minuteOver
 }
@@ -117,7 +122,8 @@ func (m *meter) addPaces(t *tally) {
 // read returns what has happened since the last look. A replica counts from the look after its arrival: what it has copied is no traffic.
 func (m *meter) read(mg *Manager, seconds float64) *tally {
 	t := newTally()
-	t.seconds, t.troubled = seconds, mg.troubled()
+	t.seconds = seconds
+	t.troubled = mg.troubled()
 	written := make(map[*replica.Partition]int64)
 	m.room = mg.freeBytes()
 	for _, p := range mg.replicas.Partitions.All() {

@@ -55,7 +55,8 @@ func (f *forecasts) learn(streams []*streamHere, now time.Time) {
 	byRate := slices.SortedFunc(maps.Keys(l.rates), func(a, b uint64) int { return cmp.Or(cmp.Compare(l.rates[b], l.rates[a]), cmp.Compare(a, b)) })
 	for _, id := range byRate[:min(len(byRate), forecastStreams)] {
 		if l.rates[id] > 0 {
-			l.of[id], l.histories[id] = learn(histories[id]), histories[id]
+			l.of[id] = learn(histories[id])
+			l.histories[id] = histories[id]
 		}
 	}
 	l.all = learn(all)
@@ -91,7 +92,8 @@ func (f *forecasts) recentRates(streams []*streamHere, now time.Time) []float64 
 	for _, s := range streams {
 		pace := f.paces[s.ID]
 		rate := pace.Rate() * s.arrived
-		s.recent, total = f.endWith(recent[s.ID], rate, now), total+rate
+		s.recent = f.endWith(recent[s.ID], rate, now)
+		total += rate
 	}
 	return f.endWith(all, total, now)
 }

@@ -39,7 +39,9 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 		}
 		r := outlook.Replica{Group: p.Group, Joining: p.Joining.Load(), Held: agesOf(p, now), Limits: limitsOf(p, f.manager.Config().SegmentBytes)}
 		if b := p.Raft.Log().Bounds(); !r.Joining {
-			s.arrived, s.bytes, s.records = s.arrived+1, s.bytes+r.Bytes(), s.records+float64(p.Span(uint64(b.Start), uint64(b.End)))
+			s.arrived++
+			s.bytes += r.Bytes()
+			s.records = s.records + float64(p.Span(uint64(b.Start), uint64(b.End)))
 		}
 		s.replicas = append(s.replicas, r)
 	}
@@ -55,10 +57,12 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 
 // limitsOf returns what limits the size of a log.
 func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
-	st, b := p.Stream(), p.Raft.Log().Bounds()
+	st := p.Stream()
+	b := p.Raft.Log().Bounds()
 	l := outlook.Limits{Segment: float64(segment)}
 	if !st.Sealed {
-		l.MaxAge, l.MaxBytes = st.Retention.MaxAge, float64(st.Retention.MaxBytes)
+		l.MaxAge = st.Retention.MaxAge
+		l.MaxBytes = float64(st.Retention.MaxBytes)
 		if records := float64(p.Span(uint64(b.Start), uint64(b.End))); records > 0 {
 			l.CountBytes = float64(st.Retention.MaxRecords) * float64(b.Bytes) / records
 			l.MaxBytes = outlook.Lower(l.MaxBytes, l.CountBytes)
@@ -68,23 +72,28 @@ func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
 	case st.KeepLatest > 0: // compaction keeps about as much as there is
 		l.MoveBytes = max(float64(b.Bytes), 1)
 	case st.Tiering != nil:
-		l.MoveAge, l.MoveBytes = st.Tiering.Age(), float64(st.Tiering.Bytes)
+		l.MoveAge = st.Tiering.Age()
+		l.MoveBytes = float64(st.Tiering.Bytes)
 	}
 	return l
 }
 
 // agesOf returns the bytes of a log by their age. It merges segments whose ages differ by less than 1%.
 func agesOf(p *replica.Partition, now time.Time) (all []forecast.Aged) {
-	rest, first := float64(p.Raft.Log().Bounds().Bytes), time.Duration(0)
+	rest := float64(p.Raft.Log().Bounds().Bytes)
+	first := time.Duration(0)
 	for _, seg := range p.Raft.Log().Sealed() {
 		if seg.Newest == math.MinInt64 { // it has no record
 			continue
 		}
-		age, last := max(now.Sub(time.UnixMilli(seg.Newest)), 0), len(all)-1
-		if rest -= float64(seg.Bytes); last >= 0 && age >= first-min(first/100, forecast.Slot) {
+		age := max(now.Sub(time.UnixMilli(seg.Newest)), 0)
+		last := len(all) - 1
+		rest -= float64(seg.Bytes)
+		if last >= 0 && age >= first-min(first/100, forecast.Slot) {
 			all[last] = forecast.Aged{Age: min(age, all[last].Age), Bytes: all[last].Bytes + float64(seg.Bytes)}
 		} else {
-			all, first = append(all, forecast.Aged{Age: age, Bytes: float64(seg.Bytes)}), age
+			all = append(all, forecast.Aged{Age: age, Bytes: float64(seg.Bytes)})
+			first = age
 		}
 	}
 	return append(all, forecast.Aged{Bytes: max(rest, 0)})
@@ -114,11 +123,13 @@ func (f *forecasts) report(streams []*streamHere, now time.Time) *outlook.Report
 
 // divide sets the forecast of a report, and the shares of its streams. rate returns what a stream stores, and its forecast or nil.
 func divide(r *outlook.Report, in *forecast.Forecast, streams []*streamHere, rate func(*streamHere) (float64, *forecast.Forecast)) {
-	rates, own := make([]float64, len(streams)), make([]*forecast.Forecast, len(streams))
+	rates := make([]float64, len(streams))
+	own := make([]*forecast.Forecast, len(streams))
 	for i, s := range streams {
 		rates[i], own[i] = rate(s)
 	}
-	r.In, r.Streams = in, slices.Clone(r.Streams)
+	r.In = in
+	r.Streams = slices.Clone(r.Streams)
 	for i, share := range forecast.Divide(in, rates, own) {
 		r.Streams[i].Share = share
 	}

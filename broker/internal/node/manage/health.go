@@ -102,10 +102,12 @@ func (mg *Manager) namePartitions(such func(*replica.Partition) bool) string {
 	var first string
 	total, bad := 0, 0
 	mg.replicas.EachPartition(func(stream string, number int, p *replica.Partition) {
-		if total++; !such(p) {
+		total++
+		if !such(p) {
 			return
 		}
-		if bad++; bad <= named {
+		bad++
+		if bad <= named {
 			first += fmt.Sprintf(" %s/%d", stream, number)
 		}
 	})

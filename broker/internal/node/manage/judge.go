@@ -44,7 +44,8 @@ func (mg *Manager) judge() {
 	mg.noteTraffic(s)
 	mg.forecastLags(s)
 	found, seen := s.Watch()
-	j, named := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}, make(map[string]bool)
+	j := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}
+	named := make(map[string]bool)
 	for _, f := range found.Serious() {
 		if kind, _, _ := strings.Cut(f.About, " "); kind == diagnose.KindStream || kind == diagnose.KindConsumer {
 			if named[f.About] || len(named) < mg.Config().MetricStreams {
@@ -69,7 +70,8 @@ func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *catalog.
 		c := s.Condition(n)
 		one := catalog.Observed{Health: healthOf(c), Hangs: c.Hangs, Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: n.Stored}
 		if total := n.Disk.GetTotalBytes(); total > 0 && !n.Freeing {
-			one.Used, one.Capacity = int64(total-min(n.Disk.FreeBytes+n.DiskSpare, total)), max(int64(total)-int64(n.DiskFloor), 1)
+			one.Used = int64(total - min(n.Disk.FreeBytes+n.DiskSpare, total))
+			one.Capacity = max(int64(total)-int64(n.DiskFloor), 1)
 		}
 		if st := s.Named[n.Activity.GetFillingStream()]; st != nil {
 			one.Filling = st.Id

@@ -49,7 +49,8 @@ func (mg *Manager) measureFailures() map[telemetry.Failure]uint64 {
 }
 
 func (mg *Manager) measureMirrors() map[string]int64 {
-	state, complete := mg.Catalog.State(), make(map[string]int64)
+	state := mg.Catalog.State()
+	complete := make(map[string]int64)
 	for _, st := range state.Living() {
 		r, reported := state.MirrorReport(st)
 		if !reported && !st.Standby() {
@@ -128,7 +129,10 @@ func (mg *Manager) Measure() telemetry.State {
 		s.Backlogs = *all
 	}
 	disk := mg.disk.State()
-	s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = disk.Free, disk.Total, disk.Floor, disk.Full
+	s.DiskFree = disk.Free
+	s.DiskTotal = disk.Total
+	s.DiskFloor = disk.Floor
+	s.DiskFull = disk.Full
 	if mg.Catalog.Leads() {
 		s.Leaders++
 	}
@@ -171,7 +175,8 @@ func (mg *Manager) Measure() telemetry.State {
 	}
 	mg.measureForecast(&s)
 	if j := mg.judged.Load(); j != nil {
-		s.Findings, s.AtRisk = j.findings, j.atRisk
+		s.Findings = j.findings
+		s.AtRisk = j.atRisk
 	}
 	s.Ready = true
 	for _, c := range mg.readyChecks() {

@@ -42,7 +42,8 @@ func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsum
 	if err := s.node.State().AllRead(catalog.FormatBackups); err != nil {
 		return nil, err
 	}
-	out, backups := new(adminv1.SaveConsumersResponse), &backupService{node: s.node}
+	out := new(adminv1.SaveConsumersResponse)
+	backups := &backupService{node: s.node}
 	var size atomic.Int64
 	var all errgroup.Group
 	all.SetLimit(partitionsAtOnce)
@@ -54,7 +55,8 @@ func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsum
 				one.Page, err = backups.SavePartition(ctx, r.Partitions[i])
 				return err
 			})
-			if size.Add(int64(proto.Size(one))); one.Problem != "" {
+			size.Add(int64(proto.Size(one)))
+			if one.Problem != "" {
 				one.Page = nil
 			}
 			return nil

@@ -47,7 +47,8 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	if err := noToken(r.Who); err != nil {
 		return nil, err
 	}
-	m, caller := s.manager, calls.Caller(ctx)
+	m := s.manager
+	caller := calls.Caller(ctx)
 	now := m.Catalog.State().CurrentAccess()
 	seesAll := !r.Own && m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
 	out := &adminv1.ListQuotasResponse{Enforced: m.guard.ByRules()}

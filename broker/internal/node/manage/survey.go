@@ -28,7 +28,8 @@ func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses ma
 	if j := mg.judged.Load(); j != nil {
 		s.Seen = j.seen
 	}
-	ports, mustLead := mg.probePorts(ctx, members), placement.MustLead(state, replicas)
+	ports := mg.probePorts(ctx, members)
+	mustLead := placement.MustLead(state, replicas)
 	old := state.TooOldForMoves()
 	movesWait := len(old) > 0 && !state.Settled()
 	for i, m := range members {
@@ -36,7 +37,8 @@ func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses ma
 		if status, answers := statuses[m.ID]; answers {
 			facts = factsOf(&status)
 		}
-		facts.GivenUp, facts.MustLead = m.GivenUp, mustLead[m.ID]
+		facts.GivenUp = m.GivenUp
+		facts.MustLead = mustLead[m.ID]
 		facts.DelaysMoves = movesWait && slices.Contains(old, m.ID)
 		if n := state.Nodes[m.ID]; n != nil {
 			facts.DialError = mg.peers.DialError(n.Server())
@@ -57,7 +59,8 @@ func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses ma
 			p := &st.Partitions[i]
 			groups[i] = mg.groupOf(state, p, replicas[p.Group])
 			if a := statuses[groups[i].Leader].Activity; a != nil {
-				groups[i].Records, groups[i].Published = a.Replicas[p.Group].Records, a.Replicas[p.Group].Bytes
+				groups[i].Records = a.Replicas[p.Group].Records
+				groups[i].Published = a.Replicas[p.Group].Bytes
 			}
 			groups[i].Recovering = p.Generation > 0 && len(p.Nodes) == 1 && st.Replicas > 1
 		}
@@ -76,9 +79,17 @@ func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 	if !s.HasAbout {
 		facts.Failures = diagnose.OfOldNode(s.Failures)
 	}
-	facts.Load, facts.NoInodes, facts.KafkaGroups, facts.Budgets = s.Load, s.NoInodes, s.KafkaGroups, s.Budgets
-	facts.Beat, facts.Lateness, facts.Pauses, facts.RoundTrips = s.Beat, s.Lateness, s.Pauses, s.RoundTrips
-	facts.Traffic, facts.Publishers, facts.Issuers = s.Traffic, s.Publishers, s.Issuers
+	facts.Load = s.Load
+	facts.NoInodes = s.NoInodes
+	facts.KafkaGroups = s.KafkaGroups
+	facts.Budgets = s.Budgets
+	facts.Beat = s.Beat
+	facts.Lateness = s.Lateness
+	facts.Pauses = s.Pauses
+	facts.RoundTrips = s.RoundTrips
+	facts.Traffic = s.Traffic
+	facts.Publishers = s.Publishers
+	facts.Issuers = s.Issuers
 	facts.ForecastsLags = s.Activity != nil && s.Activity.ForecastsLags
 	for _, r := range s.Replicas {
 		facts.Stored[r.Group] = int64(r.Bytes)
@@ -103,7 +114,8 @@ func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, on placem
 		elected = elected || r.Term > 1 // a group begins in term 1
 		g.New = g.New && r.Term <= 2 && r.End == 0
 		if r.Earlier != nil {
-			g.Earlier, measured = max(g.Earlier, *r.Earlier), true
+			g.Earlier = max(g.Earlier, *r.Earlier)
+			measured = true
 		}
 	}
 	if !measured {
@@ -160,7 +172,8 @@ func (mg *Manager) probePorts(ctx context.Context, members []admin.Member) []dia
 		all.Go(func() {
 			c, err := mg.Host.Dial(ctx, m.Address, portProbeTime)
 			if err == nil {
-				ports[i], _ = diagnose.PortAccepts, c.Close()
+				ports[i] = diagnose.PortAccepts
+				_ = c.Close()
 			} else if errors.Is(err, syscall.ECONNREFUSED) {
 				ports[i] = diagnose.PortRefuses
 			}

@@ -27,7 +27,9 @@ type trafficWatch struct {
 
 // noteTraffic takes from a snapshot what a node cannot know alone. Clients also publish through nodes without a replica.
 func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
-	w, watched, changed := &mg.traffic, make(map[string]bool), s.Unstored()
+	w := &mg.traffic
+	watched := make(map[string]bool)
+	changed := s.Unstored()
 	for _, step := range mg.series.Steps().Steps {
 		if step.OfPublishers() {
 			changed = append(changed, step.Object.Name)
@@ -40,7 +42,8 @@ func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
 		suspect := slices.Contains(changed, st.Name)
 		for _, n := range s.Nodes {
 			t := n.Traffic[st.Name]
-			watched[st.Name], suspect = watched[st.Name] || t.Learned, suspect || t.Silent || t.Flood
+			watched[st.Name] = watched[st.Name] || t.Learned
+			suspect = suspect || t.Silent || t.Flood
 		}
 		if suspect && len(w.suspects) < mostUnusual {
 			w.suspects = append(w.suspects, st.Name)
@@ -54,7 +57,8 @@ func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
 
 // trafficFacts returns the parts of the node's status from which the judge finds unusual traffic.
 func (mg *Manager) trafficFacts() (traffic map[string]diagnose.Traffic, publishers []diagnose.Publisher) {
-	w, state := &mg.traffic, mg.Catalog.State()
+	w := &mg.traffic
+	state := mg.Catalog.State()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	traffic = make(map[string]diagnose.Traffic)
@@ -72,7 +76,8 @@ func (mg *Manager) trafficFacts() (traffic map[string]diagnose.Traffic, publishe
 // watchTraffic judges the streams once in each forecast.Step, after the history has got the last one. It also does so
 // when replicas have opened or moved.
 func (f *forecasts) watchTraffic(now time.Time) {
-	mg, w := f.manager, &f.manager.traffic
+	mg := f.manager
+	w := &f.manager.traffic
 	at := watchedAt{now.Truncate(forecast.Step).Unix(), len(mg.replicas.Partitions.All())}
 	if at == f.watched {
 		return
@@ -117,7 +122,8 @@ func (f *forecasts) keepOutages(now time.Time) {
 func (h *history) trafficOf(s *streamHere, now time.Time) (diagnose.Traffic, bool) {
 	name := streamSeries(s.ID)
 	rates := func(step time.Duration) []float64 {
-		y, outages := ratesOf(h.stored, name, step, now), ratesOf(h.outages, name, step, now)
+		y := ratesOf(h.stored, name, step, now)
+		outages := ratesOf(h.outages, name, step, now)
 		for back := 1; back <= min(len(y), len(outages)); back++ {
 			if outages[len(outages)-back] > 0 {
 				y[len(y)-back] = math.NaN()

@@ -52,11 +52,13 @@ func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*
 		case set != 1:
 			err = refuse("each needs exactly one field that is not 0, and one has %d", set)
 		case one.LoseNode != 0:
-			if a.lost = append(a.lost, one.LoseNode); c.node(one.LoseNode) == nil {
+			a.lost = append(a.lost, one.LoseNode)
+			if c.node(one.LoseNode) == nil {
 				err = refuse("there is no node %d", one.LoseNode)
 			}
 		case one.AddNodes != 0:
-			if a.added += int(min(one.AddNodes, mostAdded+1)); a.added > mostAdded {
+			a.added += int(min(one.AddNodes, mostAdded+1))
+			if a.added > mostAdded {
 				err = refuse("at most %d nodes can be added", mostAdded)
 			}
 		case one.Keep != nil:
@@ -134,7 +136,8 @@ func (a *assumed) limits(stream string, l Limits) Limits {
 		case k.LocalBytes > 0:
 			l.MoveBytes = float64(k.LocalBytes)
 		default:
-			if l.MaxBytes, l.CountBytes = l.MaxBytes*k.Factor, l.CountBytes*k.Factor; l.MaxAge > 0 {
+			l.MaxBytes, l.CountBytes = l.MaxBytes*k.Factor, l.CountBytes*k.Factor
+			if l.MaxAge > 0 {
 				l.MaxAge = time.Duration(min(max(float64(l.MaxAge)*k.Factor, 1), float64(century)))
 			}
 		}

@@ -85,7 +85,8 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 			if listed[name] || !shown(con.ConsumerForecast) {
 				continue
 			}
-			listed[name], one.Forecast.Consumers = true, append(one.Forecast.Consumers, con.ConsumerForecast)
+			listed[name] = true
+			one.Forecast.Consumers = append(one.Forecast.Consumers, con.ConsumerForecast)
 			if catchup.LosesBefore(con.ConsumerForecast, first.ConsumerForecast) {
 				first = con
 			}
@@ -104,7 +105,9 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	f := proto.CloneOf(d.Forecast)
 	own := f.Disk
-	f.Node, f.Disk, f.Consumers = d.ID, nil, nil
+	f.Node = d.ID
+	f.Disk = nil
+	f.Consumers = nil
 	out := &adminv1.NodeOutlook{Forecast: f, Lost: d.lost, Added: d.added, Unknown: !d.lost && d.space == nil}
 	if d.space == nil {
 		if d.lost {
@@ -114,18 +117,25 @@ func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	}
 	d.full = d.space.Full()
 	f.Disk = diskForecast(d.time, d.space.Free, d.full)
-	if f.Disk.AlarmTime = nil; !assumes {
-		f.Disk.AlarmTime, f.Disk.Warns = own.GetAlarmTime(), own.GetWarns()
+	f.Disk.AlarmTime = nil
+	if !assumes {
+		f.Disk.AlarmTime = own.GetAlarmTime()
+		f.Disk.Warns = own.GetWarns()
 	}
 	var mean, low, high [forecast.Horizon]float64
 	for _, l := range d.space.Logs {
 		for h := range mean {
 			share := l.Share.At(h)
-			mean[h], low[h], high[h] = mean[h]+share*l.In.Mean[h], low[h]+share*l.In.Low[h], high[h]+share*l.In.High[h]
+			mean[h] = mean[h] + share*l.In.Mean[h]
+			low[h] = low[h] + share*l.In.Low[h]
+			high[h] = high[h] + share*l.In.High[h]
 		}
 	}
 	start := d.time.Truncate(forecast.Slot)
-	f.Stored.StartTime, f.Stored.Mean, f.Stored.Low, f.Stored.High = timestamppb.New(start), mean[:], low[:], high[:]
+	f.Stored.StartTime = timestamppb.New(start)
+	f.Stored.Mean = mean[:]
+	f.Stored.Low = low[:]
+	f.Stored.High = high[:]
 	h := slices.Index(mean[:], slices.Max(mean[:]))
 	proven := cmp.Or(d.Report, new(Report)).Proven
 	out.Peak = &adminv1.Peak{Time: after(start, time.Duration(h)*forecast.Slot), Rate: mean[h], High: high[h], Proven: proven, Fits: mean[h] <= proven*sameRate}

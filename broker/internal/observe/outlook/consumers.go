@@ -120,11 +120,15 @@ type bases struct{ present, trusted, usual func() *simulation }
 
 // forecast chooses the basis for a consumer in one stream.
 func (l *Lags) forecast(name string, in LagIn, by bases) consumer {
-	arrivals, sim, basis := l.Streams[in.Stream], by.present(), adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
+	arrivals := l.Streams[in.Stream]
+	sim := by.present()
+	basis := adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
 	if o := sim.outcome(in.Stream, expectedCourse); min(o.CaughtUp, o.Loses) > soon && arrivals.trusted() {
-		sim, basis = by.trusted(), adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
+		sim = by.trusted()
+		basis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
 	}
-	expected, warns := sim.outcome(in.Stream, expectedCourse), arrivals.Warns
+	expected := sim.outcome(in.Stream, expectedCourse)
+	warns := arrivals.Warns
 	if warns && expected.Loses != forecast.Never { // a burst alone is no reason for a warning
 		warns = in.Oldest >= warnsAfter && by.usual().outcome(in.Stream, expectedCourse).Loses != forecast.Never
 	}
@@ -167,11 +171,14 @@ func (l *Lags) simulation(lag *Lag, a *assumed, present map[string]*forecast.For
 		var w worker
 		for _, b := range m {
 			s := l.Streams[b.Stream]
-			in, scale := present[b.Stream], 1.0
+			in := present[b.Stream]
+			scale := 1.0
 			if learned(s) {
-				in, scale = s.Learned, s.Scale
+				in = s.Learned
+				scale = s.Scale
 			}
-			w.readers, w.streams = append(w.readers, b.reader(in, scale, s.Past, a)), append(w.streams, b.Stream)
+			w.readers = append(w.readers, b.reader(in, scale, s.Past, a))
+			w.streams = append(w.streams, b.Stream)
 		}
 		sim.workers = append(sim.workers, w)
 	}
@@ -193,7 +200,8 @@ func outcomes(course float64, workers ...worker) map[string]forecast.Outcome {
 		for i, stream := range w.streams {
 			o := forecast.Outcome{CaughtUp: caughtUp, Loses: loses[i]}
 			if other, known := all[stream]; known {
-				o.CaughtUp, o.Loses = max(o.CaughtUp, other.CaughtUp), min(o.Loses, other.Loses)
+				o.CaughtUp = max(o.CaughtUp, other.CaughtUp)
+				o.Loses = min(o.Loses, other.Loses)
 			}
 			all[stream] = o
 		}

@@ -97,7 +97,8 @@ func roundUp(bytes float64) uint64 {
 // roundAges are the limits of age that a fix may name, in rising order: whole minutes, hours or days.
 var roundAges = func() (all []time.Duration) {
 	for age := time.Minute; age <= year; {
-		switch all = append(all, age); {
+		all = append(all, age)
+		switch {
 		case age < 2*time.Hour:
 			age += time.Minute
 		case age < 72*time.Hour:

@@ -69,7 +69,8 @@ func (s samples) spans() (before samples, rates [changeSpans]float64) {
 func (s samples) mean() float64 {
 	var amount, seconds float64
 	for _, one := range s {
-		amount, seconds = amount+float64(one.rate)*float64(one.seconds), seconds+float64(one.seconds)
+		amount = amount + float64(one.rate)*float64(one.seconds)
+		seconds += float64(one.seconds)
 	}
 	if seconds == 0 {
 		return 0

@@ -106,7 +106,10 @@ var noTraffic = new(forecast.Forecast)
 // log returns the log of the replica under the assumptions.
 func (h held) log(a *assumed) forecast.Log {
 	l := a.limits(h.stream.Name, h.Limits).log()
-	l.Name, l.In, l.Share, l.Held = h.stream.Name, cmp.Or(h.report.In, noTraffic), h.stream.Share.Times(h.Part*a.traffic), h.Held
+	l.Name = h.stream.Name
+	l.In = cmp.Or(h.report.In, noTraffic)
+	l.Share = h.stream.Share.Times(h.Part * a.traffic)
+	l.Held = h.Held
 	return l
 }
 
@@ -127,7 +130,8 @@ func (r *Report) Disk() *adminv1.DiskForecast {
 }
 
 func (r *Report) space() *forecast.Space {
-	a, space := nothingAssumed(), &forecast.Space{Free: r.Free}
+	a := nothingAssumed()
+	space := &forecast.Space{Free: r.Free}
 	for _, h := range r.replicas() {
 		if !h.Joining {
 			space.Logs = append(space.Logs, h.log(a))

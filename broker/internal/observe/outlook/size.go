@@ -40,7 +40,8 @@ func fittingSize(s *forecast.Space, stream string) float64 {
 	room = (room - growth(others...)) * usedRoom
 	slices.Sort(peaks)
 	for len(peaks) > 1 && peaks[0] < room/float64(len(peaks)) { // a quiet partition leaves its share to the others
-		room, peaks = room-peaks[0], peaks[1:]
+		room = room - peaks[0]
+		peaks = peaks[1:]
 	}
 	return room/float64(len(peaks)) - extraSegments*segment
 }
@@ -67,7 +68,8 @@ func (r *Report) SizeLimits(filling string) (all []*adminv1.SizeLimit) {
 		}
 		limit := &adminv1.SizeLimit{Stream: stream}
 		for _, s.Within = range []time.Duration{week, 24 * time.Hour, time.Hour} {
-			if limit.Bytes = roundDown(fittingSize(s, stream)); limit.Bytes > 0 {
+			limit.Bytes = roundDown(fittingSize(s, stream))
+			if limit.Bytes > 0 {
 				limit.Lasts = durationpb.New(s.Within)
 				break
 			}

@@ -70,7 +70,8 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 		case apart < leastApart:
 			return w.lags
 		default:
-			m.last, m.seconds = w.meters, apart.Seconds()
+			m.last = w.meters
+			m.seconds = apart.Seconds()
 		}
 	}
 	behind := slices.DeleteFunc(slices.Clone(s.Consumers), func(c *adminv1.Consumer) bool {
@@ -81,10 +82,12 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	for _, c := range behind {
 		here := func(p *adminv1.ConsumerPartition) bool { return m.isLate(p) && m.forecastsHere(p.Stream) }
 		if len(m.lags.Consumers) < mostLags && partitions < mostLagParts && slices.ContainsFunc(c.PartitionStates, here) {
-			m.lags.Consumers, partitions = append(m.lags.Consumers, m.lagOf(c)), partitions+len(c.PartitionStates)
+			m.lags.Consumers = append(m.lags.Consumers, m.lagOf(c))
+			partitions += len(c.PartitionStates)
 		}
 	}
-	w.meters, w.lags = m.next, m.lags
+	w.meters = m.next
+	w.lags = m.lags
 	return w.lags
 }
 
@@ -162,10 +165,13 @@ func (m *measurement) measureStream(st *diagnose.Stream) {
 	var latest, bytes, bytesHere float64
 	shares := make([]float64, len(st.Groups))
 	for i := range st.Groups {
-		g, k := &st.Groups[i], meterKey{stream: st.Name, partition: i}
+		g := &st.Groups[i]
+		k := meterKey{stream: st.Name, partition: i}
 		if g.Leader != 0 {
 			c := m.count(k, g, g.High, g.Records, false)
-			m.next.counters[k], latest, shares[i] = c, latest+c.latest, c.avg
+			m.next.counters[k] = c
+			latest += c.latest
+			shares[i] = c.avg
 		}
 		bytes += float64(g.Bytes)
 		if slices.ContainsFunc(g.Replicas, func(r diagnose.Replica) bool { return r.Node == m.Asked && !r.Joining }) {
@@ -179,7 +185,9 @@ func (m *measurement) measureStream(st *diagnose.Stream) {
 		u := &m.report.Streams[i].Usual
 		s.Scale = u.PerByte * bytes / bytesHere // a partition that holds more also gets more
 		if u.Learned != nil && s.Scale > 0 {
-			s.Learned, s.Warns, s.Past = u.Learned, u.Warns, knownEnd(u.History, m.oldestOf(st))
+			s.Learned = u.Learned
+			s.Warns = u.Warns
+			s.Past = knownEnd(u.History, m.oldestOf(st))
 		}
 		for _, v := range u.Recent {
 			if !math.IsNaN(v) {
@@ -222,8 +230,11 @@ func normalized(weights []float64) []float64 {
 
 // lagOf measures a consumer.
 func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
-	lag, in := Lag{Consumer: c.Name}, make(map[string]LagIn)
-	members, latest, lateIn := make(map[string]Member), make(map[string]float64), make(map[string]bool)
+	lag := Lag{Consumer: c.Name}
+	in := make(map[string]LagIn)
+	members := make(map[string]Member)
+	latest := make(map[string]float64)
+	lateIn := make(map[string]bool)
 	for _, p := range c.PartitionStates {
 		st := m.Named[p.Stream]
 		if st == nil || int(p.Partition) >= len(st.Groups) {
@@ -236,13 +247,18 @@ func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
 			done.member = memberOf(c, p)
 		}
 		b := m.backlogOf(st, p)
-		if b.Speed = done.avg; blocked(c, p) { // the progress of the later records does not help the oldest
+		b.Speed = done.avg
+		if blocked(c, p) { // the progress of the later records does not help the oldest
 			held := b
-			held.Speed, held.Left, held.Done = 0, b.Left+b.Done, 0
+			held.Speed = 0
+			held.Left = b.Left + b.Done
+			held.Done = 0
 			lag.Members = append(lag.Members, Member{held})
 		}
-		m.next.counters[k], members[done.member] = done, append(members[done.member], b)
-		latest[done.member], lateIn[p.Stream] = latest[done.member]+done.latest, lateIn[p.Stream] || b.late
+		m.next.counters[k] = done
+		members[done.member] = append(members[done.member], b)
+		latest[done.member] = latest[done.member] + done.latest
+		lateIn[p.Stream] = lateIn[p.Stream] || b.late
 		in[p.Stream] = LagIn{Stream: p.Stream, Left: in[p.Stream].Left + p.Lag.GetRecords(), Oldest: max(in[p.Stream].Oldest, b.Oldest),
 			AtMost: in[p.Stream].AtMost || p.Lag.GetAtMost()}
 	}
@@ -289,7 +305,8 @@ func blocked(c *adminv1.Consumer, p *adminv1.ConsumerPartition) bool {
 
 // backlogOf describes a partition, without its speed.
 func (m *measurement) backlogOf(st *diagnose.Stream, p *adminv1.ConsumerPartition) Backlog {
-	g, r := &st.Groups[p.Partition], st.Retention
+	g := &st.Groups[p.Partition]
+	r := st.Retention
 	since := func(offset uint64) float64 {
 		return float64(g.Skipped.Records(offset, p.HighWatermark))
 	}
@@ -303,7 +320,8 @@ func (m *measurement) backlogOf(st *diagnose.Stream, p *adminv1.ConsumerPartitio
 	if st.Sealed {
 		return b
 	}
-	if b.Limits.MaxAge = r.GetMaxAge().AsDuration(); !st.KeepsWhenFull {
+	b.Limits.MaxAge = r.GetMaxAge().AsDuration()
+	if !st.KeepsWhenFull {
 		b.Limits.CountBytes = float64(r.GetMaxRecords()) * b.RecordBytes
 		b.Limits.MaxBytes = Lower(float64(r.GetMaxBytes()), b.Limits.CountBytes)
 	}
@@ -322,19 +340,23 @@ func (m *measurement) divide(member Member, speed float64) Member {
 		if keepsUp(b) {
 			needed += arriving(b)
 		} else {
-			worked, weights = worked+b.Speed, append(weights, b.Speed)
+			worked += b.Speed
+			weights = append(weights, b.Speed)
 		}
 	}
-	rest, anyLate := max(speed-needed, 0), len(weights) > 0
+	rest := max(speed-needed, 0)
+	anyLate := len(weights) > 0
 	ignored := worked < speed/100 && rest < speed/10
-	if weights = normalized(weights); ignored {
+	weights = normalized(weights)
+	if ignored {
 		rest = 0
 	}
 	for i, b := range member {
 		if keepsUp(b) {
 			member[i].Speed = arriving(b) * min(speed/max(needed, 1e-9), 1)
 		} else {
-			member[i].Speed, weights = rest*weights[0], weights[1:]
+			member[i].Speed = rest * weights[0]
+			weights = weights[1:]
 		}
 	}
 	if ignored || !anyLate {

@@ -48,24 +48,29 @@ func (c *Cluster) world(a *assumed, moved map[uint64][]uint64) *world {
 			all, copies[h.Group][n.ID], size = append(all, h), h, size+h.Bytes()
 		}
 		if smallest == nil || size < least {
-			smallest, least = n, size
+			smallest = n
+			least = size
 		}
-		if d.time = n.Report.Time; !d.lost {
+		d.time = n.Report.Time
+		if !d.lost {
 			d.space = &forecast.Space{Free: n.Report.Free}
 		}
 	}
 	for i := range uint64(a.added) {
 		d := w.add(Node{ID: c.LastNode + 1 + i, Forecast: &adminv1.Forecast{Stored: new(adminv1.RateForecast)}})
-		if d.added = true; smallest == nil {
+		d.added = true
+		if smallest == nil {
 			d.Forecast.Stored.Reason = "no node is known that it could be like"
 		} else {
-			d.space, d.Forecast.Stored.Basis = &forecast.Space{Free: least}, smallest.Forecast.Stored.Basis
+			d.space = &forecast.Space{Free: least}
+			d.Forecast.Stored.Basis = smallest.Forecast.Stored.Basis
 		}
 	}
 	w.horizon = a.horizon(all)
 	for _, d := range w.disks {
 		if d.space != nil {
-			d.space.Free, d.space.Within = d.space.Free+a.disk[d.ID], w.horizon
+			d.space.Free = d.space.Free + a.disk[d.ID]
+			d.space.Within = w.horizon
 		}
 	}
 	for i := range c.Partitions {
@@ -79,7 +84,8 @@ func (w *world) add(n Node) *disk {
 	if !d.lost && !n.Down && (n.Report == nil || n.Report.Free >= 0) {
 		d.full = forecast.Full{Likely: forecast.Never, Early: forecast.Never, Latest: forecast.Never}
 	}
-	w.disks, w.of[n.ID] = append(w.disks, d), d
+	w.disks = append(w.disks, d)
+	w.of[n.ID] = d
 	return d
 }
 
@@ -156,9 +162,11 @@ func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLos
 		p := &w.Partitions[i]
 		likely := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Likely })
 		early := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Early })
-		times, nodes := [2]time.Duration{likely.after}, likely.nodes
+		times := [2]time.Duration{likely.after}
+		nodes := likely.nodes
 		if likely.after == forecast.Never {
-			times[1], nodes = early.after, early.nodes
+			times[1] = early.after
+			nodes = early.nodes
 		}
 		switch order := slices.Compare(times[:], first[:]); {
 		case order > 0 || early.after == forecast.Never || order == 0 && hidden(p.Stream):
@@ -166,9 +174,11 @@ func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLos
 			out.Others++
 		default:
 			late := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Latest })
-			first, out = times, &adminv1.MajorityLoss{Time: after(w.Now, likely.after), EarlyTime: after(w.Now, early.after), LateTime: after(w.Now, late.after), Nodes: nodes}
+			first = times
+			out = &adminv1.MajorityLoss{Time: after(w.Now, likely.after), EarlyTime: after(w.Now, early.after), LateTime: after(w.Now, late.after), Nodes: nodes}
 			if !hidden(p.Stream) {
-				out.Stream, out.Partition = p.Stream, p.Number
+				out.Stream = p.Stream
+				out.Partition = p.Number
 			}
 		}
 	}

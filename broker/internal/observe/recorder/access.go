@@ -17,7 +17,8 @@ func accessEvents(before, after *catalog.State) (all []timeline.Event) {
 	if was == is {
 		return nil
 	}
-	ruleID, tokenID := func(r auth.Rule) uint64 { return r.ID }, func(t catalog.Token) string { return t.ID }
+	ruleID := func(r auth.Rule) uint64 { return r.ID }
+	tokenID := func(t catalog.Token) string { return t.ID }
 	for _, r := range without(is.Rules, was.Rules, ruleID) {
 		all = append(all, ruleEvent(timeline.ACLAdded, &r, "rm", fmt.Sprint(r.ID)))
 	}
@@ -98,7 +99,8 @@ func quotaEvents(before, after []auth.Quota) (all []timeline.Event) {
 func valuesOfQuota(limits auth.Amounts) map[string]string {
 	values := make(map[string]string)
 	for l, n := range limits {
-		name, unit := auth.Limit(l).String(), streamsettings.Count
+		name := auth.Limit(l).String()
+		unit := streamsettings.Count
 		if strings.HasSuffix(name, "_bytes") {
 			unit = streamsettings.Bytes
 		}

@@ -18,7 +18,8 @@ func (r *Recorder) Applied(before, after *catalog.State, at time.Time, user stri
 		nodeEvents(before, after), clusterEvents(before, after))
 	for i := range events {
 		e := &events[i]
-		e.ID, e.Time = fmt.Sprintf("%012d-%s%d", after.Index, e.Name, e.Node), at
+		e.ID = fmt.Sprintf("%012d-%s%d", after.Index, e.Name, e.Node)
+		e.Time = at
 		if e.Kind.IsChange() {
 			e.User = user
 		}
@@ -116,7 +117,9 @@ func clusterEvents(before, after *catalog.State) (all []timeline.Event) {
 		acted := timeline.Event{Kind: timeline.AutopilotActed, Node: a.Node,
 			Detail: fmt.Sprintf("(%s): %s %s", a.Kind, a.Reason, strings.TrimSuffix(a.Change, "."))}
 		if st := after.Streams[a.Stream]; st != nil {
-			acted.Node, acted.Streams, acted.Detail = 0, []timeline.Stream{streamOf(st)}, "on stream "+st.Name+" "+acted.Detail
+			acted.Node = 0
+			acted.Streams = []timeline.Stream{streamOf(st)}
+			acted.Detail = "on stream " + st.Name + " " + acted.Detail
 		}
 		all = append(all, acted)
 	}

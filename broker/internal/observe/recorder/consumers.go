@@ -56,7 +56,8 @@ func changesOfConsumer(state *catalog.State, was, is *definitions.Consumer) (all
 		add(timeline.ConsumerResumed)
 	default:
 		e := add(timeline.ConsumerPaused)
-		if e.Undo = []string{"consumer", "resume", is.Name}; until != wire.PausedUntilResumed {
+		e.Undo = []string{"consumer", "resume", is.Name}
+		if until != wire.PausedUntilResumed {
 			e.Detail = "until " + time.UnixMilli(until).UTC().Format(time.RFC3339)
 		}
 		reads := func(st *catalog.Stream) bool { return is.Reads(st.ForConsumers()) }

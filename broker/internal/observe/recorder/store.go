@@ -28,7 +28,8 @@ func (r *Recorder) NoteStart() {
 	defer r.settingsMu.Unlock()
 	started := timeline.Event{Kind: timeline.NodeStarted, Node: r.Identity.Node, Detail: "with version " + r.Built}
 	if before := r.run.Version; before != "" && before != r.Built {
-		started.Detail, started.Changes = "with another version", []timeline.Change{{Field: "version", Before: before, After: r.Built}}
+		started.Detail = "with another version"
+		started.Changes = []timeline.Change{{Field: "version", Before: before, After: r.Built}}
 	}
 	if last := r.disk.Restarts.Last; len(last) > 0 && last[0].Crashed {
 		started.Detail += ", after a crash, kill or power cut"

@@ -15,7 +15,8 @@ import (
 // what the event has changed. Later events cannot tell that: they may be evicted, or have an earlier time. Of several
 // changes of one setting, only the last keeps its undo.
 func (r *Recorder) Events() []timeline.Event {
-	all, state := r.Timeline.Read(), r.Catalog.State()
+	all := r.Timeline.Read()
+	state := r.Catalog.State()
 	changedLater := make(map[setting]bool)
 	for i := range slices.Backward(all) {
 		e := &all[i]

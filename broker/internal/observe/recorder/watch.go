@@ -45,10 +45,12 @@ func (r *Recorder) watchElections() {
 		terms[group] = term
 		return term > firstTerm && term != r.terms[group]
 	}
-	e, partitions := timeline.Event{Kind: timeline.LeaderElected, Node: r.Identity.Node}, 0
+	e := timeline.Event{Kind: timeline.LeaderElected, Node: r.Identity.Node}
+	partitions := 0
 	for _, p := range r.replicas.Partitions.All() {
 		if term := p.LedTerm(); term != 0 && elected(p.Group, term) {
-			if partitions++; !e.HasStream(p.Stream().ID) && len(e.Streams) < timeline.MostStreams {
+			partitions++
+			if !e.HasStream(p.Stream().ID) && len(e.Streams) < timeline.MostStreams {
 				e.Streams = append(e.Streams, streamOf(p.Stream()))
 			}
 		}
@@ -56,7 +58,8 @@ func (r *Recorder) watchElections() {
 	if g := r.Catalog.Group(); g.IsLeader() && elected(catalog.CatalogGroup, uint64(g.Term())) {
 		r.Timeline.Add(timeline.Event{Kind: timeline.LeaderElected, Node: r.Identity.Node, Detail: "of the catalog"})
 	}
-	if r.terms = terms; partitions > 0 {
+	r.terms = terms
+	if partitions > 0 {
 		slices.SortFunc(e.Streams, func(a, b timeline.Stream) int { return strings.Compare(a.Name, b.Name) })
 		e.Detail = "of " + prose.Plural(partitions, "partition")
 		r.Timeline.Add(e)
@@ -75,12 +78,14 @@ func (r *Recorder) watchLinks(now time.Time) {
 		e := timeline.Event{Node: env.NumberIn(l.To), SeenBy: []uint64{r.Identity.Node}}
 		switch missed, known := before[l.To]; {
 		case l.Up && now.Sub(l.Heard) < peer.HeardWithin:
-			if r.missed[l.To] = 0; missed >= lostLooks {
+			r.missed[l.To] = 0
+			if missed >= lostLooks {
 				e.Kind = timeline.NodeBack
 				r.Timeline.Add(e)
 			}
 		case known:
-			if r.missed[l.To] = missed + 1; missed+1 == lostLooks && !r.Draining.Load() {
+			r.missed[l.To] = missed + 1
+			if missed+1 == lostLooks && !r.Draining.Load() {
 				e.Kind, e.Time = timeline.NodeLost, l.Heard.Add(peer.HeardWithin/2) // its next ping was due
 				r.Timeline.Add(e)
 			}
@@ -150,7 +155,8 @@ func (r *Recorder) compareSettingsLocked(user string) {
 	if changes := timeline.Differences(before, after); len(changes) > 0 {
 		r.Timeline.Add(timeline.Event{Kind: timeline.SettingsChanged, User: user, Node: r.Identity.Node, Changes: changes})
 	}
-	r.run.Settings, r.compared = now, cfg
+	r.run.Settings = now
+	r.compared = cfg
 }
 
 // Settings returns the node's settings for the admin API, or nil. A reload through them is an event with its user.

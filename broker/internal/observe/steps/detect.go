@@ -56,7 +56,8 @@ func lastShift(all []point, s sensitivity) (found shift, ok bool) {
 	for start := 0; len(all)-start > leastAfter && varies(all[start:], s); {
 		k := start + bestSplit(logs[start:])
 		if one, holds := shiftAt(all[start:], k-start, s); holds {
-			found, ok = shift{k, one.from, one.to}, true
+			found = shift{k, one.from, one.to}
+			ok = true
 		}
 		start = k
 	}
@@ -88,7 +89,8 @@ func bestSplit(logs []float64) (best int) {
 		before, after := float64(k), float64(len(logs)-k)
 		difference := sum/before - (total-sum)/after
 		if explained := difference * difference * before * after; explained > most {
-			best, most = k, explained
+			best = k
+			most = explained
 		}
 	}
 	return best

@@ -71,7 +71,8 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 	var notes diagnose.Findings
 	named, repairs := make(map[*timeline.Event]bool), ev.repairs()
 	for len(all) > 0 && len(notes) < mostFindings {
-		lead, others := all[0], []explained{}
+		lead := all[0]
+		others := []explained{}
 		if lead.onlyReaders() && t.Kind != diagnose.KindStream && t.Kind != diagnose.KindSubject {
 			all = all[1:]
 			continue
@@ -97,7 +98,8 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 // partsOf returns the objects whose steps matter for a target, each with a function for its scope, and the scope of the
 // target. That is nil for the whole cluster.
 func (ev *Evidence) partsOf(t diagnose.Target) (objects map[Object]func() *timeline.Scope, scope *timeline.Scope) {
-	s, objects := ev.Snapshot, make(map[Object]func() *timeline.Scope)
+	s := ev.Snapshot
+	objects = make(map[Object]func() *timeline.Scope)
 	var streams []*diagnose.Stream
 	for _, st := range s.Streams {
 		captures := t.Kind == diagnose.KindSubject && slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, t.Name) })
@@ -143,7 +145,8 @@ func (ev *Evidence) scopeOf(consumer string, streams ...*diagnose.Stream) *timel
 	}}
 	for _, st := range streams {
 		scope.Streams = append(scope.Streams, timeline.Stream{ID: st.Id, Name: st.Name})
-		scope.Subjects, scope.Nodes = append(scope.Subjects, st.Subjects...), append(scope.Nodes, st.Activity.Nodes...)
+		scope.Subjects = append(scope.Subjects, st.Subjects...)
+		scope.Nodes = append(scope.Nodes, st.Activity.Nodes...)
 	}
 	return scope
 }
@@ -234,7 +237,8 @@ func clock(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 // publishers names the clients behind a step in the publishes that no event explains: those that have fallen silent, or
 // else the busiest one.
 func (ev *Evidence) publishers(x *explained) (sentences []string) {
-	st, now := ev.Snapshot.Named[x.Object.Name], ev.Snapshot.Now
+	st := ev.Snapshot.Named[x.Object.Name]
+	now := ev.Snapshot.Now
 	if !x.OfPublishers() || len(x.events) > 0 {
 		return nil
 	}
@@ -257,7 +261,8 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 		f.What = fmt.Sprintf("%s at %s.", x.text(), clock(x.At))
 		why = append(why, "The timeline has no event before it that you may see.")
 	} else {
-		at, gap := x.At, "just"
+		at := x.At
+		gap := "just"
 		if first := x.events[0].Time; at.Sub(first) >= 2*time.Second {
 			gap = prose.Roughly(at.Sub(first))
 		} else if first.After(at) {
@@ -279,7 +284,8 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 			addUndo(&f, e)
 		}
 	}
-	f.What, f.Why = prose.Printable(f.What), prose.Printable(strings.Join(why, " "))
+	f.What = prose.Printable(f.What)
+	f.Why = prose.Printable(strings.Join(why, " "))
 	if len(x.events) == 0 && x.Object.Kind == diagnose.KindStream {
 		f.Do = append(f.Do, diagnose.Advice("If that is not intended, see its clients:", "client", "ls", "--stream", x.Object.Name))
 	} else {
@@ -331,7 +337,8 @@ func (ev *Evidence) isRecent(e *timeline.Event) bool {
 
 // repairs returns the changes that only revert the recent change before them. A change that reverts a repair is none.
 func (ev *Evidence) repairs() map[*timeline.Event]bool {
-	found, last := make(map[*timeline.Event]bool), make(map[string]*timeline.Event)
+	found := make(map[*timeline.Event]bool)
+	last := make(map[string]*timeline.Event)
 	for i := range ev.Events {
 		e := &ev.Events[i]
 		if !ev.isRecent(e) || len(e.Changes) == 0 {

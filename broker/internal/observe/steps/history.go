@@ -135,14 +135,17 @@ func (h *History) Add(s *diagnose.Snapshot) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := len(h.times); n == 0 || s.Now.Before(h.times[n-1]) { // the clock was set back
-		h.times, h.objects = nil, make(map[Object]*series)
+		h.times = nil
+		h.objects = make(map[Object]*series)
 	} else if s.Now.Sub(h.times[n-1]) < diagnose.WatchEvery*3/4 {
 		return
 	}
-	h.times, h.found = appendLast(h.times, s.Now), nil
+	h.times = appendLast(h.times, s.Now)
+	h.found = nil
 	nan := float32(unknown)
 	for o, all := range h.objects {
-		if all.points = appendLast(all.points, [4]float32{nan, nan, nan, nan}); s.Now.Sub(all.seen) > Recent {
+		all.points = appendLast(all.points, [4]float32{nan, nan, nan, nan})
+		if s.Now.Sub(all.seen) > Recent {
 			delete(h.objects, o)
 		}
 	}
@@ -159,7 +162,8 @@ func (h *History) Add(s *diagnose.Snapshot) {
 		full := h.objects[o] == nil && len(h.objects) >= mostObjects
 		if full && values[0] > 0 && len(idle) > 0 {
 			delete(h.objects, idle[0])
-			idle, full = idle[1:], false
+			idle = idle[1:]
+			full = false
 		}
 		if !full {
 			h.setLocked(o, s.Now, values...)
@@ -185,7 +189,8 @@ func (h *History) setLocked(o Object, now time.Time, values ...float64) {
 		h.objects[o] = all
 	}
 	for i, v := range values {
-		if all.points[len(all.points)-1][i] = float32(v); v > 0 {
+		all.points[len(all.points)-1][i] = float32(v)
+		if v > 0 {
 			all.active = now
 		}
 	}

@@ -66,13 +66,17 @@ func (s *Series) Detect() (r Result, known bool) {
 		return r, false
 	}
 	r.Rate = s.rate(latest)
-	if r.Low, r.High, r.Learned = s.usual(s.slot(latest), len(s.Slots)); !r.Learned {
+	r.Low, r.High, r.Learned = s.usual(s.slot(latest), len(s.Slots))
+	if !r.Learned {
 		return r, true
 	}
 	l := s.levels()
 	silence := s.silence(tuned, l.quiet)
 	flood, long := s.flood(tuned, l)
-	r.Quiet, r.Silent, r.Flood, r.Long = l.quiet, silence > 0, flood > 0, long
+	r.Quiet = l.quiet
+	r.Silent = silence > 0
+	r.Flood = flood > 0
+	r.Long = long
 	if first := max(silence, flood); first > 0 {
 		r.Since = s.Now.Truncate(forecast.Step).Add(-time.Duration(first) * forecast.Step)
 		if low, high, ok := s.usual(s.slot(latest), s.slot(first)); ok {
@@ -138,7 +142,8 @@ func (s *Series) usual(slot, end int) (low, high float64, ok bool) {
 				low, high = min(low, v), max(high, v)
 			}
 		}
-		if lows, highs = append(lows, low), append(highs, high); (slot-at)%week == 0 {
+		lows, highs = append(lows, low), append(highs, high)
+		if (slot-at)%week == 0 {
 			weekLows, weekHighs = append(weekLows, low), append(weekHighs, high)
 		}
 	}
@@ -182,7 +187,8 @@ func (s *Series) silence(by rule, quiet float64) (first int) {
 	missing := max(by.silentSteps, int(by.pauses*float64(pause))+1)
 	for step := first; step > 0; step-- {
 		if low, _, _ := s.usual(s.slot(step), began); low >= leastBusy && s.rate(step) < low/10 {
-			if missing--; missing == 0 {
+			missing--
+			if missing == 0 {
 				return first
 			}
 		}

@@ -74,7 +74,8 @@ func (e *Erasure) takes(subject []byte) bool {
 		if want != "*" && want != e.digest(token) {
 			return false
 		}
-		if subject = rest; !more {
+		subject = rest
+		if !more {
 			return i == len(e.Subject)-1
 		}
 	}

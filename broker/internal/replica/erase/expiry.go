@@ -39,14 +39,16 @@ const never = math.MaxInt64
 // records of each key, it only marks them as deletions of their keys, which the next passes remove.
 func (x *Expiry) Run(now int64) (err error) {
 	if filled := x.part.Restored(); x.seen == nil || filled != x.filled {
-		x.seen, x.filled = make(map[uint64]expiry), filled
+		x.seen = make(map[uint64]expiry)
+		x.filled = filled
 	}
 	if x.latest != nil {
 		if err := x.latest.Advance(); err != nil {
 			return err
 		}
 	}
-	all, seen := x.part.Log().Settled(), make(map[uint64]expiry)
+	all := x.part.Log().Settled()
+	seen := make(map[uint64]expiry)
 	changed := false
 	for _, s := range all {
 		known, ok := x.seen[s.ID]
@@ -105,8 +107,10 @@ func (x *Expiry) look(segment uint64, now int64) (gone []storage.Offset, known e
 				}
 			}
 		})
-		if read += int64(len(e.Payload)); err == nil && read >= 1<<20 {
-			err, read = x.pause(read), 0
+		read += int64(len(e.Payload))
+		if err == nil && read >= 1<<20 {
+			err = x.pause(read)
+			read = 0
 		}
 		return err
 	})

@@ -193,7 +193,8 @@ func (s *State) Change(data []byte) (Change, error) {
 	case c.End != "" && s.at(c.End) >= 0:
 		s.erasures = slices.Concat(s.erasures[:s.at(c.End)], s.erasures[s.at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
-		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
+		s.removed = offsets.Union(s.removed, c.Remove)
+		s.soon = s.soon || c.Soon
 		if c.Consumed {
 			all := offsets.Union(s.consumed, c.Remove)
 			s.consumed = all[max(len(all)-mostConsumed, 0):]
@@ -206,7 +207,10 @@ func (s *State) Change(data []byte) (Change, error) {
 	case c.Collect != nil && s.at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]
-		last.ID, last.Began, s.removed, s.soon = c.Collect.ID, c.Collect.Began, nil, false
+		last.ID = c.Collect.ID
+		last.Began = c.Collect.Began
+		s.removed = nil
+		s.soon = false
 	}
 	return Change{Removed: c.Remove}, nil
 }

@@ -95,8 +95,10 @@ func (s *Sweep) has(segment storage.SettledSegment) (bool, error) {
 		if err == nil && found {
 			return errFound
 		}
-		if read += int64(len(e.Payload)); err == nil && read >= 1<<20 {
-			err, read = s.cfg.Pause(read), 0
+		read += int64(len(e.Payload))
+		if err == nil && read >= 1<<20 {
+			err = s.cfg.Pause(read)
+			read = 0
 		}
 		return err
 	})

@@ -44,7 +44,8 @@ func (d *directory) digests(wanted func(key digest, newest place) bool) (digests
 		if wanted(key, p) {
 			digests = append(digests, slices.Clone(key[:]))
 		}
-		if n++; n%eachStep == 0 {
+		n++
+		if n%eachStep == 0 {
 			d.mu.RUnlock()
 			d.mu.RLock()
 		}

@@ -31,7 +31,8 @@ func digestOf(key, subject []byte) (d digest) {
 	var room [256]byte
 	b := append(room[:0], 'k')
 	if len(key) == 0 {
-		b[0], key = 's', subject
+		b[0] = 's'
+		key = subject
 	}
 	sum := sha256.Sum256(append(b, key...))
 	copy(d[:], sum[:])
@@ -103,10 +104,12 @@ func (d *directory) setKeep(n int) {
 			continue
 		}
 		all := slices.DeleteFunc(append(slices.Clone(older), d.newest[key]), d.gone)
-		if all = all[max(len(all)-n, 0):]; len(all) > 0 {
+		all = all[max(len(all)-n, 0):]
+		if len(all) > 0 {
 			d.newest[key] = all[len(all)-1]
 		}
-		if delete(d.older, key); len(all) > 1 {
+		delete(d.older, key)
+		if len(all) > 1 {
 			d.older[key] = all[:len(all)-1]
 		}
 	}
@@ -277,7 +280,8 @@ func (d *directory) expire(key digest, o storage.Offset, payload bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if p, ok := d.newest[key]; ok && p.offset() == o {
-		if p = placeOf(o, true); payload {
+		p = placeOf(o, true)
+		if payload {
 			p |= unstripped
 		}
 		d.newest[key] = p
@@ -294,11 +298,13 @@ func (d *directory) remove(key digest, o storage.Offset) {
 			delete(d.newest, key)
 			return
 		}
-		d.newest[key], older = older[len(older)-1], older[:len(older)-1]
+		d.newest[key] = older[len(older)-1]
+		older = older[:len(older)-1]
 	} else {
 		older = slices.DeleteFunc(older, func(p place) bool { return p.offset() == o })
 	}
-	if d.older[key] = older; len(older) == 0 {
+	d.older[key] = older
+	if len(older) == 0 {
 		delete(d.older, key)
 	}
 }
@@ -329,7 +335,8 @@ func (d *directory) each(visit func(newest place, older []place)) {
 	n := 0
 	for key, p := range d.newest {
 		visit(p, d.older[key])
-		if n++; n%eachStep == 0 {
+		n++
+		if n%eachStep == 0 {
 			d.mu.RUnlock()
 			d.mu.RLock()
 		}

@@ -46,12 +46,14 @@ func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offse
 	if k.cfg.Elsewhere == nil {
 		return
 	}
-	if k.held.passes++; k.held.passes > heldPasses {
+	k.held.passes++
+	if k.held.passes > heldPasses {
 		k.held = held{}
 	}
 	trial := slices.Clone(parts)
 	k.held.count(dir, trial, over)
-	if choose(trial); k.dropsTombstones(trial) {
+	choose(trial)
+	if k.dropsTombstones(trial) {
 		if found, err := k.cfg.Elsewhere(func() [][]byte { return dir.tombstones(over) }); err == nil {
 			k.held = held{keys: make(map[digest]bool, len(found))}
 			for _, d := range found {

@@ -37,12 +37,15 @@ type Page struct {
 
 // Read is GetPage. Its errors include *storage.LargeError.
 func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, next storage.Offset, err error) {
-	n, below, maxBytes := page.Count, storage.Offset(page.Below), page.MaxBytes
+	n := page.Count
+	below := storage.Offset(page.Below)
+	maxBytes := page.MaxBytes
 	dir, err := k.advance()
 	if err != nil {
 		return nil, 0, err
 	}
-	places, now := dir.get(digestOf(key, []byte(subject))), k.cfg.Now()
+	places := dir.get(digestOf(key, []byte(subject)))
+	now := k.cfg.Now()
 	if err := k.doubt(dir, places, n); err != nil {
 		return nil, 0, err
 	}
@@ -71,11 +74,13 @@ func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, 
 			}
 			continue
 		}
-		if maxBytes -= Size(run); maxBytes < 0 && len(runs) > 0 {
+		maxBytes -= Size(run)
+		if maxBytes < 0 && len(runs) > 0 {
 			next = oldest
 			break
 		}
-		runs, oldest = append(runs, run), p.offset()
+		runs = append(runs, run)
+		oldest = p.offset()
 		page.Largest = min(page.Largest, storage.LargeEntry)
 	}
 	slices.Reverse(runs)
@@ -133,7 +138,8 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 	if !k.mu.TryLock() {
 		return nil, false
 	}
-	dir, current := k.dir, k.started && k.restored == k.part.Restored() && k.at >= k.part.HighWatermark()
+	dir := k.dir
+	current := k.started && k.restored == k.part.Restored() && k.at >= k.part.HighWatermark()
 	k.mu.Unlock()
 	if !current {
 		return nil, false

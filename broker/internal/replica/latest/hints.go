@@ -48,9 +48,11 @@ func readHints(b []byte, from, to storage.Offset, add func(digest, place)) (c co
 	if n <= 0 || stuck > uint64(len(b)-n)/uint64(len(digest{})) {
 		return c, errHints
 	}
-	c.records, b = records, b[n:]
+	c.records = records
+	b = b[n:]
 	for range stuck {
-		c.stuck, b = append(c.stuck, digest(b)), b[len(digest{}):]
+		c.stuck = append(c.stuck, digest(b))
+		b = b[len(digest{}):]
 	}
 	at := storage.Offset(0)
 	for len(b) > 0 {

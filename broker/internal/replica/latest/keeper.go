@@ -213,9 +213,13 @@ func (k *Keeper) advance() (*directory, error) {
 	defer k.mu.Unlock()
 	if now := k.part.Restored(); !k.started || now != k.restored {
 		// At first, or if the log was replaced by that of another replica, which may lack deletions that the directory knows.
-		k.dir, k.contents, k.restored = newDirectory(k.cfg.Keep), make(map[uint64]content), now
-		k.dir.removed, k.names = k.cfg.Removed, names{}
-		k.at, k.started = k.part.LogStart(), true
+		k.dir = newDirectory(k.cfg.Keep)
+		k.contents = make(map[uint64]content)
+		k.restored = now
+		k.dir.removed = k.cfg.Removed
+		k.names = names{}
+		k.at = k.part.LogStart()
+		k.started = true
 		if err := k.load(); err != nil {
 			k.started = false
 			return nil, err
@@ -253,7 +257,8 @@ func (k *Keeper) load() error {
 			}
 			if err == nil {
 				if n, err := readHints(b, s.Base, s.End, k.dir.add); err == nil {
-					k.contents[s.ID], k.at = n, s.End
+					k.contents[s.ID] = n
+					k.at = s.End
 					continue
 				}
 			}

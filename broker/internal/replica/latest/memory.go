@@ -70,13 +70,15 @@ const unreadRecords = 1 << 13
 // directory may have. The last batch may exceed that. Tombstones and records of known keys
 // need no room. Admit does not block, and looks at the records only near the limit.
 func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
-	now, tail := k.current.Load(), k.part.Tail()
+	now := k.current.Load()
+	tail := k.part.Tail()
 	left := room()
 	if now == nil || now.restored != k.part.Restored() { // publishers do not wait for a large bucket to open
 		return Admission{Wait: left <= 0, Advance: true}
 	}
 	unread := int64(tail - min(tail, now.at))
-	admitted, a := Admission{Advance: unread > unreadRecords}, &k.allowance
+	admitted := Admission{Advance: unread > unreadRecords}
+	a := &k.allowance
 	var fresh []uint32
 	if unread+int64(b.Count) > left {
 		var ok bool
@@ -91,7 +93,9 @@ func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
 		return admitted
 	}
 	if term, spent := k.part.Group().Term(), a.taken > 0 && a.taken >= left; a.term != term || spent {
-		a.term, a.barrier, a.taken = term, tail, 0
+		a.term = term
+		a.barrier = tail
+		a.taken = 0
 	}
 	switch {
 	case now.at < a.barrier:

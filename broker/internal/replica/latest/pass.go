@@ -152,7 +152,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 // parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
 // record within the grace time.
 func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
-	grace, keeps := max(k.cfg.Grace, k.cfg.LongerGrace()), k.cfg.KeepsReplaced()
+	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
+	keeps := k.cfg.KeepsReplaced()
 	for _, s := range k.part.Log().Settled() {
 		n, err := k.count(s)
 		if errors.Is(err, storage.ErrNotFound) {
@@ -228,7 +229,8 @@ func choose(parts []part) {
 			p.chosen = true
 		}
 		if p.expired > 0 && !p.damaged && 2*(p.removable()+p.expired) >= p.total {
-			p.chosen, deletions = true, i
+			p.chosen = true
+			deletions = i
 		}
 	}
 	for i := range parts[:deletions] {
@@ -301,7 +303,8 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	mayDrop := erase == nil && lost == nil && !k.scans.hold(over, time.Now())
 	if mayDrop && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
 		var end func()
-		if end, drops = k.part.BeginTombstoneDrop(); drops {
+		end, drops = k.part.BeginTombstoneDrop()
+		if drops {
 			defer end()
 		}
 	}
@@ -368,7 +371,8 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 				return true
 			case s == stays:
 				if p.offset() > max(lag.from, lag.erased[key]) {
-					lag.erased[key], again = p.offset(), true
+					lag.erased[key] = p.offset()
+					again = true
 				}
 				return lost.mayBeErased(p.offset()) && !p.deletion()
 			}
@@ -388,7 +392,8 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 				return damage
 			}
 			allKeys = allKeys && k.copyHints(&noted, segments, damage)
-			after.damaged, before = true, nil
+			after.damaged = true
+			before = nil
 			return add(storage.Entry{Base: damage.Start, Records: uint32(min(damage.End-damage.Start, math.MaxUint32))})
 		}
 	}

@@ -73,7 +73,8 @@ func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error)
 		before := func(e storage.Entry) error { at, stamp = e.Base, e.Time; return nil }
 		for _, earlier := range k.part.Log().Settled() {
 			if earlier.End <= s.Base && earlier.LastRecord > 0 {
-				at, stamp = earlier.Base, earlier.LastRecord
+				at = earlier.Base
+				stamp = earlier.LastRecord
 			}
 		}
 		_ = k.part.Log().Look(s.ID, before) // it ends at the damage

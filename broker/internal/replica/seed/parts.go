@@ -49,7 +49,8 @@ func listParts(ctx context.Context, store objects.Store, prefix string) (parts [
 func partAt(parts []part, at storage.Offset) (found part, ok bool) {
 	for _, p := range parts {
 		if p.first <= at && at < p.end && (!ok || !p.changed.Before(found.changed)) {
-			found, ok = p, true
+			found = p
+			ok = true
 		}
 	}
 	return found, ok
@@ -93,7 +94,8 @@ func readWindow(ctx context.Context, store objects.Store, p part, from storage.O
 			w.end += storage.Offset(b.Span)
 			rest = rest[len(b.Bytes):]
 		}
-		w.end, r.enough = min(w.end, p.end), true
+		w.end = min(w.end, p.end)
+		r.enough = true
 	}
 	w.end = p.end
 	return w, nil
@@ -134,7 +136,8 @@ func (r *partReader) ReadAt(b []byte, position int64) (int, error) {
 		if _, err := buffer.ReadFrom(io.LimitReader(body, length)); err != nil {
 			return 0, err
 		}
-		r.position, r.buffer = position, buffer.Bytes()
+		r.position = position
+		r.buffer = buffer.Bytes()
 	}
 	if n := copy(b, r.buffer[position-r.position:]); n < len(b) {
 		return n, io.EOF

@@ -176,7 +176,8 @@ func (p *partition) skipPart(at storage.Offset, why error) storage.Offset {
 
 // skipGap returns the first offset of the next part after an offset that no part has.
 func (p *partition) skipGap(at storage.Offset) storage.Offset {
-	next, earlier := raft.SeedEnd, false
+	next := raft.SeedEnd
+	earlier := false
 	for _, one := range p.parts {
 		if one.first > at {
 			next = min(next, one.first)

@@ -10,7 +10,8 @@ import (
 
 // Export puts the notes that backups and mirrors keep into the description of a stream.
 func Export(st *catalog.Stream, to *adminv1.Stream) {
-	to.NatsSettings, to.KafkaSettings = NATS.In(st.Notes), Kafka(st.Notes).List()
+	to.NatsSettings = NATS.In(st.Notes)
+	to.KafkaSettings = Kafka(st.Notes).List()
 	to.KafkaCompactDelete = st.KeepLatest > 0 && KafkaPolicy.In(st.Notes) != ""
 	if st.Restoring { // an interrupted restore checks that it continues with the same backup
 		to.RestoreLineage = Lineage.In(st.Notes)

@@ -128,7 +128,8 @@ func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
 	for from, back := uint64(End), uint64(1); ; back = min(back, End/16) * 16 {
 		enough := false
 		err := s.LookFrom(from, func(x *subjectindex.Index) {
-			if enough = x.From == 0; !enough {
+			enough = x.From == 0
+			if !enough {
 				_, enough = x.Newest(subjectindex.NewSelection(filters...))
 			}
 			if enough && f != nil { // under the same lock, because the record can go at any time
@@ -219,7 +220,9 @@ func (s *Stream) finish(b *Stream) error {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	s.Index.Replace(b.Index)
-	b.counted, b.due, b.lastTime = max(b.counted, s.counted), b.due || s.due, max(b.lastTime, s.lastTime)
+	b.counted = max(b.counted, s.counted)
+	b.due = b.due || s.due
+	b.lastTime = max(b.lastTime, s.lastTime)
 	s.scan, b.scan = b.scan, s.scan // closing the build releases the old reader
 	b.memory.Close()
 	s.memory.Set(s.charge())

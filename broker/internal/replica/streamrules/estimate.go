@@ -32,7 +32,9 @@ func (s *Stream) Estimate() (*Estimate, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, unread, local := m.rules, m.end-m.young, !s.log.InStore(m.young)
+	r := m.rules
+	unread := m.end - m.young
+	local := !s.log.InStore(m.young)
 	average := float64(m.bytes) / float64(max(m.end-m.start, 1))
 	switch {
 	case local && unread <= quickRecords && float64(unread)*average <= quickBytes, !s.dense(r, m.start):

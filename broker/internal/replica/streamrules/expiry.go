@@ -64,7 +64,8 @@ func (d deadlines) Less(i, j int) bool {
 func (d deadlines) Swap(i, j int) { d[i], d[j] = d[j], d[i] }
 func (d *deadlines) Push(x any)   { *d = append(*d, x.(deadline)) }
 func (d *deadlines) Pop() (last any) {
-	last, *d = (*d)[len(*d)-1], (*d)[:len(*d)-1]
+	last = (*d)[len(*d)-1]
+	*d = (*d)[:len(*d)-1]
 	return last
 }
 
@@ -75,7 +76,8 @@ func (e *expiry) size() int64 {
 // expect notes when the record expires that the index has just got.
 func (s *Stream) expect(r *Rules, rec *Record, subject *subjectindex.Subject, h *headers) {
 	e := &s.expiry
-	if delete(e.unmarked, subject.Name); h.marker {
+	delete(e.unmarked, subject.Name)
+	if h.marker {
 		subject.Marker = rec.Offset + 1
 	}
 	if h.size == 0 {
@@ -116,7 +118,8 @@ func (s *Stream) setClock(now int64) {
 	defer s.Mu.Unlock()
 	e := &s.expiry
 	back := now < e.now
-	if e.now = now; back {
+	e.now = now
+	if back {
 		for i, d := range e.deadlines {
 			e.deadlines[i].ms = s.expiresAt(d)
 		}
@@ -193,7 +196,8 @@ func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool
 	var all errgroup.Group
 	var stored atomic.Bool
 	err = s.Look(func(x *subjectindex.Index) {
-		count, end := 0, x.Next
+		count := 0
+		end := x.Next
 		for subject := range s.expiry.unmarked {
 			if !r.marks(subject) {
 				delete(s.expiry.unmarked, subject)
@@ -204,7 +208,8 @@ func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool
 				stored.CompareAndSwap(false, done)
 				return err
 			})
-			if count++; count == mostMarkers || r.stream.KeepLatest == 0 { // then any other record is in the way
+			count++
+			if count == mostMarkers || r.stream.KeepLatest == 0 { // then any other record is in the way
 				break
 			}
 		}

@@ -41,7 +41,8 @@ func (s *Stream) learnInterest(r *Rules) {
 		*i = interest{late: true}
 		return
 	}
-	if i.present = s.log.Consumers(); i.reviewed == nil {
+	i.present = s.log.Consumers()
+	if i.reviewed == nil {
 		i.reviewed = make(map[uint64]Consumer)
 	}
 	for _, c := range i.present {
@@ -62,7 +63,8 @@ func (s *Stream) reviewInterest(from uint64) error {
 		return nil
 	}
 	return s.LookFrom(from, func(x *subjectindex.Index) {
-		now, i := s.log.Consumers(), &s.interest
+		now := s.log.Consumers()
+		i := &s.interest
 		review := func(from, to uint64, of *Consumer) {
 			for at := range x.In(from, to) {
 				if of.matches(x.Names[x.At(at)].Name) && !needed(x, now, at) {
@@ -76,7 +78,8 @@ func (s *Stream) reviewInterest(from uint64) error {
 		seen := make(map[uint64]Consumer, len(now))
 		for _, c := range now {
 			before := i.reviewed[c.ID].Left
-			if seen[c.ID] = c; before == nil {
+			seen[c.ID] = c
+			if before == nil {
 				before = offsets.Set{{End: x.Next}}
 			}
 			for _, finished := range before.Without(c.Left) {
@@ -88,7 +91,8 @@ func (s *Stream) reviewInterest(from uint64) error {
 				review(0, x.Next, &before)
 			}
 		}
-		i.reviewed, i.late = seen, false
+		i.reviewed = seen
+		i.late = false
 	})
 }
 

@@ -24,7 +24,8 @@ type room struct {
 
 // Admit refuses a message of this Size if the stream is full. Otherwise the caller calls release when the message is answered.
 func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(), err error) {
-	r, way := s.Rules(), &s.room
+	r := s.Rules()
+	way := &s.room
 	way.mu.Lock()
 	defer way.mu.Unlock()
 	start, end, _ := s.log.Bounds()
@@ -49,7 +50,8 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 		defer way.mu.Unlock()
 		way.messages--
 		way.bytes -= uint64(size)
-		if way.subjects[subject]--; way.subjects[subject] == 0 {
+		way.subjects[subject]--
+		if way.subjects[subject] == 0 {
 			delete(way.subjects, subject)
 		}
 	}, nil

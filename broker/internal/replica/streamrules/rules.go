@@ -33,13 +33,15 @@ type Rules struct {
 // RulesOf returns the rules of a stream.
 func RulesOf(st *catalog.Stream) *Rules {
 	r := &Rules{stream: st, limits: st.Retention}
-	if r.set = streamnotes.NATS.In(st.Notes) != ""; r.set {
+	r.set = streamnotes.NATS.In(st.Notes) != ""
+	if r.set {
 		_ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), r) // the door has checked it
 	} else {
 		r.limits.MaxBytes = 0 // it counts bytes on disk
 	}
 	if st.Sealed {
-		r.limits, r.Markers = wire.Retention{}, 0
+		r.limits = wire.Retention{}
+		r.Markers = 0
 	}
 	if r.Follows() { // the records arrive before their acks, so the limits would drop some that the source holds
 		r.limits.MaxRecords, r.limits.MaxBytes = 0, 0
@@ -128,7 +130,8 @@ func Raises(st *catalog.Stream, u *catalog.StreamUpdate) bool {
 		var was, next Rules
 		_, _ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
 		more := above(uint64(max(next.MaxPer, 0)), uint64(max(was.MaxPer, 0)))
-		if was.MaxPer = next.MaxPer; more || was != next {
+		was.MaxPer = next.MaxPer
+		if more || was != next {
 			return true
 		}
 	}

@@ -43,11 +43,13 @@ func (s *Stream) dropped(from uint64, aged bool) (d dropped, err error) {
 		if !s.storesLocked(r) {
 			return
 		}
-		if d.below = s.counted; aged && trusted {
+		d.below = s.counted
+		if aged && trusted {
 			d.below = x.Deleted
 		}
 		if trusted || !r.TTL {
-			d.records, s.due = x.Unstored(), false
+			d.records = x.Unstored()
+			s.due = false
 		}
 	})
 	return d, err
@@ -205,7 +207,10 @@ func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 	var due, unmarked bool
 	var lost, oldest uint64
 	err := s.Look(func(x *subjectindex.Index) {
-		due, unmarked, lost, oldest = s.due, len(s.expiry.unmarked) > 0, s.counted, s.counted
+		due = s.due
+		unmarked = len(s.expiry.unmarked) > 0
+		lost = s.counted
+		oldest = s.counted
 		if trusted {
 			lost, oldest = x.Deleted, x.Deleted
 		}

@@ -117,7 +117,8 @@ func (s *Stream) Stale() bool {
 
 // Rules returns the present rules. It parses them only after they have changed.
 func (s *Stream) Rules() *Rules {
-	st, r := s.log.Stream(), s.rules.Load()
+	st := s.log.Stream()
+	r := s.rules.Load()
 	if r == nil || r.stream != st {
 		r = RulesOf(st)
 		s.rules.Store(r)
@@ -161,7 +162,9 @@ func (s *Stream) present() (m moment, err error) {
 		m.young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
 		m.young = max(m.young, s.log.AgedBelow(r.limits.MaxAge))
 	}
-	m.rules, m.now, m.young = r, now.UnixMilli(), max(m.start, min(m.young, m.end))
+	m.rules = r
+	m.now = now.UnixMilli()
+	m.young = max(m.start, min(m.young, m.end))
 	return m, err
 }
 
@@ -192,7 +195,8 @@ func (s *Stream) update(m moment, f func(*subjectindex.Index)) (err error) {
 	if s.closed.Load() {
 		return ErrClosed
 	}
-	r, x := m.rules, s.Index
+	r := m.rules
+	x := s.Index
 	s.begin(r, m.start, m.young, m.end)
 	s.forgetDismissed(r)
 	s.setClock(m.now)
@@ -229,7 +233,9 @@ func (s *Stream) charge() int64 {
 // begin prepares the index for new records.
 func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	if s.reader == nil {
-		s.reader, s.erasures, s.stop = s.log.Reader(start), s.log.Erasures(), s.log.FollowRemovals(s.removed.add)
+		s.reader = s.log.Reader(start)
+		s.erasures = s.log.Erasures()
+		s.stop = s.log.FollowRemovals(s.removed.add)
 	}
 	s.removed.Lock()
 	removed := s.removed.Set
@@ -239,7 +245,8 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	x := s.Index
-	if x.Skipped = s.log.Skipped(); x.Skipped != nil {
+	x.Skipped = s.log.Skipped()
+	if x.Skipped != nil {
 		x.Missed = s.log.Missed
 	}
 	x.NoteDropped(r.set && !s.keyed)
@@ -253,7 +260,8 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	x.NoteDeleted(start, first)
 	x.Stored(offsets.Range{End: start})
 	x.Trim(first)
-	if x.From = min(s.from.Load(), end); x.From <= start {
+	x.From = min(s.from.Load(), end)
+	if x.From <= start {
 		x.From = 0
 	}
 	s.from.Store(x.From)
@@ -394,7 +402,8 @@ func (s *Stream) drop(offset uint64) {
 // limit drops the oldest records of a stream that is beyond its limits by size and number.
 func (s *Stream) limit(r *Rules) {
 	for x := s.Index; !r.KeepsWhenFull() && r.exceeds(x.Seen, x.Bytes); {
-		s.counted, s.due = x.Oldest()+1, s.due || r.Consumed()
+		s.counted = x.Oldest() + 1
+		s.due = s.due || r.Consumed()
 		x.NoteDeleted(0, s.counted)
 		x.Hide(s.counted - 1)
 	}
@@ -409,7 +418,8 @@ func (s *Stream) thin(r *Rules) {
 	}
 	for at := range x.In(x.Oldest(), x.Next) {
 		if x.Names[x.At(at)].Last != at {
-			if x.Drop(at); !beyond() {
+			x.Drop(at)
+			if !beyond() {
 				return
 			}
 		}
@@ -421,7 +431,8 @@ func (s *Stream) forgetErased() error {
 	if s.log.Erasures() == s.erasures {
 		return nil
 	}
-	x, erasures := s.Index, s.log.Erasures()
+	x := s.Index
+	erasures := s.log.Erasures()
 	s.Mu.Lock()
 	at := x.Oldest()
 	s.Mu.Unlock()
@@ -435,7 +446,8 @@ func (s *Stream) forgetErased() error {
 			x.HideRange(at, next)
 		}
 		s.Mu.Unlock()
-		if at = next; err != nil && !errors.Is(err, ErrLost) {
+		at = next
+		if err != nil && !errors.Is(err, ErrLost) {
 			return err
 		}
 	}

@@ -80,7 +80,9 @@ func (x *Index) shed(number int) {
 	b := &x.blocks[number]
 	x.change(b, func() {
 		if b.seen == 0 {
-			b.all, b.each, b.sizes = 0, nil, nil
+			b.all = 0
+			b.each = nil
+			b.sizes = nil
 		} else if x.per == 0 && number < len(x.blocks)-sizedBlocks {
 			b.sizes = nil
 		}

@@ -49,7 +49,8 @@ func (c *Cursor) missUnread(from, to uint64) {
 		c.Left--
 		c.Missed.Add(Loss{c.Only[0], c.Only[0] + 1, 1})
 	}
-	if from = max(from, c.Next); from < to {
+	from = max(from, c.Next)
+	if from < to {
 		c.Left -= to - from
 		c.Missed.Add(Loss{from, to, to - from})
 	}
@@ -66,7 +67,8 @@ func (x *Index) Peek(c *Cursor) (offset uint64, found bool) {
 // Take returns the next record for the consumer, if there is one, and how many are left after it.
 func (x *Index) Take(c *Cursor) (offset, left uint64, ok bool) {
 	if len(c.Only) > 0 {
-		offset, c.Only = c.Only[0], c.Only[1:]
+		offset = c.Only[0]
+		c.Only = c.Only[1:]
 	} else if offset, ok = x.Peek(c); !ok {
 		c.Next = max(c.Next, x.Next)
 		return 0, 0, false

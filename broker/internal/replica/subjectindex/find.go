@@ -90,7 +90,8 @@ func (x *Index) Newest(want *Selection) (offset uint64, found bool) {
 	}
 	x.Each(want, func(s *Subject) {
 		if !found || s.Last > offset {
-			offset, found = s.Last, true
+			offset = s.Last
+			found = true
 		}
 	})
 	return offset, found
@@ -102,7 +103,8 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 		s := &x.Names[id]
 		all = slices.Clone(s.recent)
 		for at := s.Last; uint64(len(all)) < s.Count; at = x.before(at, id) {
-			if all = append(all, at); uint64(len(all)) == s.Count {
+			all = append(all, at)
+			if uint64(len(all)) == s.Count {
 				slices.Reverse(all)
 				break
 			}

@@ -79,7 +79,8 @@ func (x *Index) Add(offset uint64, name []byte, size uint32) *Subject {
 		}
 	}
 	if x.per > 0 {
-		if s.recent = append(s.recent, offset); len(s.recent) > x.per {
+		s.recent = append(s.recent, offset)
+		if len(s.recent) > x.per {
 			x.Drop(s.recent[0])
 		}
 	}
@@ -89,7 +90,8 @@ func (x *Index) Add(offset uint64, name []byte, size uint32) *Subject {
 // number gives a subject a number.
 func (x *Index) number(name string) (id uint32) {
 	if n := len(x.free); n > 0 {
-		id, x.free = x.free[n-1], x.free[:n-1]
+		id = x.free[n-1]
+		x.free = x.free[:n-1]
 		for c := range x.Cursors {
 			c.Want.forget(id)
 		}

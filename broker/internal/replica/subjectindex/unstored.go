@@ -76,7 +76,8 @@ func (x *Index) Stored(r offsets.Range) {
 	for at, end := max(r.Start, x.First), min(r.End, x.Next); at < end; {
 		b, i := x.place(at)
 		count := min(end, x.blockEnd(at)) - at
-		if at += count; b.unstored == nil {
+		at += count
+		if b.unstored == nil {
 			continue
 		}
 		for j := i; j < i+int(count); j++ {

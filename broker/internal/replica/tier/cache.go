@@ -153,7 +153,8 @@ func (r *objectReader) ReadAt(b []byte, at int64) (n int, err error) {
 			return n, io.EOF
 		}
 		copied := copy(b[n:], data[from:])
-		n, at = n+copied, at+int64(copied)
+		n += copied
+		at += int64(copied)
 	}
 	return n, nil
 }

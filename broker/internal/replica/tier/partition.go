@@ -66,7 +66,8 @@ func (p *Partition) publish(next *State, err error) error {
 	if err != nil {
 		return err
 	}
-	if p.current = next; next.Count >= p.state.Load().Count {
+	p.current = next
+	if next.Count >= p.state.Load().Count {
 		p.state.Store(next)
 	}
 	return nil
@@ -101,7 +102,8 @@ func (p *Partition) ReadWithin(from, limit storage.Offset, maxBytes, largest int
 	}
 	size := 0
 	for run, err := range a.RunsWhile(uint64(from), func(bytes int) error {
-		if bytes += entryHead; largest > 0 && bytes > largest || len(entries) > 0 && bytes > storage.LargeEntry {
+		bytes += entryHead
+		if largest > 0 && bytes > largest || len(entries) > 0 && bytes > storage.LargeEntry {
 			return &storage.LargeError{Bytes: bytes}
 		}
 		return nil

@@ -99,10 +99,12 @@ func (s *State) Apply(data []byte) (*State, error) {
 		if c.Add.End <= c.Add.First || c.Add.First < s.End || len(s.Chunks) > 0 && c.Add.First != s.End {
 			break
 		}
-		next.Chunks, next.End = append(slices.Clip(s.Chunks), *c.Add), c.Add.End
+		next.Chunks = append(slices.Clip(s.Chunks), *c.Add)
+		next.End = c.Add.End
 	case c.Delete > 0:
 		n := sort.Search(len(s.Chunks), func(i int) bool { return s.Chunks[i].End > c.Delete })
-		next.Deleted, next.Chunks = append(slices.Clip(s.Deleted), s.Chunks[:n]...), s.Chunks[n:]
+		next.Deleted = append(slices.Clip(s.Deleted), s.Chunks[:n]...)
+		next.Chunks = s.Chunks[n:]
 	case c.Removed > 0:
 		next.Deleted = slices.DeleteFunc(slices.Clone(s.Deleted), below(c.Removed))
 	}

@@ -33,7 +33,8 @@ func MakeAround(log *storage.Log, first, to storage.Offset, now time.Time, damag
 	var w *archive.Writer
 	var last int64 // a chunk without records has an age too, so that retention does not delete it at once
 	add := func(e storage.Entry, _ uint32) error {
-		if last = e.Time; raft.BatchCount(e) == 0 { // a recovery, a restore or a mirror has left its offsets free
+		last = e.Time
+		if raft.BatchCount(e) == 0 { // a recovery, a restore or a mirror has left its offsets free
 			return nil
 		}
 		return w.Add(&wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: raft.Batches(e)})

@@ -85,7 +85,8 @@ func (x *Index) Cover(ctx context.Context, log Log, from, limit uint64) (newest 
 				return Unknown, err
 			}
 		}
-		from, newest = s.End, max(newest, s.Newest)
+		from = s.End
+		newest = max(newest, s.Newest)
 	}
 	return newest, nil
 }
@@ -139,7 +140,8 @@ func (x *Index) put(s Span) {
 		with = append(with, x.spans[i])
 	}
 	if j < len(x.spans) && x.spans[j].Start < s.End {
-		x.spans[j].Start, x.spans[j].Bytes = s.End, max(x.spans[j].Bytes-s.Bytes, 0)
+		x.spans[j].Start = s.End
+		x.spans[j].Bytes = max(x.spans[j].Bytes-s.Bytes, 0)
 	}
 	x.spans = slices.Replace(x.spans, i, j, merge(append(with, s), SpanBytes)...)
 	if len(x.spans) > mostSpans {

@@ -62,7 +62,8 @@ func (a *Alike) Start(i int) *Starting {
 	}()
 	a.t.Cleanup(func() {
 		stop()
-		if <-s.ended; s.Node != nil {
+		<-s.ended
+		if s.Node != nil {
 			StopNode(a.t, s.Node)
 		}
 	})

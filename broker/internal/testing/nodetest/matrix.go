@@ -76,17 +76,20 @@ func NewMatrix(t *testing.T) *Matrix {
 func NewMatrixOf(t *testing.T, ca *TestCA, n *node.Node) *Matrix {
 	m := &Matrix{T: t, Node: n, Certs: make(map[Role]*creds.Dir)}
 	for _, r := range Roles {
-		as, dir := creds.Client, t.TempDir()
+		as := creds.Client
+		dir := t.TempDir()
 		switch r {
 		case Stranger, Reader:
 			ca.Write(dir, creds.CAFile, "CERTIFICATE", ca.Cert.Raw)
 		case OtherNode:
-			as, dir = creds.Node, ca.Node(string(r))
+			as = creds.Node
+			dir = ca.Node(string(r))
 		default:
 			dir = ca.Client(string(r))
 		}
 		var err error
-		if m.Certs[r], err = creds.Open(dir, as); err != nil {
+		m.Certs[r], err = creds.Open(dir, as)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -149,7 +152,8 @@ func (m *Matrix) Greet(r Role) (*WireClient, wire.Code) {
 	h := Hello()
 	h.Features = wire.FeatureConsumers | wire.FeatureFilteredFetch | wire.FeatureLarge
 	if r == Reader {
-		h.Mechanism, h.Credentials = wire.MechanismToken, []byte(m.Token.Credentials())
+		h.Mechanism = wire.MechanismToken
+		h.Credentials = []byte(m.Token.Credentials())
 	}
 	p.Send(h.AppendTo([]byte(wire.Magic), 0))
 	return p, p.Outcome()
@@ -194,7 +198,9 @@ func (m *Matrix) Consume(p *WireClient, filter, dead string) wire.Code {
 	q := wire.Consume{Stream: m.Node.Catalog.State().Stream("orders").ID, Consumer: fmt.Sprint("c", m.Names), Member: "m",
 		Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: []string{filter}}}
 	if dead != "" {
-		q.Config.Kind, q.Config.DeadLetter, q.MaxInFlight = wire.KindQueue, dead, 1
+		q.Config.Kind = wire.KindQueue
+		q.Config.DeadLetter = dead
+		q.MaxInFlight = 1
 	}
 	return p.Ask(&q)
 }
@@ -203,7 +209,8 @@ func (m *Matrix) Consume(p *WireClient, filter, dead string) wire.Code {
 func (m *Matrix) Consumer(stream string) string {
 	m.T.Helper()
 	m.Names++
-	name, st := fmt.Sprint("c", m.Names), m.Node.Catalog.State().Stream(stream)
+	name := fmt.Sprint("c", m.Names)
+	st := m.Node.Catalog.State().Stream(stream)
 	PutConsumer(m.T, m.Node, st.ID, name, Positions(st.Subjects...))
 	return name
 }

@@ -91,7 +91,8 @@ func (p *WireClient) Fetch(q wire.Fetch) (wire.RecordsHeader, []Delivered) {
 // ConnectLatest connects a client that knows streams with KeepLatest.
 func ConnectLatest(t testing.TB, n *node.Node) *WireClient {
 	t.Helper()
-	p, h := Dial(t, n), Hello()
+	p := Dial(t, n)
+	h := Hello()
 	h.Features = wire.FeatureLatest
 	p.Send(h.AppendTo([]byte(wire.Magic), 0))
 	p.Recv(wire.OpWelcome)

@@ -16,7 +16,9 @@ import (
 // Tiers gives nodes an object store, and has them look often for records to move.
 func Tiers(store string) func(*env.Config) {
 	return func(c *env.Config) {
-		c.TieringStore, c.KeepInterval, c.SegmentBytes = store, 10*time.Millisecond, 64<<10
+		c.TieringStore = store
+		c.KeepInterval = 10 * time.Millisecond
+		c.SegmentBytes = 64 << 10
 	}
 }
 
@@ -95,7 +97,8 @@ func CheckAll(t *testing.T, n *node.Node, st *catalog.Stream, count int) {
 		if err != nil || rec.Offset != uint64(next) || string(rec.Value) != TieredValue(next) {
 			t.Fatalf("record %d: %v, offset %d", next, err, rec.Offset)
 		}
-		if next++; next == count {
+		next++
+		if next == count {
 			break
 		}
 	}

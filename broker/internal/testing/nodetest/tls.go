@@ -28,7 +28,8 @@ func StartSecureCluster(t *testing.T, ca *TestCA, count int, change ...func(*env
 	for i := range count {
 		certs := ca.Node(fmt.Sprint("n", i+1))
 		nodes = append(nodes, StartNode(t, t.TempDir(), append([]func(*env.Config){func(c *env.Config) {
-			if c.Certs = certs; i > 0 {
+			c.Certs = certs
+			if i > 0 {
 				c.Join = nodes[0].Addr().String()
 			}
 		}}, change...)...))

@@ -69,8 +69,10 @@ func (p *pipe) sendLocked(b []byte, err error) {
 	if p.ended {
 		return
 	}
-	p.unsent.data, p.unsent.err = append(p.unsent.data, b...), err
-	p.bytes, p.ended = p.bytes+len(b), err != nil
+	p.unsent.data = append(p.unsent.data, b...)
+	p.unsent.err = err
+	p.bytes += len(b)
+	p.ended = err != nil
 	p.net.traceLocked(p.route, b)
 	p.transmitLocked()
 }
@@ -120,7 +122,9 @@ func (p *pipe) takeLocked(b []byte) (n int, err error) {
 			break
 		}
 		k := copy(b[n:], c.data)
-		if n, c.data = n+k, c.data[k:]; len(c.data) == 0 {
+		n += k
+		c.data = c.data[k:]
+		if len(c.data) == 0 {
 			p.chunks = p.chunks[1:]
 		}
 	}
@@ -208,7 +212,8 @@ func (c *conn) Write(b []byte) (n int, err error) {
 			return n, opError("write", err)
 		}
 		k, err := c.putLocked(b[n:])
-		if n += k; err != nil || n == len(b) {
+		n += k
+		if err != nil || n == len(b) {
 			return n, opError("write", err)
 		}
 		c.out.waitLocked(c.writeBy)
@@ -251,9 +256,13 @@ func (c *conn) Close() error {
 
 func (c *conn) resetLocked() {
 	c.in.reset, c.out.reset = true, true
-	c.out.bytes, c.out.unsent.data = c.out.bytes-len(c.out.unsent.data), nil
+	c.out.bytes -= len(c.out.unsent.data)
+	c.out.unsent.data = nil
 	c.out.sendLocked(nil, syscall.ECONNRESET)
-	c.in.chunks, c.in.unsent, c.in.bytes, c.in.ended = nil, chunk{}, 0, false
+	c.in.chunks = nil
+	c.in.unsent = chunk{}
+	c.in.bytes = 0
+	c.in.ended = false
 	c.in.sendLocked(nil, syscall.ECONNRESET)
 }
 

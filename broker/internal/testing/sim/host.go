@@ -105,7 +105,8 @@ func (h *Host) DialContext(ctx context.Context, address string) (net.Conn, error
 func (h *Host) syn(to netip.AddrPort) (net.Conn, error) {
 	n := h.net
 	defer n.lock()()
-	other, l := n.hosts[to.Addr()], n.listeners[to]
+	other := n.hosts[to.Addr()]
+	l := n.listeners[to]
 	switch {
 	case h.dead:
 		return nil, syscall.ENETDOWN

@@ -53,7 +53,8 @@ func (ls *loops) Stop() error {
 func (ls *loops) EnrollContext(nc net.Conn, ctx any) (gnet.Conn, error) {
 	ls.next++
 	l := ls.all[ls.next%len(ls.all)]
-	c, opened := &loopConn{loop: l, socket: nc.(*conn), ctx: ctx}, make(chan struct{})
+	c := &loopConn{loop: l, socket: nc.(*conn), ctx: ctx}
+	opened := make(chan struct{})
 	l.post(func() {
 		l.conns = append(l.conns, c)
 		c.watch(func() { l.post(c.poll) })
@@ -164,16 +165,19 @@ func (c *loopConn) end(err error) {
 }
 
 func (c *loopConn) Write(b []byte) (int, error) {
-	if c.out = append(c.out, b...); len(c.out) == 0 {
+	c.out = append(c.out, b...)
+	if len(c.out) == 0 {
 		return 0, nil
 	}
 	unlock := c.socket.lock()
-	n, err := 0, net.ErrClosed
+	n := 0
+	err := net.ErrClosed
 	if !c.closed && !c.socket.closed {
 		n, err = c.socket.putLocked(c.out)
 	}
 	unlock()
-	if c.out = c.out[n:]; err != nil {
+	c.out = c.out[n:]
+	if err != nil {
 		c.end(err)
 		return 0, err
 	}

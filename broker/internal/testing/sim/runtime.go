@@ -51,12 +51,14 @@ var startTime = time.Date(2080, 1, 1, 0, 0, 0, 0, time.UTC)
 func Main(tests func() int) {
 	flag.Parse()
 	telemetry.ServerHandler() // OpenCensus registers views on a goroutine outside the bubble
-	port.Cores, time.Local = 2, time.UTC
+	port.Cores = 2
+	time.Local = time.UTC
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(3 << 30) // for a test that allocates much while no time passes
 	runtime.GC()
-	syncHook, dialHook = syncRealFile, Loopback.Dial
+	syncHook = syncRealFile
+	dialHook = Loopback.Dial
 	listenHook = func(address string) (net.Listener, error) { return Loopback.Listen(address) }
 	simulate(func() {
 		time.Sleep(time.Until(startTime))
@@ -79,7 +81,8 @@ func collectGarbage() {
 	for {
 		time.Sleep(250*time.Millisecond + 7) // odd, so that all other goroutines are blocked
 		unnoticed(func() {
-			if metrics.Read(heap); heap[0].Value.Uint64() > 2*heap[1].Value.Uint64()+32<<20 {
+			metrics.Read(heap)
+			if heap[0].Value.Uint64() > 2*heap[1].Value.Uint64()+32<<20 {
 				runtime.GC()
 			}
 		})

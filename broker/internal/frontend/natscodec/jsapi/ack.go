@@ -49,7 +49,8 @@ func ParseAck(subject, data []byte) (*Ack, error) {
 	var numbers [3]uint64
 	for i := range numbers {
 		var err error
-		if numbers[i], err = strconv.ParseUint(f[2+i], 10, 63); err != nil {
+		numbers[i], err = strconv.ParseUint(f[2+i], 10, 63)
+		if err != nil {
 			return nil, ErrNoConsumer
 		}
 	}
@@ -57,7 +58,8 @@ func ParseAck(subject, data []byte) (*Ack, error) {
 		return nil, ErrNoConsumer
 	}
 	a := &Ack{Stream: f[0], Consumer: f[1], Deliveries: int(min(numbers[0], math.MaxInt32)), Offset: numbers[1] - 1, Number: numbers[2]}
-	switch data = bytes.TrimSpace(data); string(data) {
+	data = bytes.TrimSpace(data)
+	switch string(data) {
 	case "", "+ACK", "+OK": // nats.py says nothing
 		a.Verb = "+ACK"
 		return a, nil

@@ -151,18 +151,27 @@ func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) err
 // changing what the client has set, or of applying the stream's limits.
 func (c *ConsumerConfig) complete(limits ConsumerLimits, pedantic bool) error {
 	given := *c
-	c.MaxDeliver, c.MaxAckPending = max(c.MaxDeliver, -1), cmp.Or(max(c.MaxAckPending, -1), limits.MaxAckPending)
-	c.MaxWaiting, c.MaxBatch, c.MaxExpires, c.MaxBytes = max(c.MaxWaiting, 0), max(c.MaxBatch, 0), max(c.MaxExpires, 0), max(c.MaxBytes, 0)
-	c.Heartbeat, c.Inactive = max(c.Heartbeat, 0), cmp.Or(max(c.Inactive, 0), limits.Inactive)
+	c.MaxDeliver = max(c.MaxDeliver, -1)
+	c.MaxAckPending = cmp.Or(max(c.MaxAckPending, -1), limits.MaxAckPending)
+	c.MaxWaiting = max(c.MaxWaiting, 0)
+	c.MaxBatch = max(c.MaxBatch, 0)
+	c.MaxExpires = max(c.MaxExpires, 0)
+	c.MaxBytes = max(c.MaxBytes, 0)
+	c.Heartbeat = max(c.Heartbeat, 0)
+	c.Inactive = cmp.Or(max(c.Inactive, 0), limits.Inactive)
 	if len(c.Backoff) > 0 {
 		c.AckWait = c.Backoff[0]
 	}
 	if pedantic && !SameJSON(&given, c) {
 		return Refuse(400, 10157, "pedantic mode: a number is below its range, ack_wait is not the first backoff, or a limit of the stream is not set")
 	}
-	c.Deliver, c.Ack, c.Replay, c.MaxDeliver = cmp.Or(c.Deliver, "all"), cmp.Or(c.Ack, "none"), cmp.Or(c.Replay, "instant"), cmp.Or(c.MaxDeliver, -1)
+	c.Deliver = cmp.Or(c.Deliver, "all")
+	c.Ack = cmp.Or(c.Ack, "none")
+	c.Replay = cmp.Or(c.Replay, "instant")
+	c.MaxDeliver = cmp.Or(c.MaxDeliver, -1)
 	if c.Ack != "none" {
-		c.AckWait, c.MaxAckPending = cmp.Or(c.AckWait, defaultAckWait), cmp.Or(c.MaxAckPending, defaultMaxAckPending)
+		c.AckWait = cmp.Or(c.AckWait, defaultAckWait)
+		c.MaxAckPending = cmp.Or(c.MaxAckPending, defaultMaxAckPending)
 	}
 	if c.DeliverTo == "" {
 		c.MaxWaiting = cmp.Or(c.MaxWaiting, defaultMaxWaiting)
@@ -300,7 +309,8 @@ type Kept struct {
 func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
 	id.Expires = time.Time{} // the client renews its certificate, and the rules for its name stay
 	same := k.Maker != nil && k.Maker.Principal() == id.Principal() && k.Maker.Method == id.Method && k.Maker.Token == id.Token && k.Maker.Key == id.Key
-	if k.Config = c; c.DeliverTo != "" && !same {
+	k.Config = c
+	if c.DeliverTo != "" && !same {
 		k.Maker = &id
 	}
 	return &k

@@ -32,7 +32,8 @@ type ConsumerInfo struct {
 // NewConsumerInfo returns the part of a description that follows from the settings. nodes are those of the stream. All of them store the
 // consumer, but clients expect no more than they have asked for.
 func NewConsumerInfo(stream string, k *Kept, nodes Cluster, now time.Time) *ConsumerInfo {
-	c, pause := k.Config, k.Config.Pause(now)
+	c := k.Config
+	pause := k.Config.Pause(now)
 	if c.Replicas > 0 {
 		nodes.Replicas = nodes.Replicas[:min(len(nodes.Replicas), c.Replicas-1)]
 	}

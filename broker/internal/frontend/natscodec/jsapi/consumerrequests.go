@@ -69,7 +69,8 @@ func (r *ConsumerRequest) Allows(has, next *ConsumerConfig) error {
 		}
 		return nil
 	}
-	if next.PauseUntil = has.PauseUntil; r.Action == "create" && !SameJSON(has, next) {
+	next.PauseUntil = has.PauseUntil
+	if r.Action == "create" && !SameJSON(has, next) {
 		return Refuse(400, 10148, "consumer already exists")
 	}
 	return has.changes(next)
@@ -92,7 +93,8 @@ func (c *ConsumerConfig) Pause(now time.Time) (p Pause) {
 
 // PausedUntil returns the settings with another pause; zero: with none.
 func (c ConsumerConfig) PausedUntil(until time.Time) *ConsumerConfig {
-	if c.PauseUntil = nil; !until.IsZero() {
+	c.PauseUntil = nil
+	if !until.IsZero() {
 		c.PauseUntil = new(until.UTC())
 	}
 	return &c

@@ -58,7 +58,8 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 	}
 	we, ok := errors.AsType[*wire.Error](err)
 	if told := clienterror.ToWire(err); told != nil {
-		we, ok = told, true
+		we = told
+		ok = true
 	}
 	switch {
 	case ok:
@@ -85,7 +86,8 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 	case wire.CodeInternal:
 		code = 500
 	case wire.CodeDataLoss:
-		if code = 500; we.Retriable() {
+		code = 500
+		if we.Retriable() {
 			code = 503
 		}
 	}

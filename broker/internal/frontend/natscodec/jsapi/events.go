@@ -42,7 +42,8 @@ func (a *Ack) Terminated() *Event {
 // Sample returns the metric for an ack that came so long after the delivery.
 func (a *Ack) Sample(took time.Duration) *Event {
 	e := a.event("METRIC.CONSUMER.ACK", "metric.v1.consumer_ack")
-	e.AckTime, e.Reason = max(took, 1), ""
+	e.AckTime = max(took, 1)
+	e.Reason = ""
 	return e
 }
 

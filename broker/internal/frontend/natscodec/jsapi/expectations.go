@@ -34,7 +34,8 @@ func ParseExpectations(subject string, headers []client.Header) (e Expectations,
 		e.LastID = &id
 	}
 	other, _ := protocol.HeaderOf(headers, protocol.ExpectedSubjectOfLast)
-	if e.Subject = cmp.Or(other, subject); other != "" && e.SubjectLast == nil {
+	e.Subject = cmp.Or(other, subject)
+	if other != "" && e.SubjectLast == nil {
 		return e, Refuse(400, 10193, "missing sequence for expected last sequence per subject")
 	} else if other != "" && !protocol.ValidFilter(other) {
 		return e, Refuse(400, 10003, "%s is %q, and not a subject", protocol.ExpectedSubjectOfLast, other)

@@ -21,11 +21,13 @@ type PullRequest struct {
 
 // ParsePull reads a request for records.
 func ParsePull(b []byte) (r PullRequest, err error) {
-	switch b = bytes.TrimSpace(b); {
+	b = bytes.TrimSpace(b)
+	switch {
 	case len(b) == 0:
 	case b[0] == '{':
 		strict := json.NewDecoder(bytes.NewReader(b))
-		if strict.DisallowUnknownFields(); strict.Decode(&r) != nil || strict.InputOffset() < int64(len(b)) {
+		strict.DisallowUnknownFields()
+		if strict.Decode(&r) != nil || strict.InputOffset() < int64(len(b)) {
 			err = decodeLonger(b, &r)
 		}
 	default:

@@ -23,7 +23,8 @@ type sizing struct {
 
 // readLimit completes settings from a note, which was written when the stream had the limit noted.
 func (c *StreamConfig) readLimit(st *catalog.Stream, noted wire.RecordLimit) {
-	if c.sizing = (sizing{limit: st.RecordLimit, unasked: c.MaxSize <= 0}); st.RecordLimit != noted && st.RecordLimit != 0 {
+	c.sizing = sizing{limit: st.RecordLimit, unasked: c.MaxSize <= 0}
+	if st.RecordLimit != noted && st.RecordLimit != 0 {
 		c.MaxSize = int64(st.RecordLimit)
 	}
 }

@@ -68,7 +68,8 @@ func (r *DirectRequest) Several() bool { return r.Batch > 0 || len(r.LastOf) > 0
 func (r *DirectRequest) empty() bool { return r.Empty() && len(r.LastOf) == 0 }
 
 func (r *DirectRequest) ambiguous() bool {
-	twoFilters, twoEnds := len(r.LastOf) > 0 && r.Filter() != "", r.UpTo > 0 && !r.UpToTime.IsZero()
+	twoFilters := len(r.LastOf) > 0 && r.Filter() != ""
+	twoEnds := r.UpTo > 0 && !r.UpToTime.IsZero()
 	return r.Ambiguous() || twoFilters || twoEnds || r.Last != "" && r.Batch > 0
 }
 

@@ -55,7 +55,9 @@ func AdoptConsumer(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (*a
 		k = Kept{Created: k.Created}.MadeBy(*by, k.Config)
 	}
 	b, err := json.Marshal(k)
-	c.Name, c.Config, c.Note = importnames.ConsumerName(st.Name, name), k.Config.Native(), name+" "+string(b)
+	c.Name = importnames.ConsumerName(st.Name, name)
+	c.Config = k.Config.Native()
+	c.Note = name + " " + string(b)
 	return k.Maker, err
 }
 
@@ -77,7 +79,8 @@ func Adopt(spec *catalog.StreamSpec, config string) error {
 	if err != nil {
 		return err
 	}
-	spec.Retention, spec.KeepLatest = c.NativeRetention(), c.keepLatest(nil)
+	spec.Retention = c.NativeRetention()
+	spec.KeepLatest = c.keepLatest(nil)
 	spec.Notes, err = c.Notes()
 	return err
 }

@@ -69,10 +69,12 @@ func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPaylo
 		}
 		change.Replicas = new(uint8(c.Replicas))
 	}
-	if c.chooseLimit(state, ConfigOf(st), maxPayload); c.limit != st.RecordLimit {
+	c.chooseLimit(state, ConfigOf(st), maxPayload)
+	if c.limit != st.RecordLimit {
 		change.RecordLimit = new(c.limit)
 	}
-	if change.Notes, err = c.Notes(); err != nil {
+	change.Notes, err = c.Notes()
+	if err != nil {
 		return change, err
 	}
 	switch per := c.keepLatest(st); {
@@ -80,7 +82,8 @@ func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPaylo
 	case per > 0:
 		change.KeepLatest = &per
 	default:
-		change.Uncompact, change.Notes = true, streamnotes.KafkaPolicy.Set(change.Notes, "")
+		change.Uncompact = true
+		change.Notes = streamnotes.KafkaPolicy.Set(change.Notes, "")
 		err = state.AllRead(catalog.FormatUpgrade)
 	}
 	return change, err

@@ -158,7 +158,8 @@ func (c *StreamConfig) Complete() error {
 		c.Subjects = []string{c.Name}
 	}
 	if c.Duplicates == 0 {
-		if c.Duplicates = LongestWindow; c.MaxAge > 0 {
+		c.Duplicates = LongestWindow
+		if c.MaxAge > 0 {
 			c.Duplicates = min(c.Duplicates, c.MaxAge)
 		}
 	}
@@ -175,10 +176,16 @@ func (c *StreamConfig) Complete() error {
 		}
 	}
 	if c.MarkerTTL > 0 { // markers are messages that expire and roll up
-		c.AllowTTL, c.AllowRollup, c.DenyPurge = true, true, false
+		c.AllowTTL = true
+		c.AllowRollup = true
+		c.DenyPurge = false
 	}
 	if c.Sealed {
-		c.MaxAge, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, "new", true, true, false
+		c.MaxAge = 0
+		c.Discard = "new"
+		c.DenyDelete = true
+		c.DenyPurge = true
+		c.AllowRollup = false
 	}
 	switch badName := importnames.ValidNATSName(c.Name); {
 	case badName != nil:
@@ -254,7 +261,10 @@ func ConfigOf(st *catalog.Stream) *StreamConfig {
 		}
 		return int64(n)
 	}
-	c.Name, c.Subjects, c.Replicas, c.Sealed = NameOf(st), st.Subjects, int(st.Replicas), st.Sealed
+	c.Name = NameOf(st)
+	c.Subjects = st.Subjects
+	c.Replicas = int(st.Replicas)
+	c.Sealed = st.Sealed
 	c.MaxMsgs, c.MaxBytes = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes)
 	if st.KeepLatest > 0 {
 		c.MaxPer = int64(st.KeepLatest)

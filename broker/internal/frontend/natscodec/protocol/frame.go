@@ -57,7 +57,8 @@ func ParseFrame(b []byte, o *Operation) (n int, err error) {
 	if len(b) < frameHeader {
 		return frameHeader, ErrShort
 	}
-	if *o = (Operation{Verb: Verb(b[0])}); o.Verb < VerbPub || o.Verb > VerbPassed {
+	*o = Operation{Verb: Verb(b[0])}
+	if o.Verb < VerbPub || o.Verb > VerbPassed {
 		return 0, ErrUnknown
 	}
 	length := func(field int) int64 { return int64(binary.LittleEndian.Uint32(b[1+4*field:])) }
@@ -68,7 +69,8 @@ func ParseFrame(b []byte, o *Operation) (n int, err error) {
 	if total > MaxFrame {
 		return 0, ErrPayload
 	}
-	if n = frameHeader + int(total); len(b) < n {
+	n = frameHeader + int(total)
+	if len(b) < n {
 		return n, ErrShort
 	}
 	rest := b[frameHeader:n]

@@ -35,7 +35,8 @@ func ReadMessage(in io.Reader, args []byte, headers bool, admit func(bytes int) 
 	if count != 2+sizes && count != 3+sizes {
 		return o, ErrParser
 	}
-	if o.Subject, o.SID = f[0], f[1]; count == 3+sizes {
+	o.Subject, o.SID = f[0], f[1]
+	if count == 3+sizes {
 		o.Reply = f[2]
 	}
 	total, ok := Number(f[count-1])

@@ -96,7 +96,8 @@ func ParseUpTo(b []byte, o *Operation, most int) (n int, err error) {
 	line := bytes.TrimSuffix(b[start:start+end], []byte("\r"))
 	after := start + end + 1
 	word, rest := CutWord(line)
-	switch o.Verb = verbOf(word); o.Verb {
+	o.Verb = verbOf(word)
+	switch o.Verb {
 	case VerbConnect:
 		o.Options = bytes.TrimSpace(rest)
 		return after, nil
@@ -118,7 +119,9 @@ func (o *Operation) sub(rest []byte) error {
 	case 2:
 		o.Subject, o.SID = f[0], f[1]
 	case 3:
-		o.Subject, o.Queue, o.SID = f[0], f[1], f[2]
+		o.Subject = f[0]
+		o.Queue = f[1]
+		o.SID = f[2]
 	default:
 		return ErrParser
 	}
@@ -133,7 +136,8 @@ func (o *Operation) unsub(rest []byte) error {
 	case 2:
 		o.SID = f[0]
 		var ok bool
-		if o.Max, ok = Number(f[1]); !ok {
+		o.Max, ok = Number(f[1])
+		if !ok {
 			return ErrParser
 		}
 	default:

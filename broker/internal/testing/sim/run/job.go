@@ -67,9 +67,11 @@ func (j job) run(ctx context.Context) (r result) {
 	args := append([]string{"-test.v", "-test.run", "^" + j.test + "$", "-seed", fmt.Sprint(j.seed)}, j.args...)
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints the stacks
-	cmd.Dir, cmd.Env = partsDir+j.pkg, append([]string{"TMPDIR=" + temp, "GOMAXPROCS=1"}, j.env...)
+	cmd.Dir = partsDir + j.pkg
+	cmd.Env = append([]string{"TMPDIR=" + temp, "GOMAXPROCS=1"}, j.env...)
 	var output strings.Builder
-	if cmd.Stdout = &output; j.live {
+	cmd.Stdout = &output
+	if j.live {
 		cmd.Stdout = io.MultiWriter(&output, os.Stdout)
 	}
 	cmd.Stderr = cmd.Stdout
@@ -101,7 +103,8 @@ func results(ctx context.Context, jobs []job) iter.Seq[result] {
 	return func(yield func(result) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		next, done := make(chan int, len(jobs)), make(chan result)
+		next := make(chan int, len(jobs))
+		done := make(chan result)
 		for i := range jobs {
 			next <- i
 		}

@@ -83,7 +83,8 @@ func (o options) jobs() (jobs []job, err error) {
 		}
 	}
 	if all {
-		jobs, o.seeds = withSeeds(tests, 1, 1, o.args), fixedSeeds
+		jobs = withSeeds(tests, 1, 1, o.args)
+		o.seeds = fixedSeeds
 	}
 	if !scripted {
 		tests = []job{seedJob}
@@ -100,7 +101,8 @@ func (o options) jobs() (jobs []job, err error) {
 func withSeeds(tests []job, first, count uint64, args []string) (jobs []job) {
 	for i := range count {
 		for _, j := range tests {
-			j.seed, j.args = first+i, args
+			j.seed = first + i
+			j.args = args
 			jobs = append(jobs, j)
 		}
 	}

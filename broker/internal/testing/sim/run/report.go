@@ -16,7 +16,8 @@ type progress struct {
 }
 
 func (p *progress) add() {
-	if p.ended++; time.Since(p.printed) > 30*time.Second {
+	p.ended++
+	if time.Since(p.printed) > 30*time.Second {
 		fmt.Printf("%d of %d runs have ended\n", p.ended, p.total)
 		p.printed = time.Now()
 	}
@@ -35,7 +36,8 @@ func runAll(ctx context.Context, jobs []job) error {
 	var slowest result
 	for r := range results(ctx, jobs) {
 		p.add()
-		if cpu += r.cpu; r.cpu > slowest.cpu {
+		cpu += r.cpu
+		if r.cpu > slowest.cpu {
 			slowest = r
 		}
 		if r.err != nil {
@@ -82,7 +84,9 @@ func replayAll(ctx context.Context, jobs []job) error {
 		twice = append(twice, j, verbose)
 	}
 	p := progress{total: len(twice), printed: time.Now()}
-	traces, alike, failed := map[uint64]string{}, 0, 0
+	traces := map[uint64]string{}
+	alike := 0
+	failed := 0
 	for r := range results(ctx, twice) {
 		p.add()
 		if r.err != nil {

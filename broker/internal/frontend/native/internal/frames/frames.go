@@ -93,7 +93,9 @@ func (f *Frame) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
 				if err != nil {
 					return // assemble reports it
 				}
-				if end, rest = end+uint64(b.Span), rest[len(b.Bytes):]; end > f.Next && !yield(b, end) {
+				end += uint64(b.Span)
+				rest = rest[len(b.Bytes):]
+				if end > f.Next && !yield(b, end) {
 					return
 				}
 			}
@@ -132,7 +134,8 @@ func (f *Frame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
 
 // assemble appends the frame up to f.End. end is where it had to stop, or f.End.
 func (f *Frame) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int) (out []byte, end uint64, err error) {
-	begin, beginRecords := len(dst), wire.BeginRecords
+	begin := len(dst)
+	beginRecords := wire.BeginRecords
 	if f.More {
 		beginRecords = wire.BeginMoreRecords
 	}

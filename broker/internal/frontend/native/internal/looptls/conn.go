@@ -62,7 +62,8 @@ func (c *Conn) Receive() error {
 func (c *Conn) drained() {
 	if c.taken == len(c.plain) && c.plain != nil {
 		c.release(c.plain)
-		c.plain, c.taken = nil, 0
+		c.plain = nil
+		c.taken = 0
 	}
 }
 

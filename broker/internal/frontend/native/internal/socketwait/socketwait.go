@@ -39,7 +39,8 @@ func New(events gnet.EventLoop) (*Wait, error) {
 		n, _ := unix.Poll(fds, 0) // takes no event away from gnet
 		return n != 0
 	}}
-	if w.raw, err = w.file.SyscallConn(); err != nil {
+	w.raw, err = w.file.SyscallConn()
+	if err != nil {
 		return nil, errors.Join(err, w.file.Close())
 	}
 	return w, nil
@@ -59,7 +60,8 @@ func (w *Wait) Close() { _ = w.file.Close() } // nothing was written
 
 // field returns a field of the struct that v points to, or the zero Value.
 func field(v reflect.Value, name string) reflect.Value {
-	if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+	v = reflect.Indirect(v)
+	if v.Kind() != reflect.Struct {
 		return reflect.Value{}
 	}
 	return v.FieldByName(name)

@@ -45,14 +45,17 @@ func (q *Queue) Append(b []byte) {
 		q.parts = append(q.parts, part{})
 	}
 	last := &q.parts[len(q.parts)-1]
-	last.rest, q.bytes = append(last.rest, b...), q.bytes+len(b)
+	last.rest = append(last.rest, b...)
+	q.bytes += len(b)
 }
 
 // WritePiece writes the next piece, and returns the result of the write. The write may call Clear.
 func (q *Queue) WritePiece(w io.Writer) (int, error) {
 	p := &q.parts[0]
 	piece := p.rest[:min(len(p.rest), pieceBytes)]
-	if p.rest, q.bytes = p.rest[len(piece):], q.bytes-len(piece); p.memory != nil {
+	p.rest = p.rest[len(piece):]
+	q.bytes -= len(piece)
+	if p.memory != nil {
 		q.large -= len(piece)
 	}
 	if len(p.rest) == 0 {

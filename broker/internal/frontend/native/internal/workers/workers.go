@@ -45,7 +45,8 @@ func (p *Pool[Job]) next() (j Job, ok bool) {
 		return j, false
 	}
 	j, p.queue[0] = p.queue[0], j
-	if p.queue = p.queue[1:]; len(p.queue) == 0 {
+	p.queue = p.queue[1:]
+	if len(p.queue) == 0 {
 		p.queue = nil
 	}
 	return j, true

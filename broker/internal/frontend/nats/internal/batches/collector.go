@@ -109,7 +109,8 @@ func (c *Collector) Add(stream uint64, m client.Message, chargedBytes int, e jsa
 	defer c.mu.Unlock()
 	k := key{stream, id}
 	b := c.open[k]
-	if delete(c.open, k); b == nil {
+	delete(c.open, k)
+	if b == nil {
 		b = &Batch{ID: id, subjects: make(map[string]bool), ids: make(map[string]bool)}
 	}
 	count := sequence
@@ -143,7 +144,8 @@ func (c *Collector) Add(stream uint64, m client.Message, chargedBytes int, e jsa
 	case c.open == nil:
 		c.open = make(map[key]*Batch)
 	}
-	c.open[k], b.heard = b, now
+	c.open[k] = b
+	b.heard = now
 	b.Charged, b.ChargedBytes = b.Charged+1, b.ChargedBytes+chargedBytes
 	return nil, nil
 }
@@ -159,24 +161,31 @@ func (b *Batch) add(budgets *memory.Account, m client.Message, e jsapi.Expectati
 	for _, h := range m.Headers {
 		size += len(h.Name) + len(h.Value)
 	}
-	if b.bytes += size; b.refusal == nil {
-		if b.refusal = refusal; refusal == nil {
+	b.bytes += size
+	if b.refusal == nil {
+		b.refusal = refusal
+		if refusal == nil {
 			b.refusal = b.check(&m, e)
 		}
 	}
 	if b.refusal != nil {
-		m, e, size = client.Message{}, jsapi.Expectations{}, 0
+		m = client.Message{}
+		e = jsapi.Expectations{}
+		size = 0
 	}
 	held := int64(messageBytes + 2*size + headerBytes*len(m.Headers)) // the native client makes another copy
 	if err := budgets.Take(held); err != nil {
 		return err
 	}
 	b.Held += held
-	m.Value, m.Headers = bytes.Clone(m.Value), slices.Clone(m.Headers)
+	m.Value = bytes.Clone(m.Value)
+	m.Headers = slices.Clone(m.Headers)
 	for i := range m.Headers {
 		m.Headers[i].Value = bytes.Clone(m.Headers[i].Value)
 	}
-	b.Messages, b.subjects[m.Subject], b.ids[m.ID] = append(b.Messages, m), true, m.ID != ""
+	b.Messages = append(b.Messages, m)
+	b.subjects[m.Subject] = true
+	b.ids[m.ID] = m.ID != ""
 	if e.Last != nil || e.SubjectLast != nil {
 		b.Expected = append(b.Expected, e)
 	}

@@ -72,7 +72,8 @@ func (s *Self) Lists(peers []*Peer, leaving bool) (lists Lists) {
 			}
 		}
 		slices.Sort(all)
-		if lists[side] = slices.Compact(all); !leaving {
+		lists[side] = slices.Compact(all)
+		if !leaving {
 			lists[side] = append(lists[side], own)
 		}
 	}

@@ -27,6 +27,7 @@ func (n *News) Update(lists Lists, payload int) bool {
 	if !n.Wanted.Load() || slices.Equal(n.Addresses, lists[n.Side]) && n.Payload == payload {
 		return false
 	}
-	n.Addresses, n.Payload = lists[n.Side], payload
+	n.Addresses = lists[n.Side]
+	n.Payload = payload
 	return true
 }

@@ -55,7 +55,8 @@ func (b *Inbox) End() { b.run(true) }
 func (b *Inbox) run(last bool) {
 	b.mu.Lock()
 	work := b.work
-	b.work, b.ended = nil, last
+	b.work = nil
+	b.ended = last
 	b.mu.Unlock()
 	for _, f := range work {
 		f()

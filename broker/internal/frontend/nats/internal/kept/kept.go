@@ -145,7 +145,8 @@ func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	name, config := k.Config.Name, k.Config.Native()
+	name := k.Config.Name
+	config := k.Config.Native()
 	if cs.Engine.TakesNotes() != nil {
 		config.Expire = 0 // an older leader would remove the consumer while clients use it
 		if id, err = cs.Log.KeepConsumer(cs.Name(name), from, config); err != nil {

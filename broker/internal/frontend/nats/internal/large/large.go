@@ -164,11 +164,13 @@ type Turn struct {
 func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 	err := read(nil)
 	for need := memory.Needs(err); need > 0; need = memory.Needs(err) {
-		if t.asked = true; t.place.Entry() < need {
+		t.asked = true
+		if t.place.Entry() < need {
 			t.Close()
 			granted := new(atomic.Bool)
 			t.place = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() { granted.Store(true); t.Wake() }))
-			t.place.entry, t.granted = need, granted
+			t.place.entry = need
+			t.granted = granted
 		}
 		if !t.granted.Load() {
 			return nil, ErrWaits

@@ -68,7 +68,8 @@ func (l *Ledger) adopt(a *jsapi.Ack, now time.Time) *delivery {
 			return nil
 		}
 		d = l.add(a.Offset, max(a.Number, 1))
-		l.Delivered.Consumer, l.Delivered.Stream = max(l.Delivered.Consumer, d.number), max(l.Delivered.Stream, a.Offset+1)
+		l.Delivered.Consumer = max(l.Delivered.Consumer, d.number)
+		l.Delivered.Stream = max(l.Delivered.Stream, a.Offset+1)
 	}
 	if count := max(a.Deliveries, 1); count > d.count {
 		d.count = count
@@ -86,7 +87,8 @@ func (l *Ledger) takeEarlier(offset uint64) bool {
 	for l.wantsLocked(offset) && c.Next <= offset {
 		at, _ := l.index.Peek(c)
 		l.untold.Add(l.index.LostIn(c.Next, at))
-		c.Only, c.Next = append(c.Only, at), at+1
+		c.Only = append(c.Only, at)
+		c.Next = at + 1
 	}
 	at, found := slices.BinarySearch(c.Only, offset)
 	if found {
@@ -140,7 +142,8 @@ func (l *Ledger) Leaving(offset uint64) bool {
 func (l *Ledger) unspend(offset uint64) bool {
 	at, found := slices.BinarySearch(l.spent, offset)
 	if found {
-		l.spent, l.changed = slices.Delete(l.spent, at, at+1), true
+		l.spent = slices.Delete(l.spent, at, at+1)
+		l.changed = true
 	}
 	return found
 }

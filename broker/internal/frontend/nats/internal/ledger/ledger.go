@@ -66,7 +66,8 @@ func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
 // BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many records of each subject the
 // stream keeps.
 func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
-	c, oldest := &l.cursor, x.Floor()
+	c := &l.cursor
+	oldest := x.Floor()
 	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
 		oldest = lost.Start
 	}
@@ -75,7 +76,8 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	case "new":
 		c.Next = x.Next
 	case "last":
-		if c.Next = lastOfAll; len(l.config.AllFilters()) > 0 {
+		c.Next = lastOfAll
+		if len(l.config.AllFilters()) > 0 {
 			c.Next, _ = x.Newest(c.Want)
 		}
 	case "by_start_sequence":
@@ -86,12 +88,14 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 		if latest != 1 {
 			x.Each(c.Want, func(s *subjectindex.Subject) { c.Only = append(c.Only, s.Last) })
 			slices.Sort(c.Only)
-			if c.Next = lastOfAll; len(c.Only) > 0 {
+			c.Next = lastOfAll
+			if len(c.Only) > 0 {
 				c.Next = x.Next
 			}
 		}
 	}
-	l.index, c.Next = x, max(c.Next, oldest)
+	l.index = x
+	c.Next = max(c.Next, oldest)
 	l.from = l.openFromLocked(0)
 	l.Delivered.Stream, l.floor.Stream = l.from, l.from
 	x.Open(c)
@@ -133,7 +137,12 @@ func (l *Ledger) Reset(offset uint64) {
 	l.cursor = subjectindex.Cursor{Want: l.cursor.Want, Next: max(offset, l.index.Deleted)}
 	l.index.Open(&l.cursor)
 	l.Delivered, l.floor = jsapi.Place{Stream: offset}, jsapi.Place{Stream: offset}
-	l.pending, l.again, l.spent, l.due, l.resumed, l.untold = nil, nil, nil, time.Time{}, 0, subjectindex.Loss{}
+	l.pending = nil
+	l.again = nil
+	l.spent = nil
+	l.due = time.Time{}
+	l.resumed = 0
+	l.untold = subjectindex.Loss{}
 	l.older = offsets.Range{}
 	l.unsaved = unsaved{saves: l.saves, from: l.cursor.Next, changed: true}
 }
@@ -244,7 +253,8 @@ func (l *Ledger) Redelivery(offset uint64) (why string, is bool) {
 func (l *Ledger) Hand(offset uint64, now time.Time) {
 	l.Delivered = jsapi.Place{Consumer: l.Delivered.Consumer + 1, Stream: max(l.Delivered.Stream, offset+1), Active: now}
 	if l.untold.Start < l.untold.End {
-		l.update.Told, l.untold = l.untold.End, subjectindex.Loss{}
+		l.update.Told = l.untold.End
+		l.untold = subjectindex.Loss{}
 	}
 	if l.config.Ack == "none" {
 		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
@@ -270,7 +280,8 @@ func (l *Ledger) add(offset, number uint64) *delivery {
 
 // extend sets until when a client has a record.
 func (l *Ledger) extend(d *delivery, until time.Time) {
-	if d.due = until; l.due.IsZero() || until.Before(l.due) {
+	d.due = until
+	if l.due.IsZero() || until.Before(l.due) {
 		l.due = until
 	}
 	d.saved, l.changed = false, true
@@ -309,7 +320,8 @@ func (l *Ledger) finish(d *delivery) {
 	case len(l.pending) == 0:
 		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
 	case at == 0 && d.number <= l.floor.Consumer+1:
-		l.floor.Consumer, l.floor.Stream = max(l.floor.Consumer, l.pending[0].number-1), l.pending[0].offset
+		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].number-1)
+		l.floor.Stream = l.pending[0].offset
 	}
 }
 
@@ -351,7 +363,8 @@ func (l *Ledger) TakeBack(now time.Time) {
 // fail notes why the last delivery has failed, unless that is known.
 func (l *Ledger) fail(d *delivery, why string) {
 	if d.failed < d.count {
-		d.failed, d.why = d.count, why
+		d.failed = d.count
+		d.why = why
 	}
 }
 
@@ -386,7 +399,8 @@ func (l *Ledger) retire(count int) {
 	if l.older.End == 0 || l.spent[0] < l.older.Start {
 		l.older.Start = l.spent[0]
 	}
-	l.older.End, l.spent = max(l.older.End, l.spent[count-1]+1), l.spent[count:]
+	l.older.End = max(l.older.End, l.spent[count-1]+1)
+	l.spent = l.spent[count:]
 }
 
 // cheapSweep is up to how many pending records Follow looks for deleted ones each time.
@@ -428,7 +442,8 @@ func (l *Ledger) sweepLocked() {
 func (l *Ledger) Purged(filter string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	x, filters := l.index, l.config.AllFilters()
+	x := l.index
+	filters := l.config.AllFilters()
 	to := x.Oldest()
 	if filter != "" && len(filters) > 0 {
 		if !slices.ContainsFunc(filters, func(f string) bool { return wire.Overlap(f, filter) }) {
@@ -440,12 +455,15 @@ func (l *Ledger) Purged(filter string) {
 	}
 	l.sweepLocked()
 	l.untold.Add(x.LostIn(l.cursor.Next, to))
-	l.cursor.Next, l.Delivered.Stream, l.changed = max(l.cursor.Next, to), max(l.Delivered.Stream, to), true
+	l.cursor.Next = max(l.cursor.Next, to)
+	l.Delivered.Stream = max(l.Delivered.Stream, to)
+	l.changed = true
 	if len(l.pending) == 0 {
 		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
 		l.retire(len(l.spent))
 	} else if l.floor.Stream < to {
-		l.floor.Consumer, l.floor.Stream = max(l.floor.Consumer, l.pending[0].number-1), to
+		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].number-1)
+		l.floor.Stream = to
 	}
 }
 
@@ -462,10 +480,13 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sweepLocked()
-	info.Delivered, info.Floor, info.Pending = l.Delivered, l.floor, l.cursor.Left
+	info.Delivered = l.Delivered
+	info.Floor = l.floor
+	info.Pending = l.cursor.Left
 	info.Delivered.Active, info.Floor.Active = info.Delivered.Active.UTC(), info.Floor.Active.UTC()
 	info.Floor.Stream = min(l.floor.Stream, max(l.from, l.openFromLocked(0)))
-	if info.AckPending = len(l.pending); l.config.MaxDeliver != 1 {
+	info.AckPending = len(l.pending)
+	if l.config.MaxDeliver != 1 {
 		info.Redelivered = len(l.spent)
 	}
 	for _, d := range l.pending {

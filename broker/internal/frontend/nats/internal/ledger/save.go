@@ -28,14 +28,16 @@ type unsaved struct {
 }
 
 func (l *Ledger) done(offset uint64) {
-	if l.changed = true; l.saves {
+	l.changed = true
+	if l.saves {
 		l.update.Finished = append(l.update.Finished, offset)
 	}
 }
 
 func (l *Ledger) acked(offset uint64) {
 	l.unspend(offset)
-	if l.changed = true; l.saves {
+	l.changed = true
+	if l.saves {
 		l.update.Acked = append(l.update.Acked, offset)
 	}
 }
@@ -60,7 +62,8 @@ func (l *Ledger) From() uint64 { return l.from }
 
 func (l *Ledger) takeMissedLocked() {
 	if missed := l.cursor.Missed; missed.Count > 0 {
-		l.cursor.Missed, l.changed = subjectindex.Loss{}, true
+		l.cursor.Missed = subjectindex.Loss{}
+		l.changed = true
 		l.untold.Add(missed)
 		l.update.Lost.Add(missed)
 	}
@@ -71,7 +74,9 @@ func (l *Ledger) takeMissedLocked() {
 func (l *Ledger) followRetentionLocked() {
 	l.takeMissedLocked()
 	if x := l.index; x.Deleted > l.from {
-		if l.from, l.changed = x.Deleted, true; l.cursor.Left == 0 && len(l.pending) == 0 {
+		l.from = x.Deleted
+		l.changed = true
+		if l.cursor.Left == 0 && len(l.pending) == 0 {
 			l.from = max(l.from, x.Next)
 		}
 	}
@@ -82,7 +87,8 @@ const passedBytes = 1 << 20
 
 // notePassedLocked has the position stored if the cursor has passed many records. The next leader reads from there.
 func (l *Ledger) notePassedLocked() {
-	x, next := l.index, l.cursor.Next
+	x := l.index
+	next := l.cursor.Next
 	if passed := x.Skipped.Records(max(l.from, l.through), next); x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
 		l.changed = l.changed || l.untold.Start >= l.untold.End // the next leader has to find a loss again
 	}
@@ -124,7 +130,8 @@ func (l *Ledger) Take() *Update {
 	at := l.from
 	cover := func(offset uint64) {
 		gap := l.gapLocked(offset)
-		if at = gap.End + 1; !gap.Empty() {
+		at = gap.End + 1
+		if !gap.Empty() {
 			u.Done = append(u.Done, gap)
 		}
 	}
@@ -151,9 +158,12 @@ func (l *Ledger) Take() *Update {
 
 // Return takes back an update that could not be stored. The next one has all of it.
 func (l *Ledger) Return(u *Update) {
-	l.update.Finished, l.update.Acked = append(u.Finished, l.update.Finished...), append(u.Acked, l.update.Acked...)
+	l.update.Finished = append(u.Finished, l.update.Finished...)
+	l.update.Acked = append(u.Acked, l.update.Acked...)
 	l.update.Lost.Add(u.Lost)
-	l.update.Told, l.through, l.changed = max(l.update.Told, u.Told), 0, true
+	l.update.Told = max(l.update.Told, u.Told)
+	l.through = 0
+	l.changed = true
 	for _, d := range l.pending {
 		d.saved = false
 	}
@@ -170,16 +180,23 @@ func Needs(k *external.Kept) uint64 {
 // RestoreLocked has the consumer go on where the cluster says.
 func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	c := &l.cursor
-	l.index, l.resumed, l.from, l.through = x, x.Next, k.From, k.To
+	l.index = x
+	l.resumed = x.Next
+	l.from = k.From
+	l.through = k.To
 	l.saves = true
-	open, to := slices.Clone(k.Open), k.To
+	open := slices.Clone(k.Open)
+	to := k.To
 	for _, f := range k.Failures {
 		if f.Number == 0 || f.Offset >= x.Next { // of a native worker
 			continue
 		}
-		open, to = slices.AppendSeq(open, x.Skipped.Used(to, f.Offset+1).All), max(to, f.Offset+1)
+		open = slices.AppendSeq(open, x.Skipped.Used(to, f.Offset+1).All)
+		to = max(to, f.Offset+1)
 		d := l.add(f.Offset, f.Number)
-		if d.count, d.why = max(int(f.Deliveries), 1), f.Reason; d.why != "" {
+		d.count = max(int(f.Deliveries), 1)
+		d.why = f.Reason
+		if d.why != "" {
 			d.failed = d.count
 		}
 		l.extend(d, time.UnixMilli(f.Due))
@@ -196,7 +213,8 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	}
 	l.untold.Add(x.LostIn(k.To, to))
 	for _, offset := range open {
-		if l.untold.Add(x.LostIn(offset, offset+1)); l.wantsLocked(offset) {
+		l.untold.Add(x.LostIn(offset, offset+1))
+		if l.wantsLocked(offset) {
 			c.Only = append(c.Only, offset)
 		}
 	}
@@ -206,8 +224,10 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	at := m.Positions
 	switch {
 	case marked:
-		l.Delivered, l.floor = jsapi.Place{Consumer: at[0], Stream: at[1]}, jsapi.Place{Consumer: at[2], Stream: at[3]}
-		l.older, l.spent = m.Older, m.Spent
+		l.Delivered = jsapi.Place{Consumer: at[0], Stream: at[1]}
+		l.floor = jsapi.Place{Consumer: at[2], Stream: at[3]}
+		l.older = m.Older
+		l.spent = m.Spent
 	case k.Note == "": // an older version has stored it, and has not counted
 		l.Delivered = jsapi.Place{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer
@@ -216,7 +236,8 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		if !marked || k.From > x.Floor() { // an operator has, and not retention
 			l.Delivered.Stream = max(l.Delivered.Stream, k.From)
 		}
-		if l.floor = l.Delivered; len(l.pending) > 0 {
+		l.floor = l.Delivered
+		if len(l.pending) > 0 {
 			l.floor = jsapi.Place{Consumer: l.pending[0].number - 1, Stream: l.pending[0].offset}
 		}
 	}

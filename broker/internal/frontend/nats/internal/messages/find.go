@@ -131,7 +131,8 @@ func (s Stream) CoverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint
 	case "new":
 		from = streamrules.End
 	case "last":
-		from, err = streamrules.End, s.Held.LookLast(c.AllFilters(), nil)
+		from = streamrules.End
+		err = s.Held.LookLast(c.AllFilters(), nil)
 	case "by_start_sequence":
 		from = c.StartSeq - 1
 	case "by_start_time":

@@ -23,7 +23,8 @@ func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err erro
 	var below uint64
 	var matching []uint64
 	err = s.Held.Look(func(x *subjectindex.Index) {
-		if below = x.Next; r.Seq > 0 {
+		below = x.Next
+		if r.Seq > 0 {
 			below = min(below, r.Seq-1)
 		}
 		if r.Filter == "" {
@@ -34,8 +35,10 @@ func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err erro
 			return
 		}
 		matching = x.Offsets(r.Filter, below)
-		if purged = uint64(len(matching)) - min(r.Keep, uint64(len(matching))); purged < uint64(len(matching)) {
-			below, matching = matching[purged], matching[:purged]
+		purged = uint64(len(matching)) - min(r.Keep, uint64(len(matching)))
+		if purged < uint64(len(matching)) {
+			below = matching[purged]
+			matching = matching[:purged]
 		}
 	})
 	switch { // also if purged is 0: the disks may have records that NATS clients do not see

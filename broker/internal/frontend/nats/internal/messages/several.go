@@ -49,7 +49,9 @@ func (a *answer) send(m *Message) error {
 	if err := a.MayRead(string(m.Subject)); err != nil {
 		return err
 	}
-	a.sent, a.bytes, a.pending = a.sent+1, a.bytes+len(m.Subject)+len(m.Head)+len(m.Data), max(a.pending, 1)-1
+	a.sent++
+	a.bytes = a.bytes + len(m.Subject) + len(m.Head) + len(m.Data)
+	a.pending = max(a.pending, 1) - 1
 	a.Send(m.DirectHead(a.Stream, a.request.NoHeaders, a.progress()...), m.Data, m.Hold)
 	a.last = Sequence(m.Offset)
 	return nil
@@ -70,7 +72,8 @@ func (a *answer) end(none string, lines ...string) {
 
 // Several answers a direct get of several messages. After an error, the caller has to end the answer.
 func (s Stream) Several(ctx context.Context, r *jsapi.DirectRequest, to Getter) (err error) {
-	a, from := &answer{Getter: to, request: r}, max(r.Seq, 1)-1
+	a := &answer{Getter: to, request: r}
+	from := max(r.Seq, 1) - 1
 	if len(r.LastOf) > mostSubjects {
 		a.end("413 Too Many Results")
 		return nil
@@ -158,12 +161,14 @@ var errRemoved = jsapi.Refuse(503, 10008, "a message was removed during the requ
 
 // lastOfEach returns the offsets for a request with LastOf, in order, and where the stream ends for it.
 func (s Stream) lastOfEach(r *jsapi.DirectRequest) (all []uint64, end uint64, err error) {
-	if end = r.UpTo; !r.UpToTime.IsZero() {
+	end = r.UpTo
+	if !r.UpToTime.IsZero() {
 		if end, err = s.offsetAt(r.UpToTime); err != nil || end == 0 {
 			return nil, 0, err
 		}
 	}
-	last, want := make(map[string]uint64), subjectindex.NewSelection(r.LastOf...)
+	last := make(map[string]uint64)
+	want := subjectindex.NewSelection(r.LastOf...)
 	var lost subjectindex.Loss
 	err = s.Held.Look(func(x *subjectindex.Index) {
 		end = cmp.Or(end, x.Next)
@@ -177,7 +182,8 @@ func (s Stream) lastOfEach(r *jsapi.DirectRequest) (all []uint64, end uint64, er
 		})
 		for at := uint64(0); later && len(last) <= mostSubjects; at++ {
 			var found bool
-			if at, found = x.Find(at, want); !found || at >= end {
+			at, found = x.Find(at, want)
+			if !found || at >= end {
 				break
 			}
 			last[x.Names[x.At(at)].Name] = at

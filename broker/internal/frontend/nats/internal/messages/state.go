@@ -19,12 +19,16 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 	var first, newest, end uint64
 	inStore := false // an estimate does not wait for a download
 	if estimate != nil && *r == (jsapi.InfoRequest{}) {
-		first, newest, end, inStore = estimate.First, estimate.End-1, estimate.End, estimate.InStore
+		first = estimate.First
+		newest = estimate.End - 1
+		end = estimate.End
+		inStore = estimate.InStore
 		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
 	} else {
 		err := s.Held.Look(func(x *subjectindex.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
-			out.Subjects, newest = len(x.ByName), x.Skipped.Back(end, 1)
+			out.Subjects = len(x.ByName)
+			newest = x.Skipped.Back(end, 1)
 			out.NumDeleted = max(int(x.Skipped.Records(first, end))-int(x.Seen), 0)
 			if r.Deleted && out.NumDeleted <= mostDeleted {
 				for offset := range x.Gaps {
@@ -44,7 +48,8 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 	if r.Deleted && out.NumDeleted > mostDeleted {
 		return out, jsapi.Refuse(400, 10003, "the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details", out.NumDeleted, mostDeleted)
 	}
-	if out.LastSeq = end; end == 0 {
+	out.LastSeq = end
+	if end == 0 {
 		return out, nil
 	}
 	out.FirstSeq = Sequence(first)

@@ -109,7 +109,8 @@ func (s *Server) jsz(ctx context.Context, query url.Values) (*page, error) {
 	detail := accountDetail{Name: account, ID: account}
 	switch {
 	case len(p.Missing) == 0:
-		p.streamTotals, detail.Storage = &sum, &sum.Bytes
+		p.streamTotals = &sum
+		detail.Storage = &sum.Bytes
 	case !f.streams || !f.showsAccount():
 		return nil, fmt.Errorf("the totals are not known, because the leader of %s does not answer: add ?streams=true for the other streams",
 			prose.SomeNames(p.Missing))
@@ -166,7 +167,8 @@ func (s *Server) describeStreams(ctx context.Context) (streams []*streamDetail, 
 	c.list("STREAM.NAMES", 0, func(l *list, last bool) {
 		for _, name := range l.Streams {
 			one := &streamDetail{Name: name}
-			if streams = append(streams, one); s.Led(name) {
+			streams = append(streams, one)
+			if s.Led(name) {
 				c.describe(one)
 			}
 		}
@@ -208,7 +210,8 @@ func (c *asker) list(function string, offset int, take func(l *list, last bool))
 			return
 		}
 		last := l.Limit == 0 || offset+l.Limit >= l.Total
-		if take(&l, last); !last {
+		take(&l, last)
+		if !last {
 			c.list(function, offset+l.Limit, take)
 		}
 	})

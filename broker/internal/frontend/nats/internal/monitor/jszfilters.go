@@ -32,14 +32,16 @@ func parseFilters(query url.Values) (f filters, err error) {
 		"leader-only": &f.leaderOnly, "stream-leader-only": &f.streamLeaderOnly, "direct-consumers": &unused, "raft": &unused,
 	} {
 		if text := query.Get(name); text != "" {
-			if *value, err = strconv.ParseBool(text); err != nil {
+			*value, err = strconv.ParseBool(text)
+			if err != nil {
 				return f, badRequest(fmt.Sprintf("the parameter %s is %q: give true or false", name, text))
 			}
 		}
 	}
 	for name, value := range map[string]*int{"offset": &f.offset, "limit": &f.limit} {
 		if text := query.Get(name); text != "" {
-			if *value, err = strconv.Atoi(text); err != nil {
+			*value, err = strconv.Atoi(text)
+			if err != nil {
 				return f, badRequest(fmt.Sprintf("the parameter %s is %q: give a whole number", name, text))
 			}
 		}

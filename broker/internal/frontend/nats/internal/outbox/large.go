@@ -65,7 +65,8 @@ func (b *Box) sendLarge(socket io.Writer) bool {
 		}
 	}
 	b.mu.Lock()
-	b.large[0].parts, b.large[0].hold = nil, nil
+	b.large[0].parts = nil
+	b.large[0].hold = nil
 	b.mu.Unlock()
 	s.hold.Release()
 	return true

@@ -50,7 +50,8 @@ const (
 // Init prepares an empty box. unsent tells the node that more bytes wait, or fewer, and returns how many may wait. overflow runs in a goroutine
 // of its own if more wait than that.
 func (b *Box) Init(unsent func(more int64) (most int64), overflow func()) {
-	b.unsent, b.overflow = unsent, overflow
+	b.unsent = unsent
+	b.overflow = overflow
 	b.ready, b.drained = sync.NewCond(&b.mu), sync.NewCond(&b.mu)
 }
 
@@ -79,7 +80,8 @@ func (b *Box) addLocked(ahead *bool, put func([]byte) []byte) bool {
 	b.counted += more
 	most := max(b.unsent(more), b.least)
 	if waits > most && (most < protocol.MaxPayload || int64(before+b.writing) > most) { // one message may exceed the limit, unless memory is short
-		b.bytes, b.ended = nil, true
+		b.bytes = nil
+		b.ended = true
 		go b.overflow()
 		return false
 	}
@@ -155,7 +157,8 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 			b.mu.Unlock()
 			return
 		}
-		b.bytes, b.writing = spare[:0], len(buf)
+		b.bytes = spare[:0]
+		b.writing = len(buf)
 		all, shares := b.waitsLocked(), len(b.large)
 		b.mu.Unlock()
 		spare = buf
@@ -189,8 +192,11 @@ func (b *Box) send(socket io.Writer, part []byte) bool {
 	if time.Since(b.began) > hopeless {
 		b.crept = time.Now()
 	}
-	if b.began = (time.Time{}); err != nil {
-		b.bytes, b.writing, b.ended = nil, 0, true
+	b.began = time.Time{}
+	if err != nil {
+		b.bytes = nil
+		b.writing = 0
+		b.ended = true
 	}
 	return err == nil
 }
@@ -199,7 +205,8 @@ func (b *Box) send(socket io.Writer, part []byte) bool {
 func (b *Box) written(left *int, n int) int {
 	b.mu.Lock()
 	*left -= n
-	waits, copied := b.waitsLocked(), int64(len(b.bytes)+b.writing)
+	waits := b.waitsLocked()
+	copied := int64(len(b.bytes) + b.writing)
 	b.slowed = b.slowed && waits > 0
 	if more := copied - b.counted; more < -countStep || copied == 0 && more < 0 {
 		b.counted = copied
@@ -267,8 +274,10 @@ func (b *Box) Stop() {
 func (b *Box) finish() {
 	b.mu.Lock()
 	b.ended = true
-	counted, shares := b.counted, len(b.large)
-	b.counted, b.largeBytes = 0, 0
+	counted := b.counted
+	shares := len(b.large)
+	b.counted = 0
+	b.largeBytes = 0
 	b.drained.Broadcast()
 	b.mu.Unlock()
 	b.dropLarge(shares)

@@ -104,7 +104,8 @@ type begin struct {
 
 // Add prepares for a subscription, which the router does not know yet.
 func (t *Set) Add(s *Subscription, filter string, state *memory.Account) {
-	s.filter, s.state = filter, state
+	s.filter = filter
+	s.state = state
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lookLocked()
@@ -122,11 +123,13 @@ func (t *Set) Remove(s *Subscription) {
 		return
 	}
 	s.state.Add(-followBytes * int64(s.follows()))
-	if delete(t.subs, s); len(t.subs) == 0 {
+	delete(t.subs, s)
+	if len(t.subs) == 0 {
 		clear(t.known)
 	}
 	for key, one := range t.open {
-		if delete(one.members, s); len(one.members) == 0 {
+		delete(one.members, s)
+		if len(one.members) == 0 {
 			close(one.stop)
 			delete(t.open, key)
 		}
@@ -160,7 +163,8 @@ func (t *Set) lookLocked() {
 			r, known := t.known[key]
 			if !known {
 				var err error
-				if r.log, err = t.server.Log(key.stream, key.number); err != nil { // this node has no replica, or not yet
+				r.log, err = t.server.Log(key.stream, key.number)
+				if err != nil { // this node has no replica, or not yet
 					continue
 				}
 			}
@@ -237,7 +241,8 @@ func (t *Tail) run(s Server) {
 	defer t.log.Follow(turn.Wake)()
 	for {
 		_, end, _ := t.log.Bounds()
-		ahead, next := false, uint64(0)
+		ahead := false
+		next := uint64(0)
 		hold, err := turn.Read(func(hold *large.Hold) (err error) {
 			t.reader.Allow(hold.Entry())
 			next, err = t.reader.Next(func(r *streamrules.Record) { ahead = s.Pass(t, r, hold) || ahead })
