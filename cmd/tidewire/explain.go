@@ -47,7 +47,8 @@ func explainCommand(a *cli.App) *cobra.Command {
 		}
 		id, err := explain.Parse(args[0])
 		if code, ok := wireID(args[0]); ok {
-			id, err = code, nil
+			id = code
+			err = nil
 		}
 		if err != nil || len(args) > 1 {
 			return cli.Subcommands(c, args)
@@ -82,7 +83,8 @@ func unknownID(id explain.ID) error {
 	least := uint(1000)
 	for _, e := range explain.All() {
 		if d := uint(max(e.ID-id, id-e.ID)); d < least {
-			near, least = e, d
+			near = e
+			least = d
 		}
 	}
 	p := &problem.Error{ID: explain.UnknownError, What: "there is no error " + id.String(), Code: problem.ExitUsage}

@@ -192,7 +192,8 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 			}
 			request := &adminv1.ListRulesRequest{Who: strings.Join(args, "")}
 			var err error
-			if request.Groups, err = groups.roles(request.Who); err != nil {
+			request.Groups, err = groups.roles(request.Who)
+			if err != nil {
 				return cli.Usage(c, err)
 			}
 			var got *adminv1.ListRulesResponse

@@ -56,8 +56,13 @@ func certToJSON(e *ca.Entry, now time.Time) certJSON {
 	if c.IsCA {
 		j.Name, j.Role = c.Subject.CommonName, "ca"
 	}
-	before, after, left := c.NotBefore.UTC(), c.NotAfter.UTC(), c.NotAfter.Sub(now)
-	j.NotBefore, j.NotAfter, j.Hosts, j.Issuer = &before, &after, hostsOf(c), c.Issuer.CommonName
+	before := c.NotBefore.UTC()
+	after := c.NotAfter.UTC()
+	left := c.NotAfter.Sub(now)
+	j.NotBefore = &before
+	j.NotAfter = &after
+	j.Hosts = hostsOf(c)
+	j.Issuer = c.Issuer.CommonName
 	j.Key = creds.KeyID(c)
 	j.DaysLeft = max(0, int(math.Round(left.Hours()/24)))
 	switch {
@@ -101,7 +106,8 @@ of a node or of a client.`,
 				}
 				return p
 			}
-			list, now := []certJSON{}, time.Now()
+			list := []certJSON{}
+			now := time.Now()
 			for i := range found {
 				list = append(list, certToJSON(&found[i], now))
 			}
@@ -123,7 +129,9 @@ func (v *certs) printList(list []certJSON, wide bool) {
 	}
 	due, expiring := 0, true // expiring: no CA is valid for long
 	for _, j := range list {
-		status, left, expires := j.Status, "-", "-"
+		status := j.Status
+		left := "-"
+		expires := "-"
 		if j.Reason != "" {
 			status += ": " + j.Reason
 		}

@@ -126,7 +126,9 @@ func nameCertificate(r *adminv1.RevokeCertificateRequest, arg, dir string) error
 		return &problem.Error{ID: explain.UnknownCert, What: notRevoked, Err: err, Code: problem.ExitUsage,
 			Todo: "name the file of the certificate; `tidewire cert ls` lists those in the directory of the CA"}
 	}
-	r.KeyId, r.Role, r.Who = creds.KeyID(cert), string(h.Role), h.Name
+	r.KeyId = creds.KeyID(cert)
+	r.Role = string(h.Role)
+	r.Who = h.Name
 	return nil
 }
 

@@ -193,7 +193,8 @@ func showClient(a *cli.App, c *shownClientJSON) {
 		{"connected", c.Connected.Format(time.RFC3339)}, {"idle", c.idle()}, {"published", c.Published.String()}, {"read", c.Read.String()}}
 	label := "has used"
 	for _, u := range c.Uses {
-		rows, label = append(rows, []string{label, u.String()}), ""
+		rows = append(rows, []string{label, u.String()})
+		label = ""
 	}
 	if c.MoreUses {
 		rows = append(rows, []string{label, "more than the node remembers"})

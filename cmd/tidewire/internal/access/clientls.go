@@ -39,7 +39,8 @@ func byBytes(a, b clientTrafficJSON) int {
 }
 
 func clientLsCommand(a *cli.App) *cobra.Command {
-	request, order := new(adminv1.ListClientsRequest), "id"
+	request := new(adminv1.ListClientsRequest)
+	order := "id"
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -110,7 +111,8 @@ func listClients(ctx context.Context, s adminv1.ClientServiceClient, r *adminv1.
 	for r.PageSize, r.PageToken = 1000, ""; ; {
 		page, err := s.ListClients(ctx, r)
 		out.add(page.GetClients(), page.GetUnlisted())
-		if r.PageToken = page.GetNextPageToken(); r.PageToken == "" {
+		r.PageToken = page.GetNextPageToken()
+		if r.PageToken == "" {
 			return out, err
 		}
 	}

@@ -79,7 +79,8 @@ func login(ctx context.Context, cn *cli.Connection, prefix string) error {
 	if err != nil {
 		return &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Err: err}
 	}
-	if cn.Proof, err = cn.Proof.WithToken(tokens.JWT); err != nil {
+	cn.Proof, err = cn.Proof.WithToken(tokens.JWT)
+	if err != nil {
 		return &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Err: err}
 	}
 	me, err := whoAmI(ctx, cn, notSignedIn)
@@ -118,7 +119,8 @@ func issuersOf(ctx context.Context, cn *cli.Connection) (_ []cli.Issuer, err err
 		var answer *http.Response
 		asking, cancel := cn.Request(ctx)
 		text, answer, err = cn.Proof.Get(asking, address, "/sign-in")
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			continue
 		}
 		var said struct{ Issuers []cli.Issuer }

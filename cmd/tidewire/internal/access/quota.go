@@ -49,14 +49,16 @@ type quotaLimitJSON struct {
 }
 
 func toQuotaJSON(q *adminv1.Quota) quotaJSON {
-	out, used := quotaJSON{Who: q.Who, Limits: []quotaLimitJSON{}}, applyplan.Amounts(q.Used)
+	out := quotaJSON{Who: q.Who, Limits: []quotaLimitJSON{}}
+	used := applyplan.Amounts(q.Used)
 	for i, n := range applyplan.Amounts(q.Limits) {
 		if n == 0 {
 			continue
 		}
 		l := quotaLimitJSON{Name: auth.Limit(i).String(), Limit: n, kind: auth.Limit(i)}
 		if q.Used != nil {
-			l.Used, l.Reached = &used[i], slices.Contains(q.Reached, l.Name)
+			l.Used = &used[i]
+			l.Reached = slices.Contains(q.Reached, l.Name)
 		}
 		out.Limits = append(out.Limits, l)
 	}
@@ -135,13 +137,15 @@ none, or 0, takes a limit away. A quota without any limit is removed.`,
 			if err := asked.Check(); err != nil {
 				return cli.Usage(c, err)
 			}
-			q, enforced := auth.Quota{Who: asked.Who}, true
+			q := auth.Quota{Who: asked.Who}
+			enforced := true
 			err := cn.Quotas(c.Context(), "the quota was not set", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
 				got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
 				if err != nil {
 					return err
 				}
-				enforced, q.Limits = got.Enforced, applyplan.Amounts(cli.QuotaOf(got.Quotas, q.Who).GetLimits())
+				enforced = got.Enforced
+				q.Limits = applyplan.Amounts(cli.QuotaOf(got.Quotas, q.Who).GetLimits())
 				for l, f := range flags {
 					if f.given {
 						q.Limits[l] = f.value

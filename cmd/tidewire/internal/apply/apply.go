@@ -159,7 +159,8 @@ func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 
 // apply plans the changes, checks them, asks, and makes them.
 func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.File, f *applyFlags) error {
-	a, ctx := cn.App, c.Context()
+	a := cn.App
+	ctx := c.Context()
 	steps, notes, err := planned(ctx, cn, want, f.prune)
 	if err != nil {
 		return err

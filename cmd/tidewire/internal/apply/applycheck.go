@@ -64,9 +64,11 @@ func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.St
 	err := cn.Quotas(ctx, notApplied, func(ctx context.Context, api adminv1.QuotaServiceClient) (err error) {
 		switch got, err = api.ListQuotas(ctx, &adminv1.ListQuotasRequest{Usage: creates}); status.Code(err) {
 		case codes.Unimplemented:
-			got, err = &adminv1.ListQuotasResponse{Unsupported: "the version of Tidewire on the node that answers is too old for this: upgrade it first"}, nil
+			got = &adminv1.ListQuotasResponse{Unsupported: "the version of Tidewire on the node that answers is too old for this: upgrade it first"}
+			err = nil
 		case codes.PermissionDenied: // by an Authorizer of a program that embeds the node
-			got, err = new(adminv1.ListQuotasResponse), nil
+			got = new(adminv1.ListQuotasResponse)
+			err = nil
 		}
 		return err
 	})
@@ -105,7 +107,8 @@ func keepOthers(ctx context.Context, cn *cli.Connection, want *applyplan.File, n
 		if status.Code(err) != codes.PermissionDenied {
 			return err
 		}
-		now.Keep[t], notes = true, append(notes, t.String()+" stays: you may not remove it")
+		now.Keep[t] = true
+		notes = append(notes, t.String()+" stays: you may not remove it")
 		return nil
 	}
 	for _, t := range applyplan.Lacking(want, now) {
@@ -157,7 +160,8 @@ func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyp
 	err = cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
 		if s.OldStream != nil {
 			got, err := api.GetStream(ctx, &adminv1.GetStreamRequest{Id: s.OldStream.Id})
-			if now = got.GetStream(); err != nil || s.Action == applyplan.Remove {
+			now = got.GetStream()
+			if err != nil || s.Action == applyplan.Remove {
 				return err
 			}
 		}

@@ -72,7 +72,8 @@ func defineConsumer(ctx context.Context, api adminv1.ConsumerAdminServiceClient,
 
 // joinConsumer joins a consumer with its settings, and leaves without processing a record.
 func joinConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (err error) {
-	c, start := s.Consumer, client.FromFirst()
+	c := s.Consumer
+	start := client.FromFirst()
 	// A consumer reads all records of a stream that is newer than itself.
 	if c.FromNext && !slices.ContainsFunc(s.Differences, func(d applyplan.Difference) bool { return d.Key == "streams" }) {
 		start = client.FromNext()

@@ -70,7 +70,8 @@ func present(ctx context.Context, cn *cli.Connection, what string, kinds map[app
 					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
 				}
 			}
-			if now.Consumers = list.All; len(unanswered) > 0 {
+			now.Consumers = list.All
+			if len(unanswered) > 0 {
 				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
 			}
 			return err
@@ -105,7 +106,8 @@ func readRules(ctx context.Context, cn *cli.Connection, s adminv1.AccessServiceC
 	if got.GetEnforced() {
 		var me *adminv1.WhoAmIResponse
 		me, err = s.WhoAmI(ctx, &adminv1.WhoAmIRequest{})
-		now.User, now.OfIssuer = strings.Join(append([]string{me.GetName()}, me.GetGroups()...), ","), me.GetMethod() == auth.MethodOIDC
+		now.User = strings.Join(append([]string{me.GetName()}, me.GetGroups()...), ",")
+		now.OfIssuer = me.GetMethod() == auth.MethodOIDC
 		if status.Code(err) == codes.Unimplemented {
 			now.User, err = user(ctx, cn.Proof, s)
 		}

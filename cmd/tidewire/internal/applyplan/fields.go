@@ -54,7 +54,8 @@ func (s *Stream) field(setting streamsettings.Setting) field {
 		f.unset = settingField(setting, &setting.Unset).text()
 	}
 	parse := f.set
-	f.path, f.set = setting.Mask(), func(text string) error {
+	f.path = setting.Mask()
+	f.set = func(text string) error {
 		err := parse(text)
 		setting.Set(s.Stream, n)
 		return err

@@ -123,9 +123,11 @@ func compare(old, next []field) (all []Difference, paths []string) {
 
 // streams returns the steps for streams, and the subjects that each stream captures after them.
 func (p *planner) streams() (steps []Step, captured map[string][]string) {
-	old, captured := map[string]*adminv1.Stream{}, map[string][]string{}
+	old := map[string]*adminv1.Stream{}
+	captured = map[string][]string{}
 	for _, st := range p.now.Streams {
-		old[st.Name], captured[st.Name] = st, st.Subjects
+		old[st.Name] = st
+		captured[st.Name] = st.Subjects
 	}
 	for _, s := range p.want.Streams {
 		step := Step{Action: Create, Thing: Thing{KindStream, s.Name}, Stream: s.message()}
@@ -157,7 +159,8 @@ func (p *planner) consumersIn(stream string) (names []string) {
 
 func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
 	has, s := Stream{st}, Stream{want.message()}
-	s.Partitions, s.Replicas = cmp.Or(s.Partitions, has.Partitions), cmp.Or(s.Replicas, has.Replicas)
+	s.Partitions = cmp.Or(s.Partitions, has.Partitions)
+	s.Replicas = cmp.Or(s.Replicas, has.Replicas)
 	if slices.Equal(slices.Sorted(slices.Values(s.Filters())), slices.Sorted(slices.Values(has.Subjects))) {
 		s.Subjects = has.Subjects
 	}
@@ -240,7 +243,9 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for name, subjects := range captured {
 		after.add(name, subjects...)
 	}
-	old, lacking, exported := map[claim][]*adminv1.Consumer{}, map[*adminv1.Consumer]bool{}, p.now.exported()
+	old := map[claim][]*adminv1.Consumer{}
+	lacking := map[*adminv1.Consumer]bool{}
+	exported := p.now.exported()
 	for _, c := range p.now.Consumers {
 		// Outside the catalog, a consumer goes with its last stream.
 		lacking[c] = InCatalog(c) || !allRemoved(c.Streams, removed)
@@ -255,13 +260,17 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for _, c := range p.want.Consumers {
 		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
 		step.Differences, _ = compare(nil, c.fields())
-		reads, twice, matches := after.streams(c.Filters...), false, 0
+		reads := after.streams(c.Filters...)
+		twice := false
+		matches := 0
 		for _, at := range claims(c.Name, reads, c.Filters...) {
 			twice, wanted[at] = twice || wanted[at], true
 			for _, has := range old[at] {
 				if lacking[has] {
-					step, lacking[has] = p.changeConsumer(has, c), false
-					if step.Reads = at.stream; InCatalog(has) {
+					step = p.changeConsumer(has, c)
+					lacking[has] = false
+					step.Reads = at.stream
+					if InCatalog(has) {
 						matches++
 					} else {
 						step.Differences = append(step.Differences, newStreams(has, reads, restoring)...)
@@ -297,7 +306,9 @@ func allRemoved(streams []string, removed map[string]bool) bool {
 // removeConsumers returns the steps for the consumers that the file lacks. If one with a name stays, so do the others,
 // which may belong to other teams, unless their streams are removed.
 func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool, removed map[string]bool) (removals []Step) {
-	exported, stays, byName := p.now.exported(), map[string]bool{}, map[string][]*adminv1.Consumer{}
+	exported := p.now.exported()
+	stays := map[string]bool{}
+	byName := map[string][]*adminv1.Consumer{}
 	for _, c := range p.want.Consumers {
 		stays[c.Name] = true
 	}
@@ -308,7 +319,8 @@ func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool, removed ma
 		}
 	}
 	for _, c := range p.now.Consumers {
-		t, all := Thing{KindConsumer, c.Name}, byName[c.Name]
+		t := Thing{KindConsumer, c.Name}
+		all := byName[c.Name]
 		switch {
 		case !lacking[c]:
 		case hasNoStream(c):
@@ -399,9 +411,11 @@ func (p *planner) quotas() (raised, set, removals []Step) {
 		old[q.Who] = &q
 	}
 	for _, q := range p.want.Quotas {
-		step, has := Step{Action: Create, Thing: Thing{KindQuota, q.Who}, Quota: q}, old[q.Who]
+		step := Step{Action: Create, Thing: Thing{KindQuota, q.Who}, Quota: q}
+		has := old[q.Who]
 		step.Differences, _ = compare(nil, quotaFields(&q))
-		if delete(old, q.Who); has != nil {
+		delete(old, q.Who)
+		if has != nil {
 			step.Action = Change
 			step.Differences, _ = compare(quotaFields(has), quotaFields(&q))
 		}
@@ -434,7 +448,8 @@ func OverQuota(steps []Step, q *adminv1.Quota) (over *Step, limit uint64) {
 		case s.Kind == KindStream && s.Action == Remove && used > 0:
 			used--
 		case s.Kind == KindStream && s.Action == Create:
-			if used++; limit > 0 && used > limit {
+			used++
+			if limit > 0 && used > limit {
 				return &steps[i], limit
 			}
 		}

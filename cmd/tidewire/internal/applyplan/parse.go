@@ -54,7 +54,8 @@ func documentsOf(b []byte) (documents []ast.Node, bad *yamlfile.Mistake) {
 	if len(b) > MaxFileBytes {
 		return nil, &yamlfile.Mistake{What: fmt.Sprintf("it is larger than %s: is it the right file?", config.BytesText(MaxFileBytes))}
 	}
-	if b, bad = yamlfile.Text(b); bad == nil {
+	b, bad = yamlfile.Text(b)
+	if bad == nil {
 		b, bad = tidy(b)
 	}
 	if bad == nil {
@@ -83,7 +84,8 @@ func (r *reader) source(s Source) {
 		r.report(bad)
 		return
 	}
-	before, empty := len(r.mistakes), true
+	before := len(r.mistakes)
+	empty := true
 	for _, d := range documents {
 		r.known(d, topLevel, sections, func(section string, n ast.Node) {
 			empty = false
@@ -134,7 +136,8 @@ func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string
 		key, ok := yamlfile.Scalar(pair.Key)
 		_, merges := pair.Key.(*ast.MergeKeyNode)
 		if merges {
-			key, ok = "<<", true
+			key = "<<"
+			ok = true
 		}
 		key = normal(key)
 		switch first, twice := lines[key]; {
@@ -210,7 +213,8 @@ func (r *reader) settings(n ast.Node, what string, fields []field) {
 		keys = append(keys, f.key)
 	}
 	r.known(n, what, keys, func(key string, value ast.Node) {
-		f, values := fields[slices.Index(keys, key)], []ast.Node{value}
+		f := fields[slices.Index(keys, key)]
+		values := []ast.Node{value}
 		if list, ok := value.(*ast.SequenceNode); ok && f.list {
 			values = list.Values
 		}

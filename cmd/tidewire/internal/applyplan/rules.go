@@ -18,14 +18,17 @@ func (p *planner) rules() (steps []Step) {
 		p.mistakes = append(p.mistakes, "rules need the admin permission on >: remove the section rules, or let an administrator apply the file")
 		return nil
 	}
-	next, had, wanted := slices.Clone(p.want.Rules), map[string]bool{}, map[string]bool{}
+	next := slices.Clone(p.want.Rules)
+	had := map[string]bool{}
+	wanted := map[string]bool{}
 	for _, r := range p.want.Rules {
 		wanted[RuleText(r)] = true
 	}
 	banned := bannedNames(p.now.Rules)
 	for _, r := range p.now.Rules {
 		t := Thing{KindRule, RuleText(r)}
-		switch had[t.Name] = true; {
+		had[t.Name] = true
+		switch {
 		case wanted[t.Name]:
 		case shutsOut(r, banned, p.now.Rules):
 			next = append(next, r)
@@ -131,7 +134,8 @@ func orderRules(steps []Step, old, next []auth.Rule, accepted func([]auth.Rule) 
 		if best < 0 {
 			return nil, false
 		}
-		rules, ordered = steps[best].applyTo(rules), append(ordered, steps[best])
+		rules = steps[best].applyTo(rules)
+		ordered = append(ordered, steps[best])
 		steps = slices.Delete(steps, best, best+1)
 	}
 	return ordered, true
@@ -166,7 +170,8 @@ func (t *transition) judge(rules []auth.Rule, who string) (wider, narrower bool)
 			t.ends[name] = [2]grants{grantsOf(t.old, name), grantsOf(t.next, name)}
 		}
 		old, next, now := t.ends[name][0], t.ends[name][1], grantsOf(rules, name)
-		deniesOld, deniesNext := within(old.denied, now.denied), within(next.denied, now.denied)
+		deniesOld := within(old.denied, now.denied)
+		deniesNext := within(next.denied, now.denied)
 		for g := range now.allowed {
 			wider = wider || !(old.allowed[g] && deniesOld || next.allowed[g] && deniesNext)
 		}

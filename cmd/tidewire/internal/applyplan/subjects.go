@@ -69,7 +69,8 @@ func (t *subjectTree) search(filter string, stop func(stream string) bool) bool 
 
 // split builds the next level.
 func (t *subjectTree) split() {
-	t.children, t.merged = map[string]*subjectTree{}, new(subjectTree)
+	t.children = map[string]*subjectTree{}
+	t.merged = new(subjectTree)
 	for _, s := range t.longer {
 		token, rest, _ := strings.Cut(s.tokens, ".")
 		if t.children[token] == nil {

@@ -59,7 +59,8 @@ func quoteWildcards(line string, depth *int) string {
 		case c == '&':
 			n = len(anchor.FindString(line))
 		case c == '"' || c == '\'':
-			if n = len(quotedValue.FindString(line)); n == 0 {
+			n = len(quotedValue.FindString(line))
+			if n == 0 {
 				n = len(line)
 			}
 		default:
@@ -70,7 +71,8 @@ func quoteWildcards(line string, depth *int) string {
 			n = max(1, value.FindStringSubmatchIndex(line)[3])
 			if c == '*' && !alias.MatchString(line[:n]) || line[:n] == ">" {
 				out.WriteString("'" + strings.ReplaceAll(line[:n], "'", "''") + "'")
-				line, n = line[n:], 0
+				line = line[n:]
+				n = 0
 			}
 		}
 		out.WriteString(line[:n])

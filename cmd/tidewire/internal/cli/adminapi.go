@@ -204,7 +204,8 @@ func AdminProblem(id explain.ID, what string, err error) error {
 	case codes.Unimplemented:
 		p.ID = explain.NoAdminService
 	case codes.DeadlineExceeded:
-		p.ID, p.Err = explain.Timeout, errors.New("no answer in time")
+		p.ID = explain.Timeout
+		p.Err = errors.New("no answer in time")
 	case codes.Unavailable:
 		p.ID = explain.Disconnected
 	}

@@ -72,7 +72,8 @@ func (a *App) Connection(c *cobra.Command) *Connection {
 	c.Flags().StringVar(&cn.CA, "ca", "", "`FILE` with the CA of the nodes, for a JWT or a login")
 	cn.ServerFlag = c.Flags().Lookup("server")
 	c.Flags().DurationVar(&cn.Timeout, "timeout", 10*time.Second, "how long to wait for the node's answer")
-	if cn.flags = c.Flags(); a.outer != nil {
+	cn.flags = c.Flags()
+	if a.outer != nil {
 		cn.inherit(a.outer)
 	}
 	return cn
@@ -189,7 +190,8 @@ func (cn *Connection) Check() error {
 	if cn.Anonymous {
 		open = source.trust
 	}
-	if cn.Proof, err = open(); err != nil {
+	cn.Proof, err = open()
+	if err != nil {
 		return err
 	}
 	cn.Proof.warnOfFailures(cn.App.Err)
@@ -342,33 +344,41 @@ const silentAfter = time.Second
 // notConnected says why there is no connection. Of a peer that does not speak our protocol it finds out what it is.
 func (cn *Connection) notConnected(err error) error {
 	p := &problem.Error{ID: explain.NotConnected, What: "no connection to " + cn.Address(), Err: err}
-	address, patience := HostPorts(cn.Address())[0], min(cn.Timeout, silentAfter)
+	address := HostPorts(cn.Address())[0]
+	patience := min(cn.Timeout, silentAfter)
 	switch {
 	case errors.Is(err, errNotANode):
 		p.ID = explain.NotTidewire
 	case errors.Is(err, client.ErrUnsupported):
 		p.ID = explain.VersionGap
 	case errors.Is(err, client.ErrAuth) && cn.Proof == nil:
-		p.Err, p.Todo = errWantsTLS, adviseProof(cn.Side)
+		p.Err = errWantsTLS
+		p.Todo = adviseProof(cn.Side)
 	case errors.Is(err, client.ErrAuth) && !cn.Proof.HasToken() && (cn.Proof.Certs == nil || cn.Proof.Certs.Leaf() == nil):
 		p.Todo = fmt.Sprintf("run `tidewire login`, or give --%stoken-file FILE or a client certificate", cn.Side)
 	case errors.Is(err, client.ErrUntrusted):
 	case errors.Is(err, client.ErrNoTLS):
 		if (*Proof)(nil).Health(context.Background(), address, patience).Err == nil {
-			p.Err, p.Todo = errNoTLS, "give the address of a node with TLS, or leave out the certificates or token, which come from "+cn.Proof.origin
+			p.Err = errNoTLS
+			p.Todo = "give the address of a node with TLS, or leave out the certificates or token, which come from " + cn.Proof.origin
 		} else {
-			p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience))
+			p.ID = explain.NotTidewire
+			p.Err = notANode(saysOf(address, patience))
 		}
 	case otherProtocol(err) && !allRefuse(HostPorts(cn.Address()), patience): // a node that is killed resets its connections too
 		p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
 		if cn.Proof == nil && speaksTLS(address, patience) {
-			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("the server there requires TLS"), adviseProof(cn.Side)
+			p.ID = explain.TLSOnPlain
+			p.Err = errors.New("the server there requires TLS")
+			p.Todo = adviseProof(cn.Side)
 		} else if cn.Proof.Health(context.Background(), address, patience).Err == nil {
-			p.Err, p.Todo = errAdminPort, "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
+			p.Err = errAdminPort
+			p.Todo = "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
 		}
 	case errors.Is(err, context.DeadlineExceeded):
 		if said := cn.Proof.httpOf(address, patience); said != "" {
-			p.ID, p.Err = explain.NotTidewire, notANode(said)
+			p.ID = explain.NotTidewire
+			p.Err = notANode(said)
 		}
 	}
 	return p
@@ -480,7 +490,8 @@ func (cn *Connection) WithTrouble(err error) error {
 		return err
 	}
 	told = new(*told)
-	told.Message, told.Err = Reason(err)+"\n"+why.Error(), nil
+	told.Message = Reason(err) + "\n" + why.Error()
+	told.Err = nil
 	return told
 }
 
@@ -564,7 +575,8 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 			}
 			err := unreachable()
 			if is := errors.Is(err, client.ErrAuth); is != refused { // another cause gets its own note
-				refused, failures = is, 0
+				refused = is
+				failures = 0
 			}
 			if err == nil {
 				if failures >= warnAt {

@@ -181,7 +181,8 @@ func (a *App) ChangeContexts(f func(*Contexts) error) error {
 		return &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " were not written", Err: err}
 	}
 	for i := range before { // a login belongs to the name and the addresses of its context
-		old, now := a.LoginOf(&before[i]), all.Index(before[i].Name)
+		old := a.LoginOf(&before[i])
+		now := all.Index(before[i].Name)
 		if now >= 0 && *a.LoginOf(&all.Contexts[now]) == *old {
 			continue
 		}

@@ -106,7 +106,8 @@ func (cn *Connection) ProofSource(address string) ProofSource {
 	}
 	var s ProofSource
 	if i := slices.IndexFunc(places, func(s ProofSource) bool { return s.Given() || login != nil && !s.explicit }); i >= 0 {
-		if s = places[i]; s.Certs != "" {
+		s = places[i]
+		if s.Certs != "" {
 			places = places[:i+1]
 		}
 	}
@@ -210,7 +211,8 @@ func (s ProofSource) exposed(p *Proof) (files []string) {
 func (s ProofSource) readToken(p *Proof) (err error) {
 	path, text := s.TokenFile, s.token
 	if path == "" && !bearer.Resembles(text) {
-		if path = text; path == "" {
+		path = text
+		if path == "" {
 			return nil
 		}
 	}
@@ -228,7 +230,8 @@ func (s ProofSource) readToken(p *Proof) (err error) {
 		}
 		regular = info != nil && info.Mode().IsRegular()
 	}
-	if p.first, err = bearer.Parse(text); regular {
+	p.first, err = bearer.Parse(text)
+	if regular {
 		p.follow(bearer.File(path))
 	} else {
 		p.tokens = bearer.Fixed(p.first)

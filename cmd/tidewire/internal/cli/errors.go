@@ -85,7 +85,9 @@ func toProblemJSON(p *problem.Error) ProblemJSON {
 		out.Fields = errorinfo.JSON(wire.About{Detail: wire.DetailDiskFull}, false)
 	}
 	if e, ok := explain.Lookup(id); ok {
-		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.Todo, Advice(p.Err), e.Remedy)
+		out.ID = id.String()
+		out.Name = e.Name
+		out.Do = cmp.Or(p.Todo, Advice(p.Err), e.Remedy)
 	}
 	return out
 }

@@ -62,7 +62,8 @@ func (cn *Connection) notJudged(ctx context.Context, err error) error {
 	if p, ok := errors.AsType[*problem.Error](failed); ok && wrongRequest(err) {
 		told := errorinfo.Decode(err)
 		p.What, p.Todo = told.What, told.Todo
-		if p.Err = nil; status.Code(err) == codes.InvalidArgument {
+		p.Err = nil
+		if status.Code(err) == codes.InvalidArgument {
 			p.Code = problem.ExitUsage
 		}
 		if p.ID == explain.BadRequest {
@@ -118,7 +119,8 @@ func JudgedAt[Answer any](ctx context.Context, cn *Connection, addresses []strin
 		case err == nil && !slices.ContainsFunc(found, func(f *adminv1.Finding) bool { return f.Kind == "no-quorum" }):
 			return answer, address, nil
 		case err == nil && from == "":
-			best, from = answer, address
+			best = answer
+			from = address
 		case first == nil || wrongRequest(err):
 			first = err
 		}
@@ -198,10 +200,12 @@ func (a *App) ShowReport(r *diagnose.Report, all bool) {
 
 // ShowFindings prints findings, each after an empty line.
 func (a *App) ShowFindings(found diagnose.Findings, all bool) {
-	shown, more := make(map[string]int), 0
+	shown := make(map[string]int)
+	more := 0
 	for i := range found {
 		f := &found[i]
-		if shown[f.Kind]++; shown[f.Kind] > mostOfKind && !all {
+		shown[f.Kind]++
+		if shown[f.Kind] > mostOfKind && !all {
 			more++
 			continue
 		}
@@ -246,11 +250,14 @@ func (a *App) Paragraph(label, text string) {
 		switch {
 		case i == 0:
 		case a.Width > 0 && used+1+width > a.Width:
-			line, used = line+"\n"+margin, len(margin)
+			line = line + "\n" + margin
+			used = len(margin)
 		default:
-			line, used = line+" ", used+1
+			line = line + " "
+			used++
 		}
-		line, used = line+word, used+width
+		line += word
+		used += width
 	}
 	fmt.Fprintln(a.Out, line)
 }

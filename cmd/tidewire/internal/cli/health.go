@@ -94,7 +94,8 @@ func (p *Proof) Health(ctx context.Context, address string, timeout time.Duratio
 		}
 	}
 	if err == nil {
-		if h.Checks, err = parseHealth(text); err != nil && p == nil && speaksTLS(address, timeout) {
+		h.Checks, err = parseHealth(text)
+		if err != nil && p == nil && speaksTLS(address, timeout) {
 			err = errWantsTLS
 		}
 	}

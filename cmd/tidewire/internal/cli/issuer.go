@@ -122,7 +122,8 @@ func (is *Issuer) refresh(ctx context.Context, refreshToken string) (Tokens, err
 }
 
 func (is *Issuer) tokensIn(got *oauth2.Token) (Tokens, error) {
-	t, kind := Tokens{got.AccessToken, got.RefreshToken}, "access token"
+	t := Tokens{got.AccessToken, got.RefreshToken}
+	kind := "access token"
 	if is.Token == "id" {
 		t.JWT, _ = got.Extra("id_token").(string)
 		kind = "ID token"

@@ -168,9 +168,12 @@ func (l *Login) refresh(ctx context.Context) (*session, error) {
 	case err == nil:
 		s.take(t)
 	case verdictOn(err) == issuerRefuses:
-		s.RefreshToken, s.Ended, err = "", err.Error(), nil
+		s.RefreshToken = ""
+		s.Ended = err.Error()
+		err = nil
 	case left > 0:
-		s.Refresh, err = time.Now().Add(min(left/4, refreshPause)), nil
+		s.Refresh = time.Now().Add(min(left/4, refreshPause))
+		err = nil
 	}
 	return s, errors.Join(err, replaceJSON(l.path, s))
 }
@@ -191,7 +194,9 @@ func (s *session) take(t Tokens) {
 		lifetime = jwt.Expires.Sub(jwt.Issued)
 	}
 	now := time.Now()
-	s.Token, s.Refresh, s.Expires = t.JWT, now.Add(lifetime/2), now.Add(lifetime)
+	s.Token = t.JWT
+	s.Refresh = now.Add(lifetime / 2)
+	s.Expires = now.Add(lifetime)
 	if t.Refresh != "" {
 		s.RefreshToken = t.Refresh
 	}

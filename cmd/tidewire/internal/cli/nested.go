@@ -26,8 +26,10 @@ func (cn *Connection) inherit(outer *Connection) {
 			_ = cn.flags.Set(name, f.Value.String()) // any text is valid
 		}
 	}
-	cn.Timeout, cn.readEntry = outer.Timeout, outer.readEntry
+	cn.Timeout = outer.Timeout
+	cn.readEntry = outer.readEntry
 	if outer.Proof.HasToken() {
-		cn.Proof, cn.checked = outer.Proof, true
+		cn.Proof = outer.Proof
+		cn.checked = true
 	}
 }

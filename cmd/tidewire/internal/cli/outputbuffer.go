@@ -46,7 +46,8 @@ func (o *Output) run() {
 		o.mu.Unlock()
 		_, err := o.w.Write(taken)
 		o.mu.Lock()
-		if o.err = err; err != nil {
+		o.err = err
+		if err != nil {
 			o.room.Signal()
 		}
 	}

@@ -38,7 +38,8 @@ func (a *App) Columns(rows [][]string, head bool) {
 		var line strings.Builder
 		for j, cell := range row {
 			style, cell := cellText(cell)
-			if cell = runewidth.Truncate(cell, widths[j], "…"); style != "" {
+			cell = runewidth.Truncate(cell, widths[j], "…")
+			if style != "" {
 				line.WriteString(Paint(style, cell))
 			} else {
 				line.WriteString(cell)

@@ -39,15 +39,18 @@ func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separat
 		if err != nil {
 			return ConsumerList{}, err
 		}
-		list.All, list.InCatalog = append(list.All, page.Consumers...), page.InCatalog
+		list.All = append(list.All, page.Consumers...)
+		list.InCatalog = page.InCatalog
 		for _, u := range page.Unanswered {
 			for _, partition := range u.Partitions {
 				if name := fmt.Sprintf("%s/%d", u.Stream, partition); !known[name] {
-					known[name], list.Unanswered = true, append(list.Unanswered, name)
+					known[name] = true
+					list.Unanswered = append(list.Unanswered, name)
 				}
 			}
 		}
-		if token = page.NextPageToken; token == "" {
+		token = page.NextPageToken
+		if token == "" {
 			return list, nil
 		}
 	}
@@ -61,7 +64,8 @@ func ListStreams(ctx context.Context, s adminv1.StreamServiceClient, r *adminv1.
 			return nil, false, err
 		}
 		all = append(all, page.Streams...)
-		if r.PageToken = page.NextPageToken; r.PageToken == "" {
+		r.PageToken = page.NextPageToken
+		if r.PageToken == "" {
 			return all, page.Partial, nil
 		}
 	}

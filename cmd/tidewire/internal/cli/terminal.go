@@ -26,7 +26,8 @@ type SafeOutput struct {
 func (o *SafeOutput) Write(b []byte) (int, error) {
 	text := b
 	if !o.exact {
-		if text = prose.PrintableLines(b); bytes.Contains(text, styleMark) {
+		text = prose.PrintableLines(b)
+		if bytes.Contains(text, styleMark) {
 			text = bytes.ReplaceAll(text, styleMark, []byte("\x1b["))
 		}
 	}

@@ -97,7 +97,8 @@ func AutopilotCommand(a *cli.App) *cobra.Command {
 				return v.Print(j, func() { showAutopilot(a, &j, v.Wide(), time.Now()) })
 			}
 			if len(args) > 0 {
-				if request.Mode = args[0]; autopilotModes[request.Mode] == "" {
+				request.Mode = args[0]
+				if autopilotModes[request.Mode] == "" {
 					return cli.Usage(c, fmt.Errorf("the autopilot has no mode %q: give off, advise or on, or nothing to see what it does", args[0]))
 				}
 			}

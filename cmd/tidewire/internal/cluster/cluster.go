@@ -150,7 +150,8 @@ func clusterStatus(ctx context.Context, cn *cli.Connection, findings bool) (j cl
 			return err
 		}
 		moving, err := moves.ListMoves(ctx, conn, &adminv1.ListMovesRequest{})
-		if j = toClusterJSON(got.Cluster, moving); findings && err == nil {
+		j = toClusterJSON(got.Cluster, moving)
+		if findings && err == nil {
 			// The state of the nodes is worth showing even if the user may not list streams.
 			streams, _, _ := cli.ListStreams(ctx, adminv1.NewStreamServiceClient(conn), &adminv1.ListStreamsRequest{})
 			j.Mirrors = diagnose.SumMirrors(streams...)
@@ -215,7 +216,9 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 	rows := [][]string{head}
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		state, free, heard := "up", "not known", "never"
+		state := "up"
+		free := "not known"
+		heard := "never"
 		if !n.Reachable {
 			state = "down"
 		}
@@ -254,7 +257,8 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 	a.Headed(rows)
 	fmt.Fprint(a.Out, describeVersions(c))
 	showMoves(a, c.Moves, &c.Left)
-	if a.ShowFindings(c.Findings, wide); len(c.Findings) == 0 {
+	a.ShowFindings(c.Findings, wide)
+	if len(c.Findings) == 0 {
 		for _, p := range c.Problems {
 			fmt.Fprintf(a.Out, "\n%s\n", p)
 		}

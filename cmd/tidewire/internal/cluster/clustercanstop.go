@@ -136,7 +136,8 @@ func unresolved(cn *cli.Connection, err error) bool {
 
 // awaitYes asks at least once, and again until the answer is yes, waiting cannot help, or the time is over. It tells the user what it waits for.
 func awaitYes(ctx context.Context, cn *cli.Connection, wait time.Duration, ask func() (*diagnose.Verdict, error)) (*diagnose.Verdict, error) {
-	deadline, told := time.Now().Add(wait), ""
+	deadline := time.Now().Add(wait)
+	told := ""
 	for {
 		v, err := ask()
 		reason := ""

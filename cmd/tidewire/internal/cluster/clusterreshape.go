@@ -56,7 +56,8 @@ func newReshaping(a *cli.App, c *cobra.Command) *reshaping {
 
 // run says what the change will move, makes the change, and waits until it is complete.
 func (r *reshaping) run(c *cobra.Command, change *reshape) error {
-	a, cn := r.cn.App, r.cn
+	a := r.cn.App
+	cn := r.cn
 	if r.noWait && r.dryRun {
 		return cli.Usage(c, errors.New("--no-wait and --dry-run exclude each other"))
 	}

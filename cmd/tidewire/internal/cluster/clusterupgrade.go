@@ -35,7 +35,8 @@ All nodes must be up, and none may hold the format back with cluster.max-format.
 restarts, and the command is safe to repeat. For --yes, the name of a cluster is its id.`,
 		Example: "  tidewire cluster upgrade --dry-run\n  tidewire cluster upgrade", Args: cobra.NoArgs,
 	}
-	cn, v := a.Connection(c), a.View(c, j)
+	cn := a.Connection(c)
+	v := a.View(c, j)
 	yes.FlagFor(c, "cluster")
 	c.Flags().BoolVar(&j.DryRun, "dry-run", false, "only check whether the nodes are ready")
 	c.RunE = func(c *cobra.Command, _ []string) error {

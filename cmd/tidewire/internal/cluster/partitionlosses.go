@@ -117,7 +117,8 @@ func printLosses(a *cli.App, v *cli.View, stream string, losses []*adminv1.Loss)
 	out := lossesJSON{Stream: stream, Losses: []lostRangeJSON{}}
 	rows := [][]string{{"PARTITION", "OFFSETS", "CAUSE", "KNOWN SINCE (UTC)", "STATE"}}
 	for _, l := range losses {
-		at, state := l.Time.AsTime(), "open"
+		at := l.Time.AsTime()
+		state := "open"
 		if l.Dismissed {
 			state = "dismissed"
 		}

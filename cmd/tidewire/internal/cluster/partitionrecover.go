@@ -93,7 +93,8 @@ get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
 // recoverPartitions recovers partitions as previewed. Without previews, it returns them and changes nothing.
 func recoverPartitions(ctx context.Context, cn *cli.Connection, stream string, numbers []uint32,
 	previews map[uint32]string) (out partitionRecoveryJSON, etags map[uint32]string, err error) {
-	out, etags = partitionRecoveryJSON{Stream: stream, Recovered: previews != nil}, make(map[uint32]string)
+	out = partitionRecoveryJSON{Stream: stream, Recovered: previews != nil}
+	etags = make(map[uint32]string)
 	for i, number := range numbers {
 		failed := fmt.Sprintf("partition %d of stream %s was not recovered", number, stream)
 		if out.Recovered && i > 0 {
@@ -112,7 +113,8 @@ func recoverPartitions(ctx context.Context, cn *cli.Connection, stream string, n
 		if got.LastTime != nil {
 			j.Last = new(got.LastTime.AsTime())
 		}
-		out.Partitions, etags[number] = append(out.Partitions, j), got.Etag
+		out.Partitions = append(out.Partitions, j)
+		etags[number] = got.Etag
 	}
 	return out, etags, nil
 }

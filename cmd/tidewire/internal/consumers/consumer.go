@@ -165,7 +165,8 @@ func unfinishedOf(r *adminv1.UnfinishedRecord) *unfinishedJSON {
 
 func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
 	out := lagJSON{Records: l.GetRecords(), AtMost: l.GetAtMost(), Bytes: l.GetBytes()}
-	if out.aged = l.GetOldest() != nil; out.aged {
+	out.aged = l.GetOldest() != nil
+	if out.aged {
 		out.Age = max(0, now.Sub(l.Oldest.AsTime()).Truncate(time.Millisecond).Seconds())
 	}
 	return out
@@ -190,8 +191,11 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
 		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
 		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost, Delayed: c.Delayed}
-	out.Paused, out.PausedUntil = c.PausedUntil != nil, pauseEnd(c.PausedUntil)
-	out.NoStream, out.silent, out.ImportNote = diagnose.ReadsNoStream(c), diagnose.AllSilent(c), c.ImportNote
+	out.Paused = c.PausedUntil != nil
+	out.PausedUntil = pauseEnd(c.PausedUntil)
+	out.NoStream = diagnose.ReadsNoStream(c)
+	out.silent = diagnose.AllSilent(c)
+	out.ImportNote = c.ImportNote
 	for _, one := range c.SameName {
 		out.SameName = append(out.SameName, namesakeJSON{one.Id, one.Kind, append([]string{}, one.Filters...), append([]string{}, one.Streams...),
 			one.PausedUntil != nil})
@@ -385,7 +389,8 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
 		}
 	}
-	if a.Details(rows); len(one.Partitions) == 0 {
+	a.Details(rows)
+	if len(one.Partitions) == 0 {
 		return
 	}
 	table := [][]string{{"STREAM", "PARTITION", "COMMITTED", "NEXT OFFSET", "LAG", "BYTES", "AGE", "READ BY"}}

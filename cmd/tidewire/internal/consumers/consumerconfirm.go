@@ -31,7 +31,8 @@ clears the note.`,
 		Example: "  tidewire consumer confirm billing",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			result, failed := "has no import note", "consumer "+args[0]+" was not confirmed"
+			result := "has no import note"
+			failed := "consumer " + args[0] + " was not confirmed"
 			all, err := cn.Consumer(c.Context(), failed, args[0])
 			if err != nil {
 				return err

@@ -49,7 +49,8 @@ A Kafka group cannot be paused, because its fetches do not name the group.`,
 				}
 				ask.Duration = durationpb.New(d)
 			}
-			out, failed := pauseJSON{Name: args[0], Paused: true}, "consumer "+args[0]+" was not paused"
+			out := pauseJSON{Name: args[0], Paused: true}
+			failed := "consumer " + args[0] + " was not paused"
 			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
 				got, err := adminv1.NewConsumerAdminServiceClient(conn).PauseConsumer(ctx, ask)
 				out.PausedUntil = pauseEnd(got.GetPausedUntil())

@@ -59,7 +59,9 @@ and started again. The queue NAME.redrive remembers them.`,
 			}
 			failed := "the dead letters of " + args[0] + " were not published"
 			ask := func(r *adminv1.RedriveConsumerRequest) (got *adminv1.RedriveConsumerResponse, err error) {
-				r.Consumer, r.Reason, r.Subject = args[0], reason, subject
+				r.Consumer = args[0]
+				r.Reason = reason
+				r.Subject = subject
 				err = cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) (err error) {
 					got, err = s.RedriveConsumer(ctx, r)
 					return err
@@ -70,7 +72,8 @@ and started again. The queue NAME.redrive remembers them.`,
 			if err != nil {
 				return err
 			}
-			out, all := redriveJSON{Letters: []deadLettersJSON{}}, uint64(0)
+			out := redriveJSON{Letters: []deadLettersJSON{}}
+			all := uint64(0)
 			for _, l := range found.Letters {
 				out.Letters = append(out.Letters, deadLettersJSON{l.Reason, l.Subject, l.Count})
 				all += l.Count

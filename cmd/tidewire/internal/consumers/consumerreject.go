@@ -43,7 +43,8 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			ask.Consumer = args[0]
-			if ask.Offset, err = strconv.ParseUint(args[1], 10, 64); err != nil {
+			ask.Offset, err = strconv.ParseUint(args[1], 10, 64)
+			if err != nil {
 				return cli.Usage(c, fmt.Errorf("OFFSET %q is not a number from 0 on", args[1]))
 			}
 			if c.Flags().Changed("partition") {

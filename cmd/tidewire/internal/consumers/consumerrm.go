@@ -62,7 +62,8 @@ If several consumers have the name, consumer show lists their ids, and --id remo
 					return &problem.Error{ID: explain.UnknownConsumer, What: failed, Err: fmt.Errorf("no consumer with this name has the id %d", id),
 						Todo: "see the consumers with `tidewire consumer show " + one.Name + "`"}
 				}
-				one, from = all[i], fmt.Sprintf(" (id %d)", id)
+				one = all[i]
+				from = fmt.Sprintf(" (id %d)", id)
 			}
 			question := fmt.Sprintf("Remove consumer %s%s? %s", one.Name, from, cli.ConsumerUse(one))
 			if err := cn.ConfirmChange(c, "consumer", one.Name, question, yes); err != nil {

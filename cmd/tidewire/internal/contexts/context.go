@@ -124,7 +124,8 @@ func contextAddCommand(a *cli.App) *cobra.Command {
 		Example: "  tidewire context add staging --server staging.example.org:7420\n  tidewire context add prod --server prod.example.org --protected --description 'the real one'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if e.Name = args[0]; e.Server == "" {
+			e.Name = args[0]
+			if e.Server == "" {
 				return cli.Usage(c, errors.New("--server is missing: give the address of a node"))
 			}
 			if err := errors.Join(e.Absolute(), e.Check(), notAVerb(c, e.Name)); err != nil {

@@ -102,7 +102,8 @@ func backupProblem(what string, err error) error {
 	p := &problem.Error{ID: explain.BackupFailed, What: what, Err: err}
 	switch {
 	case errors.Is(err, context.Canceled):
-		p.Err, p.Code = errors.New("interrupted"), problem.ExitInterrupted
+		p.Err = errors.New("interrupted")
+		p.Code = problem.ExitInterrupted
 	case errors.Is(err, backup.ErrNoBackup):
 		p.ID = explain.UnknownBackup
 	case errors.Is(err, backup.ErrDamaged):
@@ -166,7 +167,8 @@ func backupLsCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return backupProblem("the backups cannot be listed", err)
 			}
-			all, damaged := []backupJSON{}, 0
+			all := []backupJSON{}
+			damaged := 0
 			for _, id := range ids {
 				m, err := backup.Load(c.Context(), store, id)
 				switch {
@@ -257,7 +259,9 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 				j := backupStreamJSON{Name: st.Name, Subjects: st.Subjects, Records: st.Records(), Bytes: st.Bytes(),
 					Consumers: st.Consumers(), AllConsumers: st.AllConsumers}
 				for n, p := range st.Partitions {
-					records, bytes, last := uint64(0), int64(0), "-"
+					records := uint64(0)
+					bytes := int64(0)
+					last := "-"
 					for _, chunk := range p.Chunks {
 						records += chunk.Records
 						bytes += chunk.Bytes
@@ -265,7 +269,8 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 							j.First = t
 						}
 						t := prose.TimeOf(time.UnixMilli(int64(chunk.LastTime)))
-						if last = t.Format(time.RFC3339); j.Last == nil || t.After(*j.Last) {
+						last = t.Format(time.RFC3339)
+						if j.Last == nil || t.After(*j.Last) {
 							j.Last = t
 						}
 					}

@@ -96,8 +96,10 @@ func (p *savedPartition) save(ctx context.Context, s adminv1.BackupServiceClient
 			}
 			p.consumers = append(p.consumers, backup.Consumer{Name: c.Name, Data: data})
 		}
-		p.removals, p.withheld = page.Removals, p.withheld || page.Withheld
-		if request.PageToken = page.NextPageToken; request.PageToken == "" {
+		p.removals = page.Removals
+		p.withheld = p.withheld || page.Withheld
+		request.PageToken = page.NextPageToken
+		if request.PageToken == "" {
 			return nil
 		}
 	}
@@ -122,6 +124,7 @@ func (all savedPartitions) addTo(st *backup.Stream, note func(string)) {
 			st.AllConsumers = false
 		}
 		st.Created = p.stream.CreateTime.AsTime().UnixMilli()
-		st.Partitions[n].Consumers, st.Partitions[n].Removals = p.consumers, p.removals
+		st.Partitions[n].Consumers = p.consumers
+		st.Partitions[n].Removals = p.removals
 	}
 }

@@ -159,7 +159,10 @@ func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backu
 		if err != nil {
 			return err
 		}
-		out.backupJSON, out.NewRecords, out.NewBytes, out.Seconds = toBackupJSON(got.Manifest), got.NewRecords, got.NewBytes, time.Since(began).Seconds()
+		out.backupJSON = toBackupJSON(got.Manifest)
+		out.NewRecords = got.NewRecords
+		out.NewBytes = got.NewBytes
+		out.Seconds = time.Since(began).Seconds()
 		if f.metrics != "" {
 			if err := writeMetrics(f.metrics, got, time.Since(began)); err != nil {
 				note(fmt.Sprintf("the metrics were not written: %v", err))
@@ -244,10 +247,12 @@ func marked(ctx context.Context, cn *cli.Connection, cl *client.Client, all []*a
 			marking.Go(func() (err error) {
 				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, Former: st.FormerSubjects, KeepLatest: st.KeepLatest,
 					Consumed: st.RemovesFinished != ""}
-				if out[i].Settings, err = protojson.Marshal(st); err != nil {
+				out[i].Settings, err = protojson.Marshal(st)
+				if err != nil {
 					return err
 				}
-				if out[i].Partitions, err = marks(ctx, cn, cl, st); errors.Is(err, client.ErrUnknownStream) {
+				out[i].Partitions, err = marks(ctx, cn, cl, st)
+				if errors.Is(err, client.ErrUnknownStream) {
 					note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", st.Name))
 					return nil
 				}

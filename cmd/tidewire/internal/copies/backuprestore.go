@@ -143,7 +143,8 @@ func (f *restoration) check(a *cli.App) error {
 }
 
 func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restoration) (out restoredJSON, err error) {
-	a, began := cn.App, time.Now()
+	a := cn.App
+	began := time.Now()
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
 	store, err := openStore(c, address)
@@ -275,7 +276,8 @@ type restoreTarget struct {
 func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as string) error {
 	var taken []string
 	err := t.cn.Admin(ctx, "nothing was restored", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		taken, t.resumed = nil, make(map[string]bool)
+		taken = nil
+		t.resumed = make(map[string]bool)
 		for i := range streams {
 			name := streams[i].Name
 			if as != "" {
@@ -325,9 +327,15 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 	}
 	sealed := want.Sealed
 	want.RestoreLineage = m.Lineage(st) + " " + m.ID
-	want.Partitions, want.Restoring, want.Sealed, want.Mirror = uint32(len(st.Partitions)), true, false, nil
+	want.Partitions = uint32(len(st.Partitions))
+	want.Restoring = true
+	want.Sealed = false
+	want.Mirror = nil
 	if f.as != "" {
-		want.Name, want.Subjects, want.FormerSubjects, want.Id = f.as, nil, nil, 0
+		want.Name = f.as
+		want.Subjects = nil
+		want.FormerSubjects = nil
+		want.Id = 0
 		for _, s := range st.Former {
 			want.FormerSubjects = append(want.FormerSubjects, renaming(st, f.as).Subject(s))
 		}

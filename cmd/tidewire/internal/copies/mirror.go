@@ -158,7 +158,9 @@ func (v *mirroring) runStream(c *cobra.Command, ctx context.Context, stream stri
 	if err != nil {
 		return err
 	}
-	v.name, v.job, v.streams = m.Name, m, func() map[string]mirror.Progress { return map[string]mirror.Progress{m.Name: m.Progress()} }
+	v.name = m.Name
+	v.job = m
+	v.streams = func() map[string]mirror.Progress { return map[string]mirror.Progress{m.Name: m.Progress()} }
 	if err := v.serveMetrics(); err != nil {
 		return err
 	}
@@ -260,7 +262,8 @@ func (v *mirroring) reportUntil(ctx context.Context) {
 func (v *mirroring) report(always bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	j, last := v.state(), &v.last
+	j := v.state()
+	last := &v.last
 	usual := (v.interval + cli.LineInterval).Seconds()
 	late := j.BehindSeconds > usual
 	busy := j.Copied != last.Copied || j.Consumers != last.Consumers || j.Problem != "" || late || last.BehindSeconds > usual || last.Behind == nil || *last.Behind > 0

@@ -85,7 +85,8 @@ func point(cn *cli.Connection, to string) error {
 	if all.Index(all.Spelt(to)) >= 0 {
 		cn.Context = to
 	} else {
-		cn.Server, cn.ServerFlag = to, &pflag.Flag{Changed: true}
+		cn.Server = to
+		cn.ServerFlag = &pflag.Flag{Changed: true}
 	}
 	return nil
 }
@@ -105,7 +106,8 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	}
 	m := &mirror.Mirror{Name: name, NATSName: stream, Target: target, TargetAddress: s.target.Address(), SkipConsumers: s.noConsumers, Note: note}
 	if s.oversize != "" {
-		if m.Oversize, err = openStore(c, s.oversize); err != nil {
+		m.Oversize, err = openStore(c, s.oversize)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -116,7 +118,8 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 		return m, nil
 	}
 	options := natsOptions(s.target.Proof, s.target.Timeout)
-	if m.TargetNATS, err = mirror.DialJetStream(s.toNATS, s.target.Timeout, options...); err != nil {
+	m.TargetNATS, err = mirror.DialJetStream(s.toNATS, s.target.Timeout, options...)
+	if err != nil {
 		return nil, &problem.Error{ID: explain.NotConnected, What: "no connection to " + withoutSecrets(s.toNATS), Err: err,
 			Todo: "give as --to-nats the address that the setting nats.listen has on a node of the target"}
 	}
@@ -192,7 +195,8 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 			Todo: "check the URL and the credentials; `tidewire mirror --help` says how to give them"}
 	}
 	s.closers = append(s.closers, source.Close)
-	m.Source, m.SourceAddress = mirror.FromNATS(source, m.NATSName), where
+	m.Source = mirror.FromNATS(source, m.NATSName)
+	m.SourceAddress = where
 	return where, nil
 }
 

@@ -57,7 +57,8 @@ func (s *mirrorSides) openKafka(ctx context.Context, m *mirror.Mirror, where str
 	if err != nil {
 		return &problem.Error{ID: explain.NotConnected, What: "no connection to " + where, Err: err, Todo: todo}
 	}
-	if m.TargetKafka, err = mirror.NewKafka(cli.HostPorts(s.target.Address()), s.target.Timeout, kafkaOptions(s.target.Proof)...); err != nil {
+	m.TargetKafka, err = mirror.NewKafka(cli.HostPorts(s.target.Address()), s.target.Timeout, kafkaOptions(s.target.Proof)...)
+	if err != nil {
 		return err
 	}
 	s.closers = append(s.closers, m.TargetKafka.Close)
@@ -75,7 +76,8 @@ type kafkaURL struct {
 // parseKafkaURL returns no error, because that might show the password.
 func parseKafkaURL(text string) (u kafkaURL, ok bool) {
 	scheme, rest, _ := strings.Cut(text, "://")
-	if u.secure = scheme == "kafka+tls"; !u.secure && scheme != "kafka" {
+	u.secure = scheme == "kafka+tls"
+	if !u.secure && scheme != "kafka" {
 		return u, false
 	}
 	if at := strings.LastIndex(rest, "@"); at >= 0 {
@@ -83,7 +85,8 @@ func parseKafkaURL(text string) (u kafkaURL, ok bool) {
 		var bad [2]error
 		u.user, bad[0] = url.PathUnescape(user)
 		u.password, bad[1] = url.PathUnescape(password)
-		if rest = rest[at+1:]; bad[0] != nil || bad[1] != nil || strings.Contains(password, "://") {
+		rest = rest[at+1:]
+		if bad[0] != nil || bad[1] != nil || strings.Contains(password, "://") {
 			return u, false
 		}
 	}
@@ -104,7 +107,9 @@ func parseKafkaURL(text string) (u kafkaURL, ok bool) {
 
 // options returns the options for TLS and SASL. A CA or a certificate turns TLS on, as for NATS.
 func (k *kafkaFlags) options(from kafkaURL, getenv func(string) string) (options []kgo.Opt, err error) {
-	ca, cert, key := cmp.Or(k.ca, getenv("KAFKA_CA")), cmp.Or(k.cert, getenv("KAFKA_CERT")), cmp.Or(k.key, getenv("KAFKA_KEY"))
+	ca := cmp.Or(k.ca, getenv("KAFKA_CA"))
+	cert := cmp.Or(k.cert, getenv("KAFKA_CERT"))
+	key := cmp.Or(k.key, getenv("KAFKA_KEY"))
 	if from.secure || ca != "" || cert != "" || key != "" {
 		config, err := kafkaTLS(ca, cert, key)
 		if err != nil {
@@ -113,7 +118,8 @@ func (k *kafkaFlags) options(from kafkaURL, getenv func(string) string) (options
 		options = append(options, kgo.DialTLSConfig(config))
 	}
 	name := strings.ToLower(cmp.Or(k.sasl, getenv("KAFKA_SASL")))
-	user, password := cmp.Or(from.user, getenv("KAFKA_USER")), cmp.Or(from.password, getenv("KAFKA_PASSWORD"))
+	user := cmp.Or(from.user, getenv("KAFKA_USER"))
+	password := cmp.Or(from.password, getenv("KAFKA_PASSWORD"))
 	if name == "" && user == "" && password == "" {
 		return options, nil
 	}
@@ -139,7 +145,8 @@ func kafkaTLS(ca, cert, key string) (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--kafka-ca: %w", err)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("--kafka-ca: %s has no certificate in PEM", ca)
 		}
 	}

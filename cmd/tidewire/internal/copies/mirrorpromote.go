@@ -94,19 +94,23 @@ oversize.`,
 	yes.Flag(c)
 	sides.target.CompleteStreams(c)
 	v = a.View(c, promotedJSON{})
-	standby.mirrorSides, standby.view, c.Args = sides, v, sides.standby.args
+	standby.mirrorSides = sides
+	standby.view = v
+	c.Args = sides.standby.args
 	standby.flags(c)
 	return c
 }
 
 func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (out promotedJSON, err error) {
-	ctx, failed := c.Context(), "stream "+stream+" was not promoted"
+	ctx := c.Context()
+	failed := "stream " + stream + " was not promoted"
 	note := noter(s.target.App, &out.Notes)
 	m, err := s.openTarget(c, ctx, stream, note)
 	if err != nil {
 		return out, err
 	}
-	if out.Source, err = m.Find(ctx); err != nil {
+	out.Source, err = m.Find(ctx)
+	if err != nil {
 		return out, &problem.Error{ID: mirrorID(err), What: failed, Err: err, Todo: "check --to; `tidewire stream show` says whether a stream is a mirror"}
 	}
 	var unconnected error
@@ -146,8 +150,12 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	if err != nil {
 		return out, mirrorProblem(failed, err)
 	}
-	if out.Stream, out.Sealed, out.Saved = m.Name, p.Sealed, p.Saved; p.Unknown == nil {
-		out.Missing, out.Unknown = &p.Missing, ""
+	out.Stream = m.Name
+	out.Sealed = p.Sealed
+	out.Saved = p.Saved
+	if p.Unknown == nil {
+		out.Missing = &p.Missing
+		out.Unknown = ""
 	} else {
 		out.Unknown = cmp.Or(out.Unknown, p.Unknown.Error())
 	}

@@ -95,7 +95,8 @@ func (f *restoration) planStream(st, acks *backup.Stream, note func(string, ...a
 			if st.Consumed { // acks have removed these records, so they are not lost
 				c.Done = slices.Insert(c.Done, 0, consumers.Range{End: p.Start})
 			}
-			plan.partitions[n], plan.names[c.Name] = append(plan.partitions[n], c), true
+			plan.partitions[n] = append(plan.partitions[n], c)
+			plan.names[c.Name] = true
 		}
 	}
 	return plan, nil

@@ -54,9 +54,11 @@ func (f *standbyFlags) args(c *cobra.Command, args []string) error {
 
 // check refuses the flags of the other form of a command. own are those that only a standby has.
 func (f *standbyFlags) check(c *cobra.Command, args []string, own ...string) error {
-	refused, why := append(own, "access"), "needs --all or --streams"
+	refused := append(own, "access")
+	why := "needs --all or --streams"
 	if f.chosen() {
-		refused, why = []string{"to-nats", "no-consumers", "oversize"}, "is only for one STREAM"
+		refused = []string{"to-nats", "no-consumers", "oversize"}
+		why = "is only for one STREAM"
 	}
 	err := mirror.CheckPatterns(f.streams)
 	switch i := slices.IndexFunc(refused, c.Flags().Changed); {
@@ -82,13 +84,15 @@ func (s *mirrorSides) openStandby(c *cobra.Command, ctx context.Context, note fu
 		standby.Patterns = []string{"*"}
 	}
 	if target {
-		if standby.Target, err = s.targetCluster(c, ctx); err != nil {
+		standby.Target, err = s.targetCluster(c, ctx)
+		if err != nil {
 			return nil, err
 		}
 		standby.TargetAddress = s.target.Address()
 	}
 	if source {
-		if standby.Source, err = s.sourceCluster(ctx); err != nil {
+		standby.Source, err = s.sourceCluster(ctx)
+		if err != nil {
 			return nil, err
 		}
 		standby.SourceAddress = s.source.Address()
@@ -200,7 +204,9 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	})
 	switch {
 	case errors.Is(err, mirror.ErrUnsaved):
-		unsaved.What, unsaved.Err, unsaved.Code = failed, errors.New(err.Error()), problem.ExitError
+		unsaved.What = failed
+		unsaved.Err = errors.New(err.Error())
+		unsaved.Code = problem.ExitError
 		unsaved.Todo = "run the command again, with a --save DIR that takes the file; until then the stream is read-only, and has all its records"
 		return unsaved
 	case err != nil:

@@ -65,7 +65,8 @@ func (p *standbyPromotion) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	p.out.Source, p.out.Streams = standby.SourceAddress, []standbyStreamJSON{}
+	p.out.Source = standby.SourceAddress
+	p.out.Streams = []standbyStreamJSON{}
 	switch {
 	case p.cancel:
 		return p.callOff(c, ctx, standby)
@@ -166,7 +167,8 @@ func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, stand
 
 // summary returns how many streams a failover promotes, and how complete they are.
 func summary(plan []mirror.Move) (count int, state string) {
-	oldest, lacking := plan[0].Complete, []string(nil)
+	oldest := plan[0].Complete
+	lacking := []string(nil)
 	for _, m := range plan {
 		if m.Lacking {
 			lacking = append(lacking, m.Name)
@@ -174,7 +176,8 @@ func summary(plan []mirror.Move) (count int, state string) {
 			oldest = m.Complete
 		}
 	}
-	if state = completeText(oldest); lacking != nil {
+	state = completeText(oldest)
+	if lacking != nil {
 		state += ", but without " + prose.SomeNames(lacking) + ", which the mirror could not copy"
 	}
 	return len(plan) - len(lacking), state
@@ -220,7 +223,9 @@ func (p *standbyPromotion) callOff(c *cobra.Command, ctx context.Context, standb
 func (p *standbyPromotion) preview(plan []mirror.Move) {
 	rows := [][]string{{"STREAM", "TO COPY", "STATE"}}
 	for _, m := range plan {
-		j, behind, state := standbyStreamJSON{Name: m.Name, State: "planned"}, "unknown", completeText(m.Complete)
+		j := standbyStreamJSON{Name: m.Name, State: "planned"}
+		behind := "unknown"
+		state := completeText(m.Complete)
 		if !p.sourceLost {
 			j.Behind, behind = &m.Behind, prose.Count(m.Behind)
 		}
@@ -237,7 +242,8 @@ func (p *standbyPromotion) preview(plan []mirror.Move) {
 		case m.Problem != "":
 			state += "; " + prose.Printable(m.Problem)
 		}
-		p.out.Streams, rows = append(p.out.Streams, j), append(rows, []string{m.Name, behind, state})
+		p.out.Streams = append(p.out.Streams, j)
+		rows = append(rows, []string{m.Name, behind, state})
 	}
 	if p.view.Is(cli.FormatText) {
 		p.target.App.Headed(rows)

@@ -156,24 +156,29 @@ func checkEvents(c *cobra.Command, r *adminv1.ListEventsRequest, limit int) erro
 
 func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRequest, limit int) (out eventsJSON, err error) {
 	const mostPage = 1000
-	older, untried := false, len(cli.HostPorts(cn.Address()))-1
+	older := false
+	untried := len(cli.HostPorts(cn.Address())) - 1
 	list := func(ctx context.Context, conn *grpc.ClientConn) error {
-		out, r.PageToken = eventsJSON{Events: []eventJSON{}}, ""
+		out = eventsJSON{Events: []eventJSON{}}
+		r.PageToken = ""
 		for {
 			r.PageSize = uint32(min(limit-len(out.Events), mostPage))
 			page, err := adminv1.NewEventServiceClient(conn).ListEvents(ctx, r)
 			for _, e := range page.GetEvents() {
 				out.Events = append(out.Events, toEventJSON(e))
 			}
-			r.PageToken, out.Unanswered = page.GetNextPageToken(), append([]uint64{}, page.GetUnansweredNodes()...)
-			if out.More = r.PageToken != ""; !out.More || len(out.Events) >= limit {
+			r.PageToken = page.GetNextPageToken()
+			out.Unanswered = append([]uint64{}, page.GetUnansweredNodes()...)
+			out.More = r.PageToken != ""
+			if !out.More || len(out.Events) >= limit {
 				return err
 			}
 		}
 	}
 	err = cn.AdminCall(ctx, explain.NodeRequest, "the events cannot be listed", func(ctx context.Context, conn *grpc.ClientConn) error {
 		err := list(ctx, conn)
-		if older = status.Code(err) == codes.Unimplemented; older && untried > 0 {
+		older = status.Code(err) == codes.Unimplemented
+		if older && untried > 0 {
 			untried--
 			return status.Error(codes.Unavailable, "the node has no timeline") // during an upgrade, the next one may have one
 		}

@@ -124,7 +124,8 @@ func nodeForecasts(ctx context.Context, cn *cli.Connection, conn *grpc.ClientCon
 			if err == nil {
 				continue
 			}
-			if why = "no answer: " + cli.Reason(err); status.Code(err) == codes.Unimplemented {
+			why = "no answer: " + cli.Reason(err)
+			if status.Code(err) == codes.Unimplemented {
 				why = "the node runs an older version"
 			}
 		}

@@ -74,7 +74,8 @@ func parseIfValue(name, value string) (a *adminv1.Assumption, err error) {
 		a.Traffic, err = aboveZero(strings.TrimSuffix(value, "x"), config.ParseNumber)
 	case name == "add-disk":
 		a.AddDisk = new(adminv1.DiskAssumption)
-		if a.AddDisk.Node, err = aboveZero(of, config.ParseCount); err == nil {
+		a.AddDisk.Node, err = aboveZero(of, config.ParseCount)
+		if err == nil {
 			a.AddDisk.Bytes, err = aboveZero(amount, config.ParseBytes)
 		}
 	case name == "max-bytes":
@@ -143,7 +144,9 @@ func completeIf(cn *cli.Connection, c *cobra.Command) {
 	const goesOn = cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
 	cn.App.CompleteFlag(c, "if", func(c *cobra.Command, _ []string, typed string) (out []string, _ cobra.ShellCompDirective) {
 		name, _, named := strings.Cut(typed, "=")
-		from, end, directive := nodes, ":", goesOn
+		from := nodes
+		end := ":"
+		directive := goesOn
 		switch {
 		case !named:
 			for _, f := range ifForms {
@@ -153,7 +156,8 @@ func completeIf(cn *cli.Connection, c *cobra.Command) {
 		case ofStream(name):
 			from = streams
 		case name == "lose-node":
-			end, directive = "", cobra.ShellCompDirectiveNoFileComp
+			end = ""
+			directive = cobra.ShellCompDirectiveNoFileComp
 		case name != "add-disk":
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}

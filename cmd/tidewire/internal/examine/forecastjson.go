@@ -91,11 +91,13 @@ func toForecastJSON(r *adminv1.GetClusterForecastResponse) (all []forecastJSON) 
 		fixes = append(fixes, values)
 	}
 	for _, n := range r.Nodes {
-		f, s := n.Forecast, n.Forecast.GetStored()
+		f := n.Forecast
+		s := n.Forecast.GetStored()
 		out := forecastJSON{Node: f.Node, Reason: s.GetReason(), Answers: at(s.GetAnswerTime()), Sure: s.GetSure(), Compared: s.GetCompared(), Error: s.GetError(),
 			Yesterday: s.GetYesterdayError(), Consumers: []consumerFullJSON{}}
 		if len(s.GetMean()) > 0 {
-			out.Stored, out.Basis = &rateForecastJSON{s.StartTime.AsTime(), s.Mean, s.Low, s.High, s.Highest}, basisText(s.Basis)
+			out.Stored = &rateForecastJSON{s.StartTime.AsTime(), s.Mean, s.Low, s.High, s.Highest}
+			out.Basis = basisText(s.Basis)
 		}
 		if n.Lost {
 			out.Assumed = "lost"
@@ -116,7 +118,8 @@ func toForecastJSON(r *adminv1.GetClusterForecastResponse) (all []forecastJSON) 
 		}
 		for _, c := range f.Consumers {
 			one := consumerFullJSON{c.Stream, c.Consumer, c.LeftRecords, c.LeftAtMost, c.Speed, at(c.CaughtUpTime), at(c.LosesTime), at(c.EarlyTime), at(c.LateTime), false, 0}
-			if one.First = proto.Equal(c, r.FirstLoss); one.First {
+			one.First = proto.Equal(c, r.FirstLoss)
+			if one.First {
 				one.Needed = r.NeededSpeed
 			}
 			out.Consumers = append(out.Consumers, one)

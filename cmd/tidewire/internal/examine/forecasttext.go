@@ -86,7 +86,8 @@ func (t *forecastText) when(at *timestamppb.Timestamp, within string) string {
 
 // between gives a range of times. It is empty if the range is none, or a single time.
 func (t *forecastText) between(early, late *timestamppb.Timestamp) string {
-	from, to := strings.TrimPrefix(t.when(early, ""), "in "), strings.TrimPrefix(t.when(late, ""), "in ")
+	from := strings.TrimPrefix(t.when(early, ""), "in ")
+	to := strings.TrimPrefix(t.when(late, ""), "in ")
 	switch {
 	case from == to:
 		return ""
@@ -192,8 +193,12 @@ func byteRate(rate float64) string { return prose.Size(uint64(rate)) + "/s" }
 func (t *forecastText) nodes() [][]string {
 	rows := [][]string{{"NODE", "DISK FULL", "BETWEEN", "FILLED BY", "PEAK", "AT", "PROVEN", "BASIS", "ERROR"}}
 	for _, n := range t.known {
-		d, s := n.Forecast.Disk, n.Forecast.Stored
-		node, at, proven, off := strconv.FormatUint(n.Forecast.Node, 10), "-", "-", "-"
+		d := n.Forecast.Disk
+		s := n.Forecast.Stored
+		node := strconv.FormatUint(n.Forecast.Node, 10)
+		at := "-"
+		proven := "-"
+		off := "-"
 		if n.Added {
 			node += " (new)"
 		} else if n.Peak != nil {
@@ -240,7 +245,8 @@ func (t *forecastText) consumers() [][]string {
 	streams := make(map[string][]string) // by consumer
 	for _, n := range t.Nodes {
 		for _, c := range n.Forecast.Consumers {
-			all, streams[c.Consumer] = append(all, c), append(streams[c.Consumer], c.Stream)
+			all = append(all, c)
+			streams[c.Consumer] = append(streams[c.Consumer], c.Stream)
 		}
 	}
 	rows := [][]string{{"CONSUMER", "STREAM", "LAG", "SPEED", "CAUGHT UP", "LOSES RECORDS", "BETWEEN"}}

@@ -89,7 +89,8 @@ func (d *dump) run(dir string) error {
 		d.printed = 0
 		head, name := &dumpLog{Name: set.Name(dir)}, set.Name(dir)
 		if o := set.Owner(dir); o != nil {
-			head.Stream, head.Number = o.Stream, &o.Partition
+			head.Stream = o.Stream
+			head.Number = &o.Partition
 			name += " " + o.String()
 		} else if set.Stray(dir) {
 			name += " (a stray)"
@@ -205,11 +206,17 @@ func (d *dump) print(item dumpItem, format string, args ...any) error {
 }
 
 func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
-	b, found := l.Bounds(), l.Recovered()
+	b := l.Bounds()
+	found := l.Recovered()
 	cluster, partition := l.Identity()
 	d.catalog = inspect.IsCatalog(l)
-	head.Cluster, head.Partition, head.First, head.Next = fmt.Sprintf("%x", cluster), partition, uint64(b.Start), uint64(b.End)
-	head.Segments, head.Bytes, head.Clean = b.Segments, b.Bytes, found.Clean
+	head.Cluster = fmt.Sprintf("%x", cluster)
+	head.Partition = partition
+	head.First = uint64(b.Start)
+	head.Next = uint64(b.End)
+	head.Segments = b.Segments
+	head.Bytes = b.Bytes
+	head.Clean = found.Clean
 	err := d.print(dumpItem{Log: head}, "%s: cluster %x, log %d, entries [%d, %d), %s, %s, %s\n", name, cluster, partition, b.First, b.Last+1,
 		cli.OffsetsText(b.Start, b.End), prose.Plural(b.Segments, "segment"), prose.Size(b.Bytes))
 	if err != nil {
@@ -296,7 +303,8 @@ func (d *dump) damage(c *storage.CorruptError) error {
 
 // count stops the log when enough is printed.
 func (d *dump) count() error {
-	if d.printed++; d.printed == d.limit {
+	d.printed++
+	if d.printed == d.limit {
 		return errEnough
 	}
 	return nil

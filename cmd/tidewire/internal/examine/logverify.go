@@ -140,7 +140,9 @@ func sayVerified(a *cli.App, r *inspect.Report) {
 
 func sumUp(a *cli.App, reports []*inspect.Report) {
 	var records uint64
-	damaged, missing, strays := 0, 0, 0
+	damaged := 0
+	missing := 0
+	strays := 0
 	for _, r := range reports {
 		records += r.Records
 		switch {

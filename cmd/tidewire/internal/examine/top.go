@@ -50,7 +50,8 @@ func TopCommand(a *cli.App) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			tables := topTables
 			if len(args) > 0 {
-				if tables = []string{tableNamed(args[0])}; tables[0] == "" {
+				tables = []string{tableNamed(args[0])}
+				if tables[0] == "" {
 					return cli.Usage(c, fmt.Errorf("%q is none of %s", args[0], strings.Join(topTables, ", ")))
 				}
 			}

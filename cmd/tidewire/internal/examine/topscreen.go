@@ -92,12 +92,14 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 	case tea.WindowSizeMsg:
 		t.width, t.height = msg.Width, msg.Height
 	case taken:
-		if t.failure = failureText(msg.err); msg.err == nil {
+		t.failure = failureText(msg.err)
+		if msg.err == nil {
 			t.show(msg.snapshot)
 		}
 		next = tea.Batch(t.takeNext(), t.examineNext())
 	case examined:
-		if t.asking = false; t.explained != nil && *t.explained == msg.about {
+		t.asking = false
+		if t.explained != nil && *t.explained == msg.about {
 			t.showExamined(msg)
 		} else {
 			next = t.examineNext()
@@ -140,7 +142,8 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 		t.open(topTables[(slices.Index(topTables, t.table)+1)%len(topTables)])
 	case "R", "L", "N":
 		t.order = map[string]string{"R": byRate, "L": byLag, "N": byName}[name]
-		t.top, t.selected = topOf(t.snapshot, t.order), diagnose.Target{}
+		t.top = topOf(t.snapshot, t.order)
+		t.selected = diagnose.Target{}
 	case ":", "/":
 		t.prompt, t.typed = name, ""
 	case "enter", "d":
@@ -151,12 +154,15 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 	case "w":
 		t.explain(diagnose.Target{})
 	case "?":
-		t.page, t.pageLine, t.explained = func() []string { return strings.Split(topKeys, "\n") }, 0, nil
+		t.page = func() []string { return strings.Split(topKeys, "\n") }
+		t.pageLine = 0
+		t.explained = nil
 	case "esc":
 		if t.page == nil {
 			t.filter = ""
 		}
-		t.page, t.explained = nil, nil
+		t.page = nil
+		t.explained = nil
 	default:
 		if by, moving := moves[name]; moving {
 			t.move(by)
@@ -183,7 +189,8 @@ func (t *topScreen) edit(key tea.KeyPressMsg) (quit bool) {
 		t.typed += key.Text
 	}
 	if prompt == "/" {
-		t.filter, t.page = t.typed, nil
+		t.filter = t.typed
+		t.page = nil
 	}
 	return false
 }
@@ -201,12 +208,18 @@ func (t *topScreen) command(word string) (quit bool) {
 }
 
 func (t *topScreen) open(table string) {
-	t.table, t.filter, t.selected, t.page, t.explained = table, "", diagnose.Target{}, nil, nil
+	t.table = table
+	t.filter = ""
+	t.selected = diagnose.Target{}
+	t.page = nil
+	t.explained = nil
 }
 
 // explain covers the table with the report of why, which follows the updates.
 func (t *topScreen) explain(about diagnose.Target) {
-	t.page, t.pageLine, t.explained = func() []string { return []string{about.String() + ": asking the nodes…"} }, 0, &about
+	t.page = func() []string { return []string{about.String() + ": asking the nodes…"} }
+	t.pageLine = 0
+	t.explained = &about
 }
 
 // examineNext asks for the report of the page, unless it does already.
@@ -215,7 +228,8 @@ func (t *topScreen) examineNext() tea.Cmd {
 		return nil
 	}
 	t.asking = true
-	last, about := t.snapshot, *t.explained
+	last := t.snapshot
+	about := *t.explained
 	return func() tea.Msg {
 		r, err := t.examine(last, about)
 		return examined{about, r, err}
@@ -270,9 +284,11 @@ func (t *topScreen) View() tea.View {
 	if t.failure != "" {
 		state = t.styled(cli.StyleRed, fmt.Sprintf("not updated since %s, trying again: %s", t.snapshot.Now.Local().Format(time.TimeOnly), t.failure))
 	}
-	body, hint := t.tableLines, "enter why  w cluster  / filter  R L N sort  ? keys  q quit"
+	body := t.tableLines
+	hint := "enter why  w cluster  / filter  R L N sort  ? keys  q quit"
 	if t.page != nil {
-		body, hint = t.pageLines, "esc back  j k scroll  q quit"
+		body = t.pageLines
+		hint = "esc back  j k scroll  q quit"
 	}
 	lines := append([]string{state, t.styled("", t.tabs())}, body()...)
 	for len(lines) < t.room()+2 {
@@ -295,7 +311,8 @@ func (t *topScreen) tabs() (line string) {
 		}
 		line += fmt.Sprintf(format, i+1, name)
 	}
-	if line += " by " + t.order; t.filter != "" {
+	line += " by " + t.order
+	if t.filter != "" {
 		line += "  /" + t.filter
 	}
 	return line
@@ -322,7 +339,8 @@ func (t *topScreen) tableLines() []string {
 	}
 	room := t.room() - 1
 	t.scrolled = max(min(t.scrolled, at, len(rows)-room), at-room+1, 0)
-	rows, at = rows[t.scrolled:min(t.scrolled+room, len(rows))], at-t.scrolled
+	rows = rows[t.scrolled:min(t.scrolled+room, len(rows))]
+	at -= t.scrolled
 	var text strings.Builder
 	(&cli.App{Out: &text, Width: max(t.width-2, 1)}).Table(fitting(cellsOf(head, rows), t.width-2))
 	lines := strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")

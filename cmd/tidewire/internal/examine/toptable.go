@@ -93,7 +93,8 @@ func topOf(s *sighting, order string) *topJSON {
 	trouble := func(about string) []string { return append([]string{}, slices.Compact(kinds[about])...) }
 	top := &topJSON{Time: *prose.TimeOf(s.Now), State: r.Findings.Summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}
 	for _, st := range s.Streams {
-		a, lag := st.Activity, time.Duration(0)
+		a := st.Activity
+		lag := time.Duration(0)
 		for _, c := range st.Consumers {
 			lag = max(lag, s.Lag(c))
 		}
@@ -154,7 +155,8 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	case topConsumers:
 		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LAG", "OLDEST", "TROUBLE"}
 		for _, r := range t.Consumers {
-			members, left := prose.Count(r.Members), prose.AtMost(r.AtMost, prose.Count(r.Left))
+			members := prose.Count(r.Members)
+			left := prose.AtMost(r.AtMost, prose.Count(r.Left))
 			if r.Silent {
 				members, left = "?", "?"
 			}

@@ -41,12 +41,14 @@ func WhyCommand(a *cli.App) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			request := new(adminv1.ExamineRequest)
 			if len(args) > 0 {
-				if request.Target = args[len(args)-1]; request.Target == "" || !utf8.ValidString(request.Target) {
+				request.Target = args[len(args)-1]
+				if request.Target == "" || !utf8.ValidString(request.Target) {
 					return cli.Usage(c, fmt.Errorf("%q is not a name", request.Target))
 				}
 			}
 			if len(args) == 2 {
-				if request.Kind = args[0]; !slices.Contains(diagnose.TargetKinds, request.Kind) {
+				request.Kind = args[0]
+				if !slices.Contains(diagnose.TargetKinds, request.Kind) {
 					return cli.Usage(c, fmt.Errorf("the kind %q is none of %s", request.Kind, strings.Join(diagnose.TargetKinds, ", ")))
 				}
 			}

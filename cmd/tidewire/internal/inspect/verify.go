@@ -66,8 +66,10 @@ func (s *Logs) Verify(read *Progress, done func(*Report)) error {
 	}
 	return s.Each(func(dir string, l *storage.Log, err error) error {
 		r := &Report{Log: s.Name(dir), Stray: s.Stray(dir) && !errors.Is(err, storage.ErrRemoved)}
-		if r.Owner = s.Owner(dir); r.Owner != nil {
-			r.Stream, r.Number = r.Owner.Stream, &r.Owner.Partition
+		r.Owner = s.Owner(dir)
+		if r.Owner != nil {
+			r.Stream = r.Owner.Stream
+			r.Number = &r.Owner.Partition
 		}
 		defer read.Past(dir)
 		if err != nil {
@@ -95,8 +97,11 @@ func (r *Report) unreadable(err error) {
 
 // verify reads the log twice: frames and snapshots as storage checks them, then the batches within.
 func (r *Report) verify(l *storage.Log) error {
-	found, bounds := l.Recovered(), l.Bounds()
-	r.Clean, r.Segments, r.Bytes = found.Clean, bounds.Segments, bounds.Bytes
+	found := l.Recovered()
+	bounds := l.Bounds()
+	r.Clean = found.Clean
+	r.Segments = bounds.Segments
+	r.Bytes = bounds.Bytes
 	r.First, r.Next = uint64(bounds.Start), uint64(bounds.End)
 	r.Entries = uint64(bounds.Last + 1 - bounds.First)
 	if found.CutNonZero {
@@ -132,7 +137,8 @@ func (r *Report) damaged(d Damage) {
 func (r *Report) batches(l *storage.Log, bounds storage.Bounds) error {
 	reader := l.Reader(bounds.Start)
 	defer reader.Close()
-	next, compacted := bounds.Start, l.Settled()
+	next := bounds.Start
+	compacted := l.Settled()
 	missing := func(end storage.Offset, reason string) {
 		if !compactedAway(compacted, next, end) {
 			r.damaged(Damage{Start: uint64(next), End: uint64(end), Reason: reason})

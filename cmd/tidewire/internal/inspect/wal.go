@@ -41,7 +41,8 @@ func (s *Logs) addWAL() error {
 	if errors.Is(err, fs.ErrPermission) {
 		return cannotLook(data, err)
 	}
-	if s.WALError = err; err == nil {
+	s.WALError = err
+	if err == nil {
 		s.fs.FS = view
 	}
 	if found.Corrupt {

@@ -51,12 +51,14 @@ func StartChild(ctx context.Context, cfg ChildConfig) (*Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	lines, started := make(chan string, 1), make(chan error, 1)
+	lines := make(chan string, 1)
+	started := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // for dieWithUs: this thread lives as long as the child
 		defer runtime.UnlockOSThread()
 		err := n.cmd.Start()
-		if started <- err; err != nil {
+		started <- err
+		if err != nil {
 			return
 		}
 		line, _ := bufio.NewReader(stdout).ReadString('\n') // empty if the child ended before it was ready

@@ -92,9 +92,12 @@ func Command(a *cli.App, root func(*cli.App) *cobra.Command) *cobra.Command {
 
 // serve answers requests until the input or ctx ends.
 func (s *server) serve(ctx context.Context, allowChanges bool) error {
-	a, tools, mode := s.cn.App, readingTools(), readOnlyInstructions
+	a := s.cn.App
+	tools := readingTools()
+	mode := readOnlyInstructions
 	if allowChanges {
-		tools, mode = slices.Concat(tools, changingTools()), changeInstructions
+		tools = slices.Concat(tools, changingTools())
+		mode = changeInstructions
 	}
 	srv := sdk.NewServer(&sdk.Implementation{Name: "tidewire", Version: a.Version},
 		&sdk.ServerOptions{Instructions: instructions + mode, Capabilities: &sdk.ServerCapabilities{Tools: new(sdk.ToolCapabilities)}})

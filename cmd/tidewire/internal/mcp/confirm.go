@@ -56,7 +56,8 @@ type previews struct {
 func (all *previews) add(p *preview, now time.Time) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	p.ID, p.expires = rand.Text(), now.Add(previewLifetime)
+	p.ID = rand.Text()
+	p.expires = now.Add(previewLifetime)
 	all.waiting = append(slices.Delete(all.waiting, 0, max(0, len(all.waiting)+1-mostPreviews)), p)
 }
 
@@ -89,7 +90,9 @@ func previewed(plan planner) func(context.Context, *server, arguments) *answer {
 			cn := s.connection()
 			p, err := plan(ctx, cn, in)
 			if err == nil {
-				p.Command, p.Server, p.Cluster = p.line.String(), cn.Address(), cn.Cluster
+				p.Command = p.line.String()
+				p.Server = cn.Address()
+				p.Cluster = cn.Cluster
 			}
 			return p, err
 		}

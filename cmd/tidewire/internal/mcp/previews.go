@@ -127,7 +127,8 @@ func planQuota(ctx context.Context, cn *cli.Connection, in arguments) (*preview,
 	}
 	p := &preview{About: "the quota of " + who, line: line{command: "quota set", operands: in["who"]}}
 	for i, before := range applyplan.Amounts(cli.QuotaOf(got.Quotas, who).GetLimits()) {
-		l, after := auth.Limit(i), before
+		l := auth.Limit(i)
+		after := before
 		if name := l.String(); in.has(name) {
 			if after, err = applyplan.ParseLimit(l, in.text(name)); err != nil {
 				return nil, badArguments("%s: %w", name, err)
@@ -174,7 +175,9 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 		if err != nil {
 			return err
 		}
-		now, next, mask := got.Stream, proto.CloneOf(got.Stream), new(fieldmaskpb.FieldMask)
+		now := got.Stream
+		next := proto.CloneOf(got.Stream)
+		mask := new(fieldmaskpb.FieldMask)
 		p = &preview{About: streamAbout(now), streamETag: now.Etag, line: line{command: "stream edit", operands: []string{now.Name}}}
 		for _, setting := range streamsettings.All {
 			if !in.has(setting.Key) {
@@ -188,7 +191,8 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 			if setting.Get(next) == 0 {
 				after = "0" // not every flag takes none
 			}
-			p.line.flags, mask.Paths = append(p.line.flags, flag(setting.Flag(), after)), append(mask.Paths, setting.Mask())
+			p.line.flags = append(p.line.flags, flag(setting.Flag(), after))
+			mask.Paths = append(mask.Paths, setting.Mask())
 		}
 		switch {
 		case len(mask.Paths) == 0:
@@ -233,8 +237,10 @@ func planUndelete(ctx context.Context, cn *cli.Connection, in arguments) (p *pre
 }
 
 func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*preview, error) {
-	name, pause := in.text("name"), in.text("action") == "pause"
-	p, after := &preview{line: line{"consumer resume", in.flags("stream"), in["name"]}}, "no"
+	name := in.text("name")
+	pause := in.text("action") == "pause"
+	p := &preview{line: line{"consumer resume", in.flags("stream"), in["name"]}}
+	after := "no"
 	if pause != in.has("for") {
 		return nil, badArguments("pause needs for, and resume has none")
 	}
@@ -243,7 +249,8 @@ func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*previ
 		if err != nil || d <= 0 {
 			return nil, badArguments("for is not a duration above 0, such as 30m")
 		}
-		p.line, after = line{"consumer pause", in.flags("for", "stream"), in["name"]}, "for "+config.DurationText(d)
+		p.line = line{"consumer pause", in.flags("for", "stream"), in["name"]}
+		after = "for " + config.DurationText(d)
 		p.Consequences = []string{"Its members get no records, so its lag grows. Retention continues, and can delete records that it has not processed."}
 	}
 	c, err := cn.Consumer(ctx, unchanged, name)
@@ -260,13 +267,15 @@ func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*previ
 	if len(all) != 1 {
 		return nil, badArguments("%d consumers fit: give a stream that only one with this name reads", len(all))
 	}
-	c, before := all[0], "no"
+	c = all[0]
+	before := "no"
 	if until := c.PausedUntil.AsTime(); until.UnixMilli() >= wire.PausedUntilResumed {
 		before = "until it is resumed"
 	} else if c.PausedUntil != nil {
 		before = "until " + until.Format(time.RFC3339)
 	}
-	p.About, p.Changes = fmt.Sprintf("consumer %s (id %d)", name, c.Id), []change{{"paused", before, after}}
+	p.About = fmt.Sprintf("consumer %s (id %d)", name, c.Id)
+	p.Changes = []change{{"paused", before, after}}
 	p.Consequences = append(p.Consequences, fmt.Sprintf("It has %s, and a lag of %s.",
 		prose.Plural(len(c.Members), "member"), prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))))
 	return p, nil
@@ -315,7 +324,8 @@ func planDrain(ctx context.Context, s adminv1.ClusterServiceClient, id uint64, d
 		if err != nil {
 			return nil, err
 		}
-		p.line.command, p.line.flags = "cluster drain", []string{"--no-wait"}
+		p.line.command = "cluster drain"
+		p.line.flags = []string{"--no-wait"}
 		p.Consequences = []string{"It passes " + prose.Plural(got.Work.GetLeaderships(), "leadership") + " to other nodes, and gets no new replicas until undrain."}
 		if len(got.OnlyHere) > 0 {
 			p.Consequences = append(p.Consequences, "While it is stopped, nobody can use these streams: "+prose.SomeNames(got.OnlyHere)+".")

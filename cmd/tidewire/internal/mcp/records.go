@@ -24,7 +24,8 @@ const (
 func readRecords(ctx context.Context, s *server, in arguments) *answer {
 	limit := "count"
 	if !in.has("from") {
-		if limit = "last"; in.has("until") {
+		limit = "last"
+		if in.has("until") {
 			return &answer{err: badArguments("until needs from")}
 		}
 	}
@@ -71,12 +72,16 @@ func (all shortRecords) shorten(r client.Record) client.Record {
 		m.Value = r.Value[:end]
 	}
 	for name, value := range r.Headers() {
-		if m.Headers = append(m.Headers, client.Header{Name: name, Value: value}); len(m.Headers) == mostListItems {
+		m.Headers = append(m.Headers, client.Header{Name: name, Value: value})
+		if len(m.Headers) == mostListItems {
 			break
 		}
 	}
 	short := client.NewRecord(m)
-	short.Stream, short.Partition, short.Offset, short.Epoch = r.Stream, r.Partition, r.Offset, r.Epoch
+	short.Stream = r.Stream
+	short.Partition = r.Partition
+	short.Offset = r.Offset
+	short.Epoch = r.Epoch
 	return short
 }
 

@@ -39,7 +39,8 @@ func (s *server) run(ctx context.Context, l line, o options) *answer {
 	})
 	var said notes
 	app := s.cn.Nested(link.MCPAgent, out, &said)
-	app.StreamETag, app.Shorten = o.streamETag, o.shorten
+	app.StreamETag = o.streamETag
+	app.Shorten = o.shorten
 	root := s.root(app)
 	root.SetArgs(l.words())
 	err := root.ExecuteContext(ctx)
@@ -64,7 +65,8 @@ func (s *server) run(ctx context.Context, l line, o options) *answer {
 
 // decodeAll decodes values until r ends.
 func decodeAll(r io.Reader) (list, error) {
-	all, d := list{}, json.NewDecoder(r)
+	all := list{}
+	d := json.NewDecoder(r)
 	for d.UseNumber(); d.More(); {
 		v, err := decode(d)
 		if err != nil {

@@ -55,9 +55,11 @@ const (
 
 // describe returns the tool as clients see it.
 func (t *tool) describe() *sdk.Tool {
-	properties, required := map[string]any{}, []string{}
+	properties := map[string]any{}
+	required := []string{}
 	for _, p := range t.params {
-		if properties[p.name] = p.schema(); p.required {
+		properties[p.name] = p.schema()
+		if p.required {
 			required = append(required, p.name)
 		}
 	}
@@ -91,7 +93,8 @@ func (t *tool) parse(raw []byte) (arguments, error) {
 	if len(raw) > 0 && json.Unmarshal(raw, &given) != nil {
 		return nil, badArguments("they are not a JSON object")
 	}
-	in, names := arguments{}, []string{}
+	in := arguments{}
+	names := []string{}
 	for _, p := range t.params {
 		value, found := given[p.name]
 		delete(given, p.name)
@@ -135,7 +138,8 @@ func (p *param) parse(value []byte) (texts []string, _ error) {
 			return nil, fmt.Errorf("is not a list of at most %d strings", mostTexts)
 		}
 	default:
-		if texts = []string{""}; json.Unmarshal(value, &texts[0]) != nil {
+		texts = []string{""}
+		if json.Unmarshal(value, &texts[0]) != nil {
 			return nil, errors.New("is not a string")
 		}
 	}

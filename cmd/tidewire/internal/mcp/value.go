@@ -49,7 +49,8 @@ func decode(d *json.Decoder) (value, error) {
 	if _, opens := token.(json.Delim); !opens {
 		return token, err
 	}
-	members, items := object{}, list{}
+	members := object{}
+	items := list{}
 	for d.More() {
 		var name json.Token
 		if token == json.Delim('{') {
@@ -166,7 +167,8 @@ func (e *encoder) encodeObject(v object, path, pattern string) {
 	comma := ""
 	for _, m := range v {
 		if !slices.Contains(e.omit, pattern+m.name) {
-			e.out, comma = append(appendQuoted(append(e.out, comma...), m.name), ':'), ","
+			e.out = append(appendQuoted(append(e.out, comma...), m.name), ':')
+			comma = ","
 			e.encode(m.value, path+m.name, pattern+m.name)
 		}
 	}
@@ -182,7 +184,8 @@ func (e *encoder) encodeList(v list, items int, path, pattern string) {
 			slices.Reverse(v)
 		}
 		start := min(e.skip, len(v))
-		if shown = v[start:min(start+e.page, len(v))]; start+len(shown) < len(v) {
+		shown = v[start:min(start+e.page, len(v))]
+		if start+len(shown) < len(v) {
 			e.next = start + len(shown)
 		}
 	}

@@ -50,7 +50,8 @@ func (a *advance) set(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.
 	if a.changed.IsZero() || left != a.left {
 		a.changed = now
 	}
-	a.left, a.waits = left, ""
+	a.left = left
+	a.waits = ""
 	for _, m := range moves {
 		if m.WaitsFor != "" {
 			a.waits = fmt.Sprintf("%s, partition %d: %s", m.Stream, m.Partition, m.WaitsFor)

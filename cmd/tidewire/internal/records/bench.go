@@ -121,9 +121,11 @@ func (r *benchRun) nothing(answered uint64, took time.Duration) error {
 		p.Err = fmt.Errorf("%s came back, all of the warm-up", prose.Plural(answered, "record"))
 		return p
 	}
-	p.Err, p.Todo = errors.New("nothing was acknowledged or read"), "if it was longer than --warmup, see with `tidewire health` what keeps the node from it"
+	p.Err = errors.New("nothing was acknowledged or read")
+	p.Todo = "if it was longer than --warmup, see with `tidewire health` what keeps the node from it"
 	if why := r.Trouble(); why != nil {
-		p.Err, p.Todo = fmt.Errorf("nothing was acknowledged: %w", why), ""
+		p.Err = fmt.Errorf("nothing was acknowledged: %w", why)
+		p.Todo = ""
 	}
 	return p
 }

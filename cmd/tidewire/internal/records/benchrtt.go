@@ -27,7 +27,8 @@ func benchRttCommand(a *cli.App) *cobra.Command {
 			if cfg.Rate <= 0 {
 				return cli.Usage(c, fmt.Errorf("--rate %v is not above 0: a round trip is timed at a fixed rate", cfg.Rate))
 			}
-			if cfg.Size = int(min(size, 1<<30)); size == 0 {
+			cfg.Size = int(min(size, 1<<30))
+			if size == 0 {
 				return cli.Usage(c, errors.New("--size 0 is below 16"))
 			}
 			if cfg.Warmup == 0 {

@@ -25,9 +25,12 @@ func benchSubCommand(a *cli.App) *cobra.Command {
 				return cli.Usage(c, err)
 			}
 			a.WarnOfComma(cfg.Filter, cli.UseWildcard)
-			cfg.Server, cfg.Window = r.Address(), int(min(window, 1<<30))
+			cfg.Server = r.Address()
+			cfg.Window = int(min(window, 1<<30))
 			return r.run(c, byCount(cfg.Records), func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
-				cfg.Progress, cfg.Timeout, cfg.Options = done, r.Timeout, r.Proof.Options()
+				cfg.Progress = done
+				cfg.Timeout = r.Timeout
+				cfg.Options = r.Proof.Options()
 				return bench.Replay(ctx, cfg)
 			})
 		},

@@ -79,12 +79,17 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	if err == nil {
 		return nil
 	}
-	store, p := args[0], &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
+	store := args[0]
+	p := &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
 	switch {
 	case errors.Is(err, client.ErrUnknownKey):
-		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+prose.QuoteArg(store)+"` lists the keys"
+		p.ID = explain.UnknownKey
+		p.What = "key " + args[1] + " has no value"
+		p.Err = nil
+		p.Todo = "`tidewire kv ls " + prose.QuoteArg(store) + "` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
-		p.ID, p.Err = explain.KeyChanged, errors.New(errortext.Unprefixed(err, client.ErrKeyChanged.Error()))
+		p.ID = explain.KeyChanged
+		p.Err = errors.New(errortext.Unprefixed(err, client.ErrKeyChanged.Error()))
 	case errors.Is(err, client.ErrUnknownStream):
 		p.Todo = "create the KV bucket with `tidewire kv create " + prose.QuoteArg(store) + "`"
 	case errors.Is(err, client.ErrUnsupported):
@@ -162,7 +167,8 @@ func kvGetCommand(a *cli.App) *cobra.Command {
 				}
 				return v.Print(kvOf(&e), func() {
 					a.ExactIfPiped()
-					if _, _ = a.Out.Write(e.Value); !raw { // as for all output, the command checks errors at its end
+					_, _ = a.Out.Write(e.Value)
+					if !raw { // as for all output, the command checks errors at its end
 						fmt.Fprintln(a.Out)
 					}
 				})
@@ -217,7 +223,8 @@ the exit code is 1, and nothing is stored.`,
 			}
 			cn.Timeout = link.AllowRecord(len(value), cn.Timeout)
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) (err error) {
-				kv, out := cl.KV(args[0]), storedJSON{Key: args[1]}
+				kv := cl.KV(args[0])
+				out := storedJSON{Key: args[1]}
 				var options []client.PutOption
 				if ttl > 0 {
 					options = append(options, client.TTL(time.Duration(ttl)))
@@ -347,7 +354,8 @@ func kvHistoryCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return kvProblem(cn, "key "+args[1]+" cannot be read", args, err)
 				}
-				out, rows := []kvJSON{}, [][]string{{"REVISION", "TIME", "VALUE"}}
+				out := []kvJSON{}
+				rows := [][]string{{"REVISION", "TIME", "VALUE"}}
 				for i := range all {
 					out = append(out, kvOf(&all[i]))
 					rows = append(rows, []string{fmt.Sprint(all[i].Revision), all[i].Time.UTC().Format(cli.TimeLayout), valueText(&all[i])})
@@ -404,7 +412,8 @@ print only these.`,
 				default:
 					_, err = fmt.Fprintf(a.Out, "%s  %s\n", e.Key, valueText(&e))
 				}
-				if left--; err != nil || left == 0 {
+				left--
+				if err != nil || left == 0 {
 					return nil // run reports a failed write
 				}
 			}

@@ -168,7 +168,8 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 			fmt.Fprintf(v.App.Err, "%s is the subject of all records; to publish the file of that name: tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
 		}
 	}
-	v.atOffset, v.patient = c.Flags().Changed("expect-offset"), !c.Flags().Changed("timeout")
+	v.atOffset = c.Flags().Changed("expect-offset")
+	v.patient = !c.Flags().Changed("timeout")
 	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.Age)}
 	if v.spread {
 		m.Placement = client.Spread()
@@ -399,7 +400,8 @@ func (v *pub) refused(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		p := &problem.Error{ID: explain.NotStored, What: "interrupted: " + what, Todo: "publish it again", Code: problem.ExitInterrupted}
 		if unknown {
-			p.ID, p.Todo = explain.Wire(47), ""
+			p.ID = explain.Wire(47)
+			p.Todo = ""
 		}
 		return p
 	}
@@ -529,7 +531,8 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 		switch {
 		case err != nil:
 		case !v.fromJSON && !v.events:
-			m.Value, m.ID = line, given.ID
+			m.Value = line
+			m.ID = given.ID
 			v.note(in.Line, line)
 		case len(bytes.TrimSpace(line)) == 0:
 			continue
@@ -547,7 +550,8 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 			if cause := context.Cause(ctx); cause != nil {
 				return cause
 			}
-			if v.subject = m.Subject; errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
+			v.subject = m.Subject
+			if errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
 				return fmt.Errorf("line %s is too long: %s; %w", prose.Count(in.Line), errortext.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
 			}
 			return err

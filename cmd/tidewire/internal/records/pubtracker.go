@@ -69,12 +69,16 @@ func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFu
 	t.mu.Unlock()
 	var f *inFlight
 	if n := len(t.spare); n > 0 {
-		f, t.spare = t.spare[n-1], t.spare[:n-1]
+		f = t.spare[n-1]
+		t.spare = t.spare[:n-1]
 	} else {
 		f = new(inFlight)
 		f.done = func(ack client.Ack, err error) { t.done(f, ack, err, cancel) }
 	}
-	f.began, f.line, f.bytes, f.read = time.Now(), line, value, length+1
+	f.began = time.Now()
+	f.line = line
+	f.bytes = value
+	f.read = length + 1
 	return f.done
 }
 

@@ -153,7 +153,8 @@ func (v *sub) run(c *cobra.Command, filters []string) error {
 			return cli.Usage(c, err)
 		}
 	}
-	filter, shared := filters[0], v.as != "" || v.queue != ""
+	filter := filters[0]
+	shared := v.as != "" || v.queue != ""
 	if len(filters) > 1 && !shared {
 		return cli.Usage(c, errors.New("several filters need --as or --queue; otherwise give one, in quotes if it has a wildcard"))
 	}
@@ -349,7 +350,8 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	for r, err := range all {
 		if passed = nil; err != nil {
 			if v.passable(err) {
-				damaged, passed = true, err
+				damaged = true
+				passed = err
 				continue
 			}
 			if errors.Is(err, client.ErrUnknownStream) && !plain {
@@ -372,7 +374,8 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		}
 		bytes += uint64(len(r.Value))
 		records++
-		if read.Store(records); records == v.count {
+		read.Store(records)
+		if records == v.count {
 			break
 		}
 	}
@@ -453,7 +456,8 @@ func (v *sub) parseRange(c *cobra.Command, now time.Time) (client.Start, error) 
 	if err == nil && c.Flags().Changed("until") {
 		v.until, err = v.parseUntil(at, now)
 	}
-	v.from, v.noFollow = at.Word, v.noFollow || v.until.over(now)
+	v.from = at.Word
+	v.noFollow = v.noFollow || v.until.over(now)
 	return at.Start, err
 }
 

@@ -39,7 +39,8 @@ func parseFormat(s string) (format, error) {
 			continue
 		}
 		lead := s[i]
-		if i++; i == len(s) {
+		i++
+		if i == len(s) {
 			return nil, fmt.Errorf("--format %q ends with a single %c: write it twice, or one of\n%s", s, lead, formatHelp)
 		}
 		if lead == '\\' {

@@ -58,7 +58,8 @@ func (v *sub) noteRestoring(ctx context.Context, streams []client.Stream) {
 					fmt.Fprintf(v.App.Err, "note: the restore of stream %s is not complete, so records may be missing\n", st.Name)
 				}
 			}
-			if request.PageToken = got.GetNextPageToken(); request.PageToken == "" {
+			request.PageToken = got.GetNextPageToken()
+			if request.PageToken == "" {
 				return err
 			}
 		}

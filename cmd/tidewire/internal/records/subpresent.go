@@ -67,7 +67,8 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		return v.read(ctx, filter, records, v.sink(write))
 	}
 	if v.onePartition() {
-		st, p := &streams[0], streams[0].Partitions[0]
+		st := &streams[0]
+		p := streams[0].Partitions[0]
 		if v.until.end > p.HighWatermark && !v.quiet {
 			fmt.Fprintf(v.App.Err, "the next record of %s/%d gets offset %s; waiting for offset %s\n", st.Name, p.Number, prose.Count(p.HighWatermark), prose.Count(v.until.end-1))
 		}
@@ -107,7 +108,8 @@ func served(ctx context.Context, list func(context.Context) ([]client.Stream, er
 		if err != nil && streams != nil && ctx.Err() != nil {
 			return streams, nil // they say which partition is missing
 		}
-		if streams = next; err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
+		streams = next
+		if err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
 		}) {
 			return streams, err
@@ -169,7 +171,8 @@ func newest(records iter.Seq2[client.Record, error], n int, shortened func(clien
 				next.at = last.at
 			}
 			last = next
-			if kept = append(kept, next); len(kept) >= 2*n {
+			kept = append(kept, next)
+			if len(kept) >= 2*n {
 				trim()
 			}
 		}

@@ -136,7 +136,8 @@ func (b bound) clip(ctx context.Context, cn *cli.Connection, cl *client.Client, 
 	}
 	for i := range streams {
 		for j := range streams[i].Partitions {
-			p, end := &streams[i].Partitions[j], b.end
+			p := &streams[i].Partitions[j]
+			end := b.end
 			if p.LogStart == p.HighWatermark && end == 0 {
 				continue
 			}
@@ -144,7 +145,8 @@ func (b bound) clip(ctx context.Context, cn *cli.Connection, cl *client.Client, 
 				asking, cancel := cn.Request(ctx)
 				var err error
 				end, err = offsetAfter(asking, cl, streams[i].Name, p.Number, filter, b.time)
-				if cancel(); err != nil {
+				cancel()
+				if err != nil {
 					return err
 				}
 			}
@@ -196,7 +198,8 @@ func (b bound) subscribed(ctx context.Context, s *client.Subscription) iter.Seq2
 func (b bound) polled(ctx context.Context, p *pager) iter.Seq2[client.Record, error] {
 	return func(yield func(client.Record, error) bool) {
 		for !b.reached(p.next) {
-			over, how := b.over(time.Now()), client.MaxWait(commitGrace)
+			over := b.over(time.Now())
+			how := client.MaxWait(commitGrace)
 			if over {
 				how = client.Linearizable()
 			}
@@ -212,7 +215,8 @@ func (b bound) polled(ctx context.Context, p *pager) iter.Seq2[client.Record, er
 					return
 				}
 			}
-			if p.seek(max(p.next, got.Next)); over && p.next >= got.HighWatermark {
+			p.seek(max(p.next, got.Next))
+			if over && p.next >= got.HighWatermark {
 				return
 			}
 		}

@@ -192,7 +192,8 @@ func configReloadCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				out.Changed, out.RestartNeeded = append(out.Changed, got.Changed...), append(out.RestartNeeded, got.RestartNeeded...)
+				out.Changed = append(out.Changed, got.Changed...)
+				out.RestartNeeded = append(out.RestartNeeded, got.RestartNeeded...)
 				now = map[string]string{}
 				settings, _ := service.GetConfig(ctx, &adminv1.GetConfigRequest{}) // the reload succeeded even if this fails
 				for _, s := range settings.GetSettings() {

@@ -95,14 +95,17 @@ func DemoCommand(a *cli.App) *cobra.Command {
 }
 
 func (d *demo) run(ctx context.Context) (err error) {
-	if d.self, err = os.Executable(); err != nil {
+	d.self, err = os.Executable()
+	if err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "cannot find the path of this binary", Err: err}
 	}
-	if d.dir, err = os.MkdirTemp("", "tidewire-demo-*"); err != nil {
+	d.dir, err = os.MkdirTemp("", "tidewire-demo-*")
+	if err != nil {
 		return &problem.Error{ID: explain.NoTemporary, What: "there is no temporary directory", Err: err}
 	}
 	defer func() { err = errors.Join(err, d.clean()) }()
-	if d.text, err = collectText(d.file, filepath.Join(d.dir, "text")); err != nil {
+	d.text, err = collectText(d.file, filepath.Join(d.dir, "text"))
+	if err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "there is no text to publish", Err: err, Todo: "name a text file with --file"}
 	}
 	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN", "TIDEWIRE_CA"} { // the child processes use neither: the demo's nodes are only for it

@@ -93,7 +93,8 @@ func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.C
 			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds %s, published was %s", r.Offset, cli.Quoted(r.Value, false), cli.Quoted(line, false))}
 		}
 		size += uint64(len(r.Value))
-		if records++; records == end {
+		records++
+		if records == end {
 			break
 		}
 	}
@@ -138,5 +139,6 @@ func (e *expectation) close() {
 	if e.file != nil {
 		_ = e.file.Close()
 	}
-	e.file, e.lines = nil, nil
+	e.file = nil
+	e.lines = nil
 }

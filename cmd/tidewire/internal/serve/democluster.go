@@ -30,7 +30,8 @@ func (d *clusterDemo) steps() []func(context.Context) error {
 
 func (d *clusterDemo) start(ctx context.Context) (err error) {
 	d.say("\n1. Start %d nodes, which become one cluster.\n", d.count)
-	if d.nodes, err = localcluster.New(d.self, d.dir, "127.0.0.1:0", d.count, (*cli.Proof)(nil).ClusterAt); err != nil {
+	d.nodes, err = localcluster.New(d.self, d.dir, "127.0.0.1:0", d.count, (*cli.Proof)(nil).ClusterAt)
+	if err != nil {
 		return err
 	}
 	d.nodes.Outlives = d.keep
@@ -107,7 +108,9 @@ type failover struct {
 
 // publish hands over the text, with repeat until there are enough records or the time is over, and calls kill halfway.
 func (f *failover) publish(ctx context.Context, text *demoText, repeat bool, kill func(context.Context, *client.Client) (time.Time, uint64, error)) error {
-	began, sent, half := time.Now(), uint64(0), text.lines/2
+	began := time.Now()
+	sent := uint64(0)
+	half := text.lines / 2
 	if repeat {
 		half = demoRecords / 2
 	}
@@ -144,7 +147,8 @@ func (f *failover) publish(ctx context.Context, text *demoText, repeat bool, kil
 	if err := f.err.Load(); err != nil {
 		return *err
 	}
-	if f.gap = time.Duration(f.next.Load()); f.gap == 0 {
+	f.gap = time.Duration(f.next.Load())
+	if f.gap == 0 {
 		return errors.New("no ack came from a new leader")
 	}
 	return nil

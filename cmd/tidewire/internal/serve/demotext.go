@@ -137,7 +137,9 @@ func (t *demoText) addOwn(out io.Writer) error {
 			return err
 		}
 	}
-	t.named, t.lines, t.bytes = "Tidewire's own help", count.lines, count.bytes
+	t.named = "Tidewire's own help"
+	t.lines = count.lines
+	t.bytes = count.bytes
 	return nil
 }
 

@@ -67,7 +67,8 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 			l.Flags = append(l.Flags, g.Origin+"="+g.Value)
 		}
 	}
-	if v.kafka = loaded.KafkaEnabled; v.kafka { // the first node gets the address, and names the others to its clients
+	v.kafka = loaded.KafkaEnabled
+	if v.kafka { // the first node gets the address, and names the others to its clients
 		l.Flags = append(l.Flags, "--kafka-enabled", "--kafka-listen="+cmp.Or(loaded.KafkaAddress, "none"))
 	}
 	if v.certs != "" {

@@ -123,7 +123,9 @@ func (v *server) load(c *cobra.Command) (config.Options, *config.Loaded, error) 
 	if err != nil {
 		return o, nil, wrongConfig(c, err)
 	}
-	v.listen, v.data, v.nats = loaded.Address, loaded.DataDir, loaded.NATSAddress
+	v.listen = loaded.Address
+	v.data = loaded.DataDir
+	v.nats = loaded.NATSAddress
 	v.console = loaded.ConsoleMode != broker.ConsoleOff
 	return o, loaded, nil
 }
@@ -152,7 +154,9 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
 	defer signal.Stop(hangups)
-	cfg.Logger, cfg.Commit, cfg.OwnsProcess = log, v.app.Commit, true
+	cfg.Logger = log
+	cfg.Commit = v.app.Commit
+	cfg.OwnsProcess = true
 	cfg.Fatal = func(err error) { // the node has logged err
 		_ = log.Sync()
 		if cli.NodeExitCode(err) == problem.ExitDataDir && broker.ErrorID(err) != explain.ClusterRefused { // the node cannot read its catalog
@@ -272,12 +276,16 @@ func (v *server) notStarted(err error) error {
 	p := &problem.Error{ID: broker.ErrorID(err), What: "the node did not start", Err: err, Code: cli.NodeExitCode(err)}
 	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "mkdir" && errors.Is(err, fs.ErrNotExist) {
 		// The parent directory exists, so this file system does not support new directories: /proc, say.
-		p.ID, p.Code, p.What = explain.DataDirNoDir, problem.ExitDataDir, "the node cannot create the data directory "+v.data
+		p.ID = explain.DataDirNoDir
+		p.Code = problem.ExitDataDir
+		p.What = "the node cannot create the data directory " + v.data
 		p.Todo = "name a directory on a disk: this file system does not allow new directories"
 		return p
 	}
 	if info, statErr := os.Stat(v.data); statErr == nil && !info.IsDir() { // checked here, because os.Root has its own error for this
-		p.ID, p.Code, p.Todo = explain.DataDirNoDir, problem.ExitDataDir, "name a directory: "+v.data+" is a file"
+		p.ID = explain.DataDirNoDir
+		p.Code = problem.ExitDataDir
+		p.Todo = "name a directory: " + v.data + " is a file"
 		return p
 	}
 	switch field, wrong := errors.AsType[*broker.FieldError](err); {

@@ -165,7 +165,8 @@ func (c *floodCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Ch
 	if !c.Enabled(e.Level) {
 		return ce
 	}
-	f, class := c.flood, 0
+	f := c.flood
+	class := 0
 	if e.Level >= zapcore.ErrorLevel {
 		class = 1
 	}

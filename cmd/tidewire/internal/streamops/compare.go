@@ -55,7 +55,8 @@ func differences(has, want *adminv1.Stream, more Settings) (out []string) {
 	}
 	for _, s := range streamsettings.All {
 		_, given := more[s]
-		omitted, anyReplicas := !s.Native && !given, s.Key == "replicas" && want.Replicas == 0
+		omitted := !s.Native && !given
+		anyReplicas := s.Key == "replicas" && want.Replicas == 0
 		there, wanted := cmp.Or(s.Get(has), s.Unset), cmp.Or(s.Get(want), s.Unset)
 		switch {
 		case omitted || anyReplicas || there == wanted:

@@ -53,7 +53,9 @@ func toAdmin(cfg *client.StreamConfig, more Settings) *adminv1.Stream {
 	for setting, value := range more {
 		setting.Set(s, value)
 	}
-	s.Name, s.Subjects, s.KeepLatest = cfg.Name, cfg.Subjects, uint32(cfg.KeepLatest)
+	s.Name = cfg.Name
+	s.Subjects = cfg.Subjects
+	s.KeepLatest = uint32(cfg.KeepLatest)
 	s.Partitions, s.Replicas = uint32(cfg.Partitions), uint32(cfg.Replicas)
 	s.Retention = &adminv1.Retention{MaxAge: durationpb.New(cfg.MaxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
 	return s
@@ -76,7 +78,8 @@ func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg
 			}
 			got, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
 		}
-		if made = got.GetStream(); cli.HasCode(err, wire.CodeStreamExists) { // create compares it
+		made = got.GetStream()
+		if cli.HasCode(err, wire.CodeStreamExists) { // create compares it
 			return nil
 		}
 		return err
@@ -92,7 +95,8 @@ func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 			st, err = cl.CreateStream(ctx, *cfg)
 		}
 	}
-	j, existed = ToJSON(&st), missing == nil
+	j = ToJSON(&st)
+	existed = missing == nil
 	j.KeepLatest = uint32(cfg.KeepLatest)
 	if errors.Is(err, client.ErrStreamExists) {
 		if there, showErr := cl.Stream(ctx, cfg.Name); showErr == nil {

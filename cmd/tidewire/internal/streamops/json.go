@@ -114,21 +114,26 @@ func FromAdmin(s *adminv1.Stream) client.Stream {
 func AdminJSON(s *adminv1.Stream) StreamJSON {
 	st := FromAdmin(s)
 	out := ToJSON(&st)
-	out.Sealed, out.Former = s.Sealed, s.FormerSubjects
+	out.Sealed = s.Sealed
+	out.Former = s.FormerSubjects
 	out.SetTiering(s)
 	out.SetSettings(s)
 	out.SetExact(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
-		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())
+		out.DeletedAt = prose.TimeOf(s.DeleteTime.AsTime())
+		out.PurgeAt = prose.TimeOf(s.PurgeTime.AsTime())
 	}
 	return out
 }
 
 // SetSettings fills in the settings that only the admin API tells. s may be nil.
 func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
-	j.KeepLatest, j.KeepsWhenFull, j.Kafka = s.GetKeepLatest(), s.GetKeepsWhenFull(), s.GetKafkaSettings()
-	j.IDWindow, j.RecordSize = s.GetIdWindow().AsDuration().Seconds(), cmp.Or(s.GetMaxRecordBytes(), j.RecordSize)
+	j.KeepLatest = s.GetKeepLatest()
+	j.KeepsWhenFull = s.GetKeepsWhenFull()
+	j.Kafka = s.GetKafkaSettings()
+	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
+	j.RecordSize = cmp.Or(s.GetMaxRecordBytes(), j.RecordSize)
 	j.Rate, j.AutoRate = s.GetMaxPublishRate(), s.GetAutopilotPublishRate()
 	if name := importnames.NATSName(s.GetName(), s.GetNatsSettings()); name != s.GetName() {
 		j.NATSName = name
@@ -154,7 +159,9 @@ func (p *PartitionJSON) Records() uint64 { return p.Next - p.First - p.Skipped }
 // SetRole fills in whether the stream is a mirror, or moves to another cluster. s may be nil.
 func (j *StreamJSON) SetRole(s *adminv1.Stream) {
 	m := s.GetMirror()
-	j.MirrorOf, j.Standby, j.Problem = m.GetSource(), m.GetStandby(), m.GetProblem()
+	j.MirrorOf = m.GetSource()
+	j.Standby = m.GetStandby()
+	j.Problem = m.GetProblem()
 	j.ReadOnly, j.MovesTo = s.GetReadOnly() != nil, s.GetReadOnly().GetMovesTo()
 	if t := m.GetCompleteTime(); t != nil {
 		j.Complete = prose.TimeOf(t.AsTime())
@@ -204,7 +211,9 @@ func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
 
 func setDetails(st *StreamJSON, got *adminv1.Stream) {
 	st.Restoring = got.GetRestoring() && got.GetMirror() == nil
-	st.Sealed, st.Former, st.Finished = got.GetSealed(), got.GetFormerSubjects(), got.GetRemovesFinished()
+	st.Sealed = got.GetSealed()
+	st.Former = got.GetFormerSubjects()
+	st.Finished = got.GetRemovesFinished()
 	st.SetRole(got)
 	st.SetTiering(got)
 	st.SetSettings(got)
@@ -252,7 +261,9 @@ func (r *ReplicaJSON) Text() string {
 // SetTiering fills in which records move to the object store, and how much is there. s may be nil.
 func (j *StreamJSON) SetTiering(s *adminv1.Stream) {
 	j.Tiering = s.GetTiering()
-	j.TierAfter, j.TierBytes, j.Archived = j.Tiering.GetAfter().AsDuration().Seconds(), j.Tiering.GetLocalBytes(), 0
+	j.TierAfter = j.Tiering.GetAfter().AsDuration().Seconds()
+	j.TierBytes = j.Tiering.GetLocalBytes()
+	j.Archived = 0
 	for _, p := range s.GetPartitionStates() {
 		j.Archived += p.ArchivedBytes
 	}

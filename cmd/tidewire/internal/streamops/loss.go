@@ -51,7 +51,8 @@ func RemovedRecords(st *client.Stream, described *adminv1.Stream, purge bool) st
 	if UnknownPartitions(st) > 0 {
 		return fmt.Sprintf("Its records, whose number is currently unknown, will be %s.", how)
 	}
-	j, size := ToJSON(st), prose.Size(st.Bytes())+ArchivedText(described)
+	j := ToJSON(st)
+	size := prose.Size(st.Bytes()) + ArchivedText(described)
 	j.SetExact(described)
 	if j.AtMost {
 		return fmt.Sprintf("Its records (at most %s; %s) will be %s.", prose.Count(j.Records), size, how)

@@ -27,7 +27,9 @@ func NoStream(ctx context.Context, cn *cli.Connection, what, name string, err er
 		p.Err = cn.Blamed(p.Err)
 		return p
 	}
-	p.ID, p.Err, p.Todo = explain.Wire(20), errors.New("there is no stream of that name"), "list the streams with `tidewire stream ls`"
+	p.ID = explain.Wire(20)
+	p.Err = errors.New("there is no stream of that name")
+	p.Todo = "list the streams with `tidewire stream ls`"
 	gone := Deleted(ctx, cn)
 	if i := slices.IndexFunc(gone, func(st *adminv1.Stream) bool { return st.Name == name }); i >= 0 {
 		st := gone[i] // the newest of that name

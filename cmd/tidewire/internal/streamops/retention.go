@@ -16,7 +16,8 @@ func KeepsOf(st *client.Stream, latest uint32, keepsWhenFull bool) string {
 	if latest == 0 && !keepsWhenFull {
 		return keeps(st)
 	}
-	text, atLimit := keeps(&client.Stream{MaxAge: st.MaxAge}), ", also beyond its limit of %s a partition"
+	text := keeps(&client.Stream{MaxAge: st.MaxAge})
+	atLimit := ", also beyond its limit of %s a partition"
 	switch {
 	case latest == 0:
 		atLimit = " (discard: new refuses NATS publishes at %s)"

@@ -20,9 +20,11 @@ type settingFlags []*settingFlag
 
 func addSettingFlags(c *cobra.Command, create bool) (all settingFlags) {
 	for _, s := range streamsettings.All {
-		f, help := &settingFlag{Setting: s, create: create}, cmp.Or(s.EditHelp, s.Help)
+		f := &settingFlag{Setting: s, create: create}
+		help := cmp.Or(s.EditHelp, s.Help)
 		if create {
-			f.value, help = s.Default, s.Help
+			f.value = s.Default
+			help = s.Help
 		}
 		if help == "" {
 			continue
@@ -78,7 +80,8 @@ func (f *settingFlag) Type() string {
 }
 
 func (f *settingFlag) Set(text string) (err error) {
-	f.value, f.given = 0, true
+	f.value = 0
+	f.given = true
 	if text == "none" && (f.Unit == streamsettings.Bytes || f.Key == "max_records") {
 		return nil
 	}

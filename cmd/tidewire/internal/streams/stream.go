@@ -128,7 +128,8 @@ func streamRows(streams []client.Stream, shown []streamops.StreamJSON, described
 		rows[0] = append(rows[0], "ROLE")
 	}
 	for i := range streams {
-		st, more := &streams[i], described[streams[i].ID]
+		st := &streams[i]
+		more := described[streams[i].ID]
 		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st, &shown[i]), bytesOf(st),
 			streamops.KeepsOf(st, more.GetKeepLatest(), more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished()) +
 				streamops.OfEachSubject(streamops.PerSubject(more))}

@@ -105,7 +105,8 @@ it from the list, and deletes no records.`,
 				return streamops.NoStream(c.Context(), cn, failed, name, err)
 			}
 			return v.Print(out, func() {
-				if out.write(a.Out, "these may have records of stream "+name+":"); len(out.Copies) == 0 && !out.Partial {
+				out.write(a.Out, "these may have records of stream "+name+":")
+				if len(out.Copies) == 0 && !out.Partial {
 					fmt.Fprintf(a.Out, "stream %s has no known copies\n", name)
 				}
 			})

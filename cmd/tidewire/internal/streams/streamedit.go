@@ -97,7 +97,8 @@ for both turns that off.`,
 			settings.applyTo(with)
 			with.Etag = cmp.Or(a.StreamETag, now.Etag) // so the update fails if the stream has changed since
 			with.Subjects = cli.Union(now.Subjects, subjects)
-			if with.Subjects, err = withoutSubjects(now.Name, with.Subjects, removed); err != nil {
+			with.Subjects, err = withoutSubjects(now.Name, with.Subjects, removed)
+			if err != nil {
 				return cli.Usage(c, err)
 			}
 			if with.Sealed && !now.Sealed {
@@ -119,7 +120,8 @@ for both turns that off.`,
 					return err
 				}
 			}
-			before, change := now, &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
+			before := now
+			change := &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
 			if err := spread.confirm(c, cn, now, change, yes); err != nil {
 				return err
 			}

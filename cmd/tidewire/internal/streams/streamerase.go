@@ -116,7 +116,8 @@ func (e *erasure) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text st
 
 // erase removes records of a living stream.
 func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream string, yes cli.Answer) error {
-	a, failed := cn.App, "no record of stream "+stream+" was erased"
+	a := cn.App
+	failed := "no record of stream " + stream + " was erased"
 	r, words, err := e.request(a, c, stream)
 	if err != nil {
 		return cli.Usage(c, err)
@@ -128,7 +129,8 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 		for began := time.Now(); ; time.Sleep(erasurePause) {
 			err := cn.Admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
 				got, err := s.EraseRecords(ctx, r)
-				found, out.copiesJSON = got.GetErasures(), toCopiesJSON(got.GetElsewhere())
+				found = got.GetErasures()
+				out.copiesJSON = toCopiesJSON(got.GetElsewhere())
 				return err
 			})
 			p, ok := errors.AsType[*problem.Error](err)
@@ -239,7 +241,8 @@ func lookAtErasure(ctx context.Context, cn *cli.Connection, stream, id string) (
 			if e.Id != id {
 				continue
 			}
-			if now.replicas = append(now.replicas, e.Replicas...); len(e.Replicas) == 0 {
+			now.replicas = append(now.replicas, e.Replicas...)
+			if len(e.Replicas) == 0 {
 				now.ending++
 			}
 		}

@@ -67,7 +67,9 @@ undelete brings the stream back. --purge removes the records now, which frees th
 // the result says until when the node keeps them.
 func remove(ctx context.Context, cn *cli.Connection, st *client.Stream, purge bool) (removed, error) {
 	what := "stream " + st.Name + " was not deleted"
-	out, request, etag := removed{Name: st.Name, Purged: purge}, rand.Text(), ""
+	out := removed{Name: st.Name, Purged: purge}
+	request := rand.Text()
+	etag := ""
 	err := cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		if purge {
 			_, err := s.PurgeStream(ctx, &adminv1.PurgeStreamRequest{Id: st.ID, Force: true, RequestId: request})

@@ -40,7 +40,8 @@ compacted, erased, expired or lost.`,
 				if err != nil && !errors.Is(err, client.ErrUnknownStream) {
 					// The admin API answers even if a partition has no leader.
 					if known := cn.Stream(ctx, &adminv1.GetStreamRequest{Name: args[0]}); known != nil {
-						st, err = streamops.FromAdmin(known), nil
+						st = streamops.FromAdmin(known)
+						err = nil
 					}
 				}
 				if err != nil {
