@@ -175,7 +175,8 @@ func (v values) share(connection, n int) values {
 
 func (v *values) next() []byte {
 	b := v.buf[v.at : v.at+v.size]
-	if v.at += v.size; v.at >= valueBytes {
+	v.at += v.size
+	if v.at >= valueBytes {
 		v.at %= valueBytes
 	}
 	return b

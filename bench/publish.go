@@ -102,7 +102,8 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 
 	senders := make([]*sender, cfg.Connections)
 	defer func() { closeAll(senders) }()
-	name, partitions := "", max(1, cfg.Partitions)
+	name := ""
+	partitions := max(1, cfg.Partitions)
 	dial := cfg.Dial
 	if dial == nil {
 		options := append([]client.Option{client.WithName("tidewire bench pub"), client.WithMaxBatchRecords(cfg.Batch)}, cfg.Options...)
@@ -114,7 +115,8 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 			if name == "" {
 				var st client.Stream
 				st, err = stream(ctx, c, cfg.Subject, cfg.Partitions)
-				name, partitions = st.Name, len(st.Partitions)
+				name = st.Name
+				partitions = len(st.Partitions)
 			}
 			return c, err
 		}
@@ -133,18 +135,21 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 	if cfg.Keys == 0 && partitions > 1 {
 		cfg.Keys = 64 * partitions
 	}
-	keys, values := keys(cfg.Keys), newValues(cfg.Size, 0, cfg.Redundant)
+	keys := keys(cfg.Keys)
+	values := newValues(cfg.Size, 0, cfg.Redundant)
 	for i, s := range senders { // before the clock starts, or this work would count as latency
 		s.keys, s.firstKey, s.values = keys, uint64(i)*uint64(len(keys))/uint64(len(senders)), values.share(i, len(senders))
 		if cfg.Rate > 0 {
 			var err error
-			if s.timer, err = finetimer.New(); err != nil {
+			s.timer, err = finetimer.New()
+			if err != nil {
 				return nil, err
 			}
 			defer s.timer.Close()
 		}
 	}
-	began, before := clock{time.Now()}, cfg.Progress.Load()
+	began := clock{time.Now()}
+	before := cfg.Progress.Load()
 	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) {
 		for _, s := range senders {
 			sent += s.sent.Load()
@@ -197,7 +202,9 @@ func closeAll(senders []*sender) {
 
 func collect(r *Result, senders []*sender) {
 	h := NewHistogram()
-	first, last, acks := int64(-1), int64(0), uint64(0)
+	first := int64(-1)
+	last := int64(0)
+	acks := uint64(0)
 	for _, s := range senders {
 		h.Add(s.histogram)
 		last = max(last, s.last)
@@ -216,7 +223,8 @@ func collect(r *Result, senders []*sender) {
 	r.Took = max(time.Duration(last-first), planned(r.Records, r.Rate))
 	if acks > 0 { // no rate, and a duration: count the acks of that time, no matter when their records were sent
 		cfg := senders[0].cfg
-		r.Records, r.Took = acks, min(time.Duration(last)-cfg.Warmup, cfg.Duration)
+		r.Records = acks
+		r.Took = min(time.Duration(last)-cfg.Warmup, cfg.Duration)
 	}
 	r.Bytes = r.Records * uint64(r.Size)
 	r.Latency = h.Latency()
@@ -343,7 +351,9 @@ func (s *sender) async(ctx context.Context) error {
 		if s.pacer.interval == 0 {
 			began = s.clock.now() // without a rate, waiting for a free slot is not latency
 		}
-		if p.began, p.measured = began, measure; measure {
+		p.began = began
+		p.measured = measure
+		if measure {
 			if sent == 0 {
 				s.first = began
 			}

@@ -177,7 +177,9 @@ func (p *replay) read(ctx context.Context, sub *client.Subscription, cfg *Replay
 			if seen > 0 {
 				p.next[at] = expect
 			}
-			at, expect, end = key, p.next[key], p.end[key]
+			at = key
+			expect = p.next[key]
+			end = p.end[key]
 		}
 		if rec.Offset != expect {
 			if rec.Offset < expect || p.all {
@@ -190,7 +192,8 @@ func (p *replay) read(ctx context.Context, sub *client.Subscription, cfg *Replay
 		}
 		expect = rec.Offset + 1
 		seen++
-		if pending++; pending == 1024 {
+		pending++
+		if pending == 1024 {
 			cfg.Progress.Add(pending)
 			pending = 0
 		}

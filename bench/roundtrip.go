@@ -93,7 +93,8 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	}
 	defer route.Close()
 	t := &roundTripRun{cfg: &cfg, run: uint64(time.Now().UnixNano()), pacer: newPacer(cfg.Rate, 0, 1), keys: keys(cfg.Keys)}
-	if t.timer, err = finetimer.New(); err != nil {
+	t.timer, err = finetimer.New()
+	if err != nil {
 		return nil, err
 	}
 	defer t.timer.Close()
@@ -119,7 +120,8 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	if err != nil && (r == nil || r.Records == 0) {
 		return nil, err
 	}
-	r.Stream, r.Partitions = route.stream, route.partitions
+	r.Stream = route.stream
+	r.Partitions = route.partitions
 	r.Quorum, r.Voters = int(t.quorum.Load()), int(t.voters.Load()) // only now: a record can arrive before its ack
 	return r, err
 }
@@ -142,7 +144,8 @@ func (c *RoundTripConfig) Tidewire(ctx context.Context) (_ *Route, err error) {
 	defer stop()
 	var ends [2]*client.Client
 	for i := range ends {
-		if ends[i], err = client.Connect(dialing, c.Server, options...); err != nil {
+		ends[i], err = client.Connect(dialing, c.Server, options...)
+		if err != nil {
 			return nil, err
 		}
 		closers = append(closers, ends[i].Close)

@@ -21,7 +21,8 @@ func Watch(timeout time.Duration, counts func() (sent, answered uint64), late fu
 	go func() {
 		tick := time.NewTicker(max(timeout/10, time.Millisecond))
 		defer tick.Stop()
-		last, since := uint64(0), time.Now()
+		last := uint64(0)
+		since := time.Now()
 		for {
 			select {
 			case <-done:
@@ -29,7 +30,8 @@ func Watch(timeout time.Duration, counts func() (sent, answered uint64), late fu
 			case now := <-tick.C:
 				sent, answered := counts()
 				if answered == sent || answered != last {
-					last, since = answered, now
+					last = answered
+					since = now
 				} else if now.Sub(since) > timeout {
 					late()
 					return

@@ -173,7 +173,8 @@ func (p *panel) model(nodes string) object {
 		o["options"] = object{"graphMode": "none", "colorMode": "value", "justifyMode": "auto", "textMode": text, "wideLayout": true, "showPercentChange": false,
 			"percentChangeColorMode": "standard", "orientation": "auto", "reduceOptions": object{"calcs": []string{"lastNotNull"}, "values": false, "fields": ""}}
 	case "table":
-		names, units := object{}, []object{}
+		names := object{}
+		units := []object{}
 		for i, q := range p.queries {
 			title, unit, _ := strings.Cut(q.name, "|")
 			column := fmt.Sprintf("Value #%c", 'A'+i)

@@ -68,7 +68,8 @@ func newPart(rules []Rule) (*part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.enforcer, err = casbin.NewEnforcer(m); err != nil {
+	p.enforcer, err = casbin.NewEnforcer(m)
+	if err != nil {
 		return nil, err
 	}
 	p.enforcer.AddFunction("meets", func(args ...any) (any, error) {
@@ -106,7 +107,8 @@ func (p *part) decide(right Right, subject string) (d Decision) {
 		return d
 	}
 	ok, why, err := p.enforcer.EnforceEx(string(right), subject)
-	if d.Allowed = ok && err == nil; len(why) == 4 {
+	d.Allowed = ok && err == nil
+	if len(why) == 4 {
 		at, _ := strconv.Atoi(why[3]) // newPart has written it
 		d.Rule = &p.rules[at]
 	}

@@ -75,7 +75,8 @@ func FromIssuer(prefix, name string, groups []string) (Identity, error) {
 			roles = append(roles, role)
 		}
 	}
-	if slices.Sort(roles); len(roles) > 0 {
+	slices.Sort(roles)
+	if len(roles) > 0 {
 		id.WithGroups = id.Name + betweenNames + strings.Join(slices.Compact(roles), betweenNames)
 	}
 	if len(id.WithGroups) > maxPrincipal {

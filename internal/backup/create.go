@@ -311,7 +311,8 @@ func (j *job) reuse(ctx context.Context) error {
 
 // useChunks takes chunks of earlier backups, and has the job read what follows them.
 func (j *job) useChunks(chunks []Chunk) {
-	j.part.Chunks, j.from = chunks, j.part.Start
+	j.part.Chunks = chunks
+	j.from = j.part.Start
 	if n := len(chunks); n > 0 {
 		j.from = max(j.from, chunks[n-1].End)
 	}
@@ -410,7 +411,8 @@ func ignoreGone(err error) error {
 // fall in a log, so it does a binary search for the last record below that end.
 func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
 	for low, high := j.part.Start, c.End; low < high; {
-		middle, found := low+(high-low)/2, false
+		middle := low + (high-low)/2
+		found := false
 		for at := middle; at < high && !found; {
 			got, err := j.fetch(ctx, at)
 			if err != nil || got == nil {
@@ -423,7 +425,8 @@ func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
 				if run.Time > c.LastTime || run.Epoch > c.LastEpoch {
 					return true, nil
 				}
-				found, low = true, got.Next
+				found = true
+				low = got.Next
 			}
 			at = got.Next
 		}
@@ -481,7 +484,8 @@ func sizeOf(runs []wire.Run) (bytes int) {
 // backup would then lack the key. So if records are missing from an answer, the mark moves to where the partition ended at that time.
 // check gets the records of such a stream, and is otherwise nil.
 func (j *job) read(ctx context.Context, check *keycopy.Check) error {
-	p, at := j.part, j.from
+	p := j.part
+	at := j.from
 	o := output{job: j}
 	for skipped, page := j.toEnd, link.FirstPage; at < p.End || skipped; {
 		asked := time.Now()
@@ -490,7 +494,8 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 			missing := Range{at, min(e.Value, p.End)}
 			switch e.Code {
 			case wire.CodeOffsetRange:
-				if skipped = j.stream.KeepLatest > 0; skipped {
+				skipped = j.stream.KeepLatest > 0
+				if skipped {
 					p.Start, j.overtaken = e.Value, true // the values that were read may have lost their tombstones
 				} else {
 					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: the backup lacks them", j.where(), missing.First, missing.End-1))
@@ -525,7 +530,8 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 				return fmt.Errorf("%s: %w", j.where(), err)
 			}
 		}
-		at, skipped = max(at, got.Next), false
+		at = max(at, got.Next)
+		skipped = false
 		j.estimate(at)
 	}
 	j.from = p.End
@@ -545,7 +551,8 @@ func gapless(got *client.Runs, from uint64) bool {
 			if err != nil || b.Count != b.Span {
 				return false
 			}
-			from, rest = from+uint64(b.Span), rest[len(b.Bytes):]
+			from += uint64(b.Span)
+			rest = rest[len(b.Bytes):]
 		}
 	}
 	return from >= got.Next
@@ -562,15 +569,18 @@ type output struct {
 // add adds the batches of a run that have offsets in [from, End).
 func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
 	wanted := *run
-	offset, rest := run.Base, run.Batches
+	offset := run.Base
+	rest := run.Batches
 	for len(rest) > 0 && offset < o.part.End {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
 			return fmt.Errorf("%s, offset %d: %w", o.where(), offset, err)
 		}
 		rest = rest[len(b.Bytes):]
-		if offset += uint64(b.Span); offset <= from {
-			wanted.Base, wanted.Batches = offset, rest
+		offset += uint64(b.Span)
+		if offset <= from {
+			wanted.Base = offset
+			wanted.Batches = rest
 		} else {
 			o.copied += uint64(b.Count)
 		}
@@ -602,7 +612,8 @@ func (o *output) flush(ctx context.Context, end uint64) error {
 	if err != nil {
 		return err
 	}
-	o.w, o.last = nil, end
+	o.w = nil
+	o.last = end
 	sum := sha256.Sum256(o.buffer.Bytes())
 	c := chunkOf(&s, sumOf(sum[:]))
 	if err := o.store.Put(ctx, c.name(o.prefix), bytes.NewReader(o.buffer.Bytes()), s.Bytes); err != nil {

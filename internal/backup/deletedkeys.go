@@ -25,9 +25,11 @@ func (j *job) readChecked(ctx context.Context) error {
 	if j.stream.KeepLatest == 0 || j.stream.Consumed {
 		return j.read(ctx, nil)
 	}
-	earlier, mark := keycopy.New(1, 0), uint64(math.MaxUint64)
+	earlier := keycopy.New(1, 0)
+	mark := uint64(math.MaxUint64)
 	for range bucketAttempts {
-		check, from := keycopy.New(1, 0), j.from
+		check := keycopy.New(1, 0)
+		from := j.from
 		continues := from > j.part.Start
 		if err := j.read(ctx, check); err != nil {
 			return err
@@ -42,9 +44,12 @@ func (j *job) readChecked(ctx context.Context) error {
 				return nil
 			}
 		}
-		earlier, mark = check, j.part.End
+		earlier = check
+		mark = j.part.End
 		j.Note(j.where() + ": deleted keys may have lost their tombstones while the backup ran: it is read again")
-		j.part.Lost, j.reused, j.copied = nil, 0, 0
+		j.part.Lost = nil
+		j.reused = 0
+		j.copied = 0
 		j.useChunks(nil)
 	}
 	return fmt.Errorf("%s: the cluster keeps removing keys that the backup has read, and a restore would bring them back: "+
@@ -74,7 +79,8 @@ func (j *job) confirmValues(ctx context.Context, check *keycopy.Check, at uint64
 	for end := j.part.End; at < end; {
 		got, err := j.fetch(ctx, at)
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at && ignoreGone(err) == nil {
-			if at = e.Value; e.Code == wire.CodeOffsetRange { // as in read; readAll moves the marks
+			at = e.Value
+			if e.Code == wire.CodeOffsetRange { // as in read; readAll moves the marks
 				j.part.Start, j.overtaken = max(at, j.part.Start), j.overtaken || at > j.part.Start
 				check.Forget(at)
 			}

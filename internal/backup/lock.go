@@ -90,7 +90,8 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 			return err
 		}
 		if since.IsZero() {
-			seen, since = string(b), time.Now()
+			seen = string(b)
+			since = time.Now()
 		}
 		switch {
 		case string(b) != seen:
@@ -99,7 +100,8 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 			if err := l.takeOver(ctx, seen, round); err != nil {
 				return err
 			}
-			round, since = round+1, time.Now()
+			round++
+			since = time.Now()
 			continue
 		case !told:
 			told = true

@@ -64,7 +64,8 @@ var ErrOtherRecords = errors.New("the stream has other records than the backup")
 func (m *Manifest) Lineage(st *Stream) string {
 	b := fmt.Appendln(nil, m.Cluster, st.ID, st.Created, st.Removals)
 	for _, p := range st.Partitions {
-		if b = fmt.Appendln(b, p.Removals, p.Lost); st.KeepLatest > 0 { // compaction removes records without a count
+		b = fmt.Appendln(b, p.Removals, p.Lost)
+		if st.KeepLatest > 0 { // compaction removes records without a count
 			b = fmt.Appendln(b, p.End)
 		}
 	}
@@ -111,7 +112,8 @@ type restoring struct {
 }
 
 func (r *restoring) run(ctx context.Context) (err error) {
-	if r.at, err = r.send(ctx, nil, 0, 0); err != nil {
+	r.at, err = r.send(ctx, nil, 0, 0)
+	if err != nil {
 		return err
 	}
 	r.checked = r.at == 0
@@ -120,7 +122,8 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	if err := cmp.Or(r.pipe.Close(), err); err != nil {
 		return err
 	}
-	if r.at = r.pipe.End(); end < r.at {
+	r.at = r.pipe.End()
+	if end < r.at {
 		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d", ErrOtherRecords, r.number, r.Name, r.at, end)
 	}
 	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
@@ -188,14 +191,16 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 
 // add sends a run together with others. It splits a large one.
 func (r *restoring) add(ctx context.Context, run *wire.Run) error {
-	offset, part := run.Base, *run
+	offset := run.Base
+	part := *run
 	part.Batches = nil
 	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
 			return err
 		}
-		if offset += uint64(b.Span); offset >= r.at && !r.checked {
+		offset += uint64(b.Span)
+		if offset >= r.at && !r.checked {
 			if err := r.check(ctx, run); err != nil {
 				return err
 			}
@@ -213,7 +218,8 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 			if len(part.Batches) == 0 {
 				part.Base = offset - uint64(b.Span)
 			}
-			if r.reach = offset; r.Rename == nil {
+			r.reach = offset
+			if r.Rename == nil {
 				part.Batches = append(part.Batches, b.Bytes...)
 			} else if part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename); err != nil {
 				return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
@@ -236,7 +242,8 @@ func (r *restoring) flush() error {
 	size := int64(len(r.message))
 	err := r.pipe.Send(&adminv1.RestoreRecordsRequest{Id: r.ID, Partition: uint32(r.number), Runs: r.message}, r.reach,
 		func(uint64) { r.Progress.Bytes.Add(size) })
-	r.at, r.message = r.pipe.End(), make([]byte, 0, size)
+	r.at = r.pipe.End()
+	r.message = make([]byte, 0, size)
 	return err
 }
 

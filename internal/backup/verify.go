@@ -59,7 +59,8 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 	if progress == nil {
 		progress = new(Progress)
 	}
-	parts, total := m.parts(), int64(0)
+	parts := m.parts()
+	total := int64(0)
 	for _, p := range parts {
 		total += p.chunk.Bytes
 	}

@@ -125,7 +125,9 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 		if i < 0 {
 			rule.ID = a.NextRule
 			a.NextRule++
-			i, a.Rules, changed = len(a.Rules), append(a.Rules, rule), true
+			i = len(a.Rules)
+			a.Rules = append(a.Rules, rule)
+			changed = true
 		}
 		r.rules = append(r.rules, a.Rules[i])
 	}
@@ -143,9 +145,11 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 // lockout returns an error if nobody could change the rules after cmd, or not the client that asks for cmd. Rules can give rights to names
 // that no client has. So if the client that makes a change keeps its right, there is certainly somebody with that right.
 func (a *Access) lockout(cmd *command) error {
-	with, why := "with this ACL", "it denies the admin permission on > to every administrator"
+	with := "with this ACL"
+	why := "it denies the admin permission on > to every administrator"
 	if cmd.Op == opRemoveRules {
-		with, why = "without this ACL", "first give somebody else the admin permission on >"
+		with = "without this ACL"
+		why = "first give somebody else the admin permission on >"
 	}
 	switch {
 	case !auth.Administered(a.Rules):

@@ -49,7 +49,10 @@ func (s *State) arrived(targets map[uint64][]uint64) *State {
 		if target == nil {
 			return false
 		}
-		p.Nodes, p.Target, p.Joining, p.Leaving = target, nil, nil, nil
+		p.Nodes = target
+		p.Target = nil
+		p.Joining = nil
+		p.Leaving = nil
 		return true
 	})
 }

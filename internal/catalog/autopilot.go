@@ -138,7 +138,9 @@ func setAutopilot(s *State, cmd *command) (*State, error) {
 	if pilot.Mode == cmd.Mode {
 		return s, nil
 	}
-	pilot.Mode, pilot.Marks, pilot.Throttles = cmd.Mode, nil, nil
+	pilot.Mode = cmd.Mode
+	pilot.Marks = nil
+	pilot.Throttles = nil
 	next := *s.editPartitions(func(_ *Stream, p *Partition) bool {
 		return cmd.Mode == ModeOff && p.ByAutopilot && s.cancelMove(p)
 	})
@@ -150,7 +152,8 @@ func act(s *State, cmd *command) (*State, error) {
 	if cmd.Action.Stream != 0 {
 		return throttle(s, cmd)
 	}
-	pilot, a := *s.CurrentAutopilot(), *cmd.Action
+	pilot := *s.CurrentAutopilot()
+	a := *cmd.Action
 	if pilot.Mode != ModeOn && a.Kind != KindGiveUp || s.Nodes[a.Node] == nil {
 		return nil, ErrOutdated
 	}
@@ -165,7 +168,8 @@ func act(s *State, cmd *command) (*State, error) {
 	pilot.Marks[a.Node] = mark
 	maps.DeleteFunc(pilot.Marks, func(id uint64, m Mark) bool { return m == Mark{} || s.Nodes[id] == nil })
 
-	a.Time, a.Shifts = cmd.Now, done
+	a.Time = cmd.Now
+	a.Shifts = done
 	if mark != before || !pilot.continues(&a) {
 		pilot.remember(a)
 	}
@@ -201,9 +205,11 @@ func (m Mark) after(kind Kind, now int64) Mark {
 		if now-m.Restored > forgiveAfter.Milliseconds() {
 			m.Slowed = 0
 		}
-		m.Slow, m.Slowed = true, m.Slowed+1
+		m.Slow = true
+		m.Slowed++
 	case kind == KindDiskWell && m.Slow:
-		m.Slow, m.Restored = false, now
+		m.Slow = false
+		m.Restored = now
 	}
 	return m
 }
@@ -223,7 +229,8 @@ func (s *State) shift(a *Action, now int64) (next *State, done []Shift) {
 			return false
 		default:
 			s.beginMove(p, a.Shifts[i].To)
-			p.ByAutopilot, p.Piloted = true, now
+			p.ByAutopilot = true
+			p.Piloted = now
 		}
 		done = append(done, a.Shifts[i])
 		return true

@@ -129,7 +129,8 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	if cfg.Published != nil {
 		c.machine.published = cfg.Published
 	}
-	c.machine.applied, c.machine.beforeSnapshot = cfg.Applied, cfg.BeforeSnapshot
+	c.machine.applied = cfg.Applied
+	c.machine.beforeSnapshot = cfg.BeforeSnapshot
 	if cfg.Upgraded != nil {
 		c.machine.upgraded = cfg.Upgraded
 	}

@@ -64,8 +64,10 @@ func (d *decider) evacuate(id uint64, reason string) {
 			}
 			continue
 		case slices.Contains(part.want, id):
-			if to = d.spare(part, id); to == 0 {
-				homeless, lacking = homeless+1, lacking+part.size
+			to = d.spare(part, id)
+			if to == 0 {
+				homeless++
+				lacking += part.size
 				continue
 			}
 			may := part.moves || d.room > 0

@@ -65,14 +65,18 @@ func (d *decider) limit(st *Stream, node uint64, reason string) {
 	if st.RateLimit != 0 && st.RateLimit <= a.Throttle.Rate {
 		return
 	}
-	rate, status := prose.Size(a.Throttle.Rate), StatusWould
+	rate := prose.Size(a.Throttle.Rate)
+	status := StatusWould
 	switch {
 	case d.AllRead(FormatRateLimits) != nil:
-		a.Change, status = "The autopilot cannot throttle it before `tidewire cluster upgrade`. Stop its publishers, or shorten its retention.", StatusCannot
+		a.Change = "The autopilot cannot throttle it before `tidewire cluster upgrade`. Stop its publishers, or shorten its retention."
+		status = StatusCannot
 	case d.seen.Nodes[node].FullAfter > floodWithin:
-		a.Change, status = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.", prose.Roughly(floodWithin)), StatusWaits
+		a.Change = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.", prose.Roughly(floodWithin))
+		status = StatusWaits
 	case d.mode == ModeOn && d.CurrentAutopilot().Throttling:
-		a.Change, status = fmt.Sprintf("The autopilot limits it to %s/s.", rate), StatusDue
+		a.Change = fmt.Sprintf("The autopilot limits it to %s/s.", rate)
+		status = StatusDue
 	default:
 		a.Change = fmt.Sprintf("The autopilot would limit it to %s/s.", rate)
 	}
@@ -90,7 +94,8 @@ func (d *decider) review(id uint64) {
 		return
 	}
 	node, free := d.freeFor(st)
-	switch a.Node = node; {
+	a.Node = node
+	switch {
 	case st.RateLimit != 0 && st.RateLimit <= has.Rate:
 		a.Reason = "An operator has given a throttled stream a limit that is as low."
 	case node != 0 && d.bounded(st):
@@ -110,7 +115,8 @@ func (d *decider) bounded(st *Stream) bool {
 		return false
 	}
 	// Retention deletes whole segments, and the active one is allocated in advance.
-	most, growth := float64(st.Retention.MaxBytes)+2*float64(d.seen.SegmentBytes), make(map[uint64]float64)
+	most := float64(st.Retention.MaxBytes) + 2*float64(d.seen.SegmentBytes)
+	growth := make(map[uint64]float64)
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
 		for _, id := range p.Nodes {
@@ -168,7 +174,8 @@ func (d *decider) freeFor(st *Stream) (node uint64, free float64) {
 		n := d.seen.Nodes[id]
 		if _, share := d.rateAt(st, id); share > 0 && n.answers() && n.Capacity > 0 {
 			if bytes := float64(max(n.Capacity-n.Used, 0)) / share; node == 0 || bytes < free {
-				node, free = id, bytes
+				node = id
+				free = bytes
 			}
 		}
 	}
@@ -181,7 +188,8 @@ func (d *decider) rateAt(st *Stream, node uint64) (rate, share float64) {
 	var all, held float64
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
-		if all += d.seen.Rates[p.Group]; slices.Contains(p.Nodes, node) {
+		all += d.seen.Rates[p.Group]
+		if slices.Contains(p.Nodes, node) {
 			rate, held = rate+d.seen.Rates[p.Group], held+1
 		}
 	}

@@ -18,7 +18,8 @@ const (
 // at a time.
 func (d *decider) spareSlow() {
 	for _, id := range d.nodes {
-		slow, mark := d.seen.lasted(id, Slow), d.Mark(id)
+		slow := d.seen.lasted(id, Slow)
+		mark := d.Mark(id)
 		if mark.Slow {
 			d.restore(id, wellFactor*d.seen.SlowAfter<<min(mark.Slowed-1, mostDoublings))
 			continue

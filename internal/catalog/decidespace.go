@@ -29,7 +29,8 @@ func (d *decider) relieveDisks() {
 		if n.FullAfter > 0 && !n.Full {
 			reason += ", and has room for about " + prose.Roughly(n.FullAfter)
 		}
-		if reason += "."; d.hasDeleted(id) {
+		reason += "."
+		if d.hasDeleted(id) {
 			reason += " Deleted streams use a part of it until they are purged."
 		}
 		disk := d.disks[id]
@@ -102,7 +103,9 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 				fuller := max(left, gets)
 				better := fuller < lowest || fuller == lowest && part == next && gets < d.disks[to].pressure(next.size)
 				if better && source.mayGive(next.size, target) && d.takes(target.node, next) {
-					part, to, lowest = next, target.node, fuller
+					part = next
+					to = target.node
+					lowest = fuller
 				}
 			}
 		}

@@ -48,8 +48,10 @@ func (d *decider) explainZones() {
 			})
 		})
 		if i >= 0 && !part.moves {
-			if count++; first == nil {
-				first, node = part, part.want[i]
+			count++
+			if first == nil {
+				first = part
+				node = part.want[i]
 			}
 		}
 	}

@@ -200,7 +200,8 @@ func (s *State) Uses(format int) bool {
 // noteFormat records the format of a command in a state that is not published yet.
 func (s *State) noteFormat(format int) {
 	lower, higher := min(s.Format, format), max(s.Format, format)
-	if s.Format = higher; lower < FormatUpgrade && higher >= FormatUpgrade {
+	s.Format = higher
+	if lower < FormatUpgrade && higher >= FormatUpgrade {
 		s.EarlierFormat = max(s.EarlierFormat, lower)
 	}
 }

@@ -79,10 +79,12 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	}
 	// When Serf shuts down, it may send up to 1,024 more events, and it would wait forever for room in the channel.
 	g := &Gossip{cfg: cfg, events: make(chan serf.Event, 2048)}
-	if g.transport, err = newGossipTransport(ctx, &g.cfg); err != nil {
+	g.transport, err = newGossipTransport(ctx, &g.cfg)
+	if err != nil {
 		return nil, err
 	}
-	if g.logger, err = zap.NewStdLogAt(cfg.Logger, zap.DebugLevel); err != nil {
+	g.logger, err = zap.NewStdLogAt(cfg.Logger, zap.DebugLevel)
+	if err != nil {
 		return nil, err
 	}
 
@@ -90,19 +92,25 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	c.NodeName = memberName(cfg.Node.Server(), cfg.Node.Boot)
 	c.Tags = map[string]string{"address": cfg.Node.Address, "run": cfg.Node.Run}
 	c.EventCh = g.events
-	c.Logger, c.LogOutput = g.logger, nil
+	c.Logger = g.logger
+	c.LogOutput = nil
 	c.DisableCoordinates, c.EnableNameConflictResolution = true, false
 	c.BroadcastTimeout, c.LeavePropagateDelay = leaveTime, 0
 	c.ReconnectInterval = 24 * time.Hour // in effect never: the caller calls Join again when it is connected to the node
 	c.ReconnectTimeout, c.TombstoneTimeout = forgetAfter, forgetAfter
 
 	m := c.MemberlistConfig
-	m.Transport, m.SecretKey, m.Logger = g.transport, key, g.logger
-	m.ProbeInterval, m.GossipInterval, m.PushPullInterval = probeInterval, gossipInterval, syncInterval
+	m.Transport = g.transport
+	m.SecretKey = key
+	m.Logger = g.logger
+	m.ProbeInterval = probeInterval
+	m.GossipInterval = gossipInterval
+	m.PushPullInterval = syncInterval
 	m.ProbeTimeout = probeInterval * 3 / 4 // then it opens a connection, whose handshake adds to the load of a narrow link
 	m.AwarenessMaxMultiplier = 1           // a probe takes one interval at most
 	m.EnableCompression = false            // there is little to compress
-	if g.serf, err = serf.Create(c); err != nil {
+	g.serf, err = serf.Create(c)
+	if err != nil {
 		_ = g.transport.Shutdown()
 		return nil, err
 	}

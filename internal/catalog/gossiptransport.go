@@ -28,10 +28,12 @@ var _ memberlist.Transport = (*gossipTransport)(nil)
 func newGossipTransport(ctx context.Context, cfg *GossipConfig) (*gossipTransport, error) {
 	t := &gossipTransport{cfg: cfg, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
 	var err error
-	if t.self, err = resolve(ctx, cfg.Node.Address); err != nil {
+	t.self, err = resolve(ctx, cfg.Node.Address)
+	if err != nil {
 		return nil, err
 	}
-	if t.socket, err = listenPacket(cfg.Listen); err != nil {
+	t.socket, err = listenPacket(cfg.Listen)
+	if err != nil {
 		return nil, err
 	}
 	t.ctx, t.end = context.WithCancel(context.Background())

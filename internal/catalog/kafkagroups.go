@@ -33,11 +33,13 @@ func storeKafkaGroups(s *State, cmd *command) (*State, result) {
 		return s, result{err: &raft.NotLeaderError{Group: CatalogGroup}}
 	}
 	next := *s
-	if next.KafkaGroups = maps.Clone(s.KafkaGroups); next.KafkaGroups == nil {
+	next.KafkaGroups = maps.Clone(s.KafkaGroups)
+	if next.KafkaGroups == nil {
 		next.KafkaGroups = make(map[string][]byte)
 	}
 	for name, data := range change.Groups {
-		if next.KafkaGroups[name] = data; len(data) == 0 {
+		next.KafkaGroups[name] = data
+		if len(data) == 0 {
 			delete(next.KafkaGroups, name)
 		}
 	}

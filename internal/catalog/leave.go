@@ -87,7 +87,8 @@ func drainNode(s *State, cmd *command) (*State, *Node, error) {
 		return s, old, err
 	}
 	node := *old
-	if node.Drained = cmd.Member.Drained; !node.Drained {
+	node.Drained = cmd.Member.Drained
+	if !node.Drained {
 		node.Probation = health.Probation{}
 	}
 	if node == *old {
@@ -166,7 +167,8 @@ func removeNode(s *State, cmd *command) (*State, *Node, error) {
 		return nil, nil, err
 	}
 	node := *old
-	node.Removing, node.Successor = cmd.Member.Removing, cmd.Member.Successor
+	node.Removing = cmd.Member.Removing
+	node.Successor = cmd.Member.Successor
 	if node == *old {
 		return s, old, nil
 	}

@@ -179,7 +179,8 @@ func (p *Partition) addCopied(l Loss) bool {
 func (p *Partition) addSkipped(l Loss) {
 	var before []Loss
 	for _, o := range p.Losses {
-		if o.End = min(o.End, l.Start); o.Start < o.End {
+		o.End = min(o.End, l.Start)
+		if o.Start < o.End {
 			before = append(before, o)
 		}
 	}

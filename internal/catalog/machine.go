@@ -210,7 +210,8 @@ func (m *machine) Apply(e storage.Entry) any {
 	}
 	cmd := command{term: e.Term}
 	if m.broken == nil {
-		if m.broken = decode(e, &cmd); m.broken != nil {
+		m.broken = decode(e, &cmd)
+		if m.broken != nil {
 			m.fatal(m.broken)
 		}
 	}

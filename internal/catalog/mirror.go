@@ -126,9 +126,14 @@ func (s *Stream) changeRole(u *StreamUpdate) error {
 	case u.Standby != nil && s.Mirror == nil && !s.Frozen():
 		return &StreamError{s.Name, 0, "takes writes, so it cannot become a standby: make it read-only first", ErrUnsupported}
 	case u.Standby != nil:
-		s.Restoring, s.Mirror, s.ReadOnly, s.Fork = true, u.Standby, nil, nil
+		s.Restoring = true
+		s.Mirror = u.Standby
+		s.ReadOnly = nil
+		s.Fork = nil
 	case u.Restored:
-		s.Restoring, s.Mirror, s.Fork = false, nil, cmp.Or(u.Fork, s.Fork)
+		s.Restoring = false
+		s.Mirror = nil
+		s.Fork = cmp.Or(u.Fork, s.Fork)
 	case u.ReadOnly != nil || u.Writable:
 		s.ReadOnly = u.ReadOnly
 	}

@@ -32,7 +32,8 @@ const (
 
 // MirrorReport returns the last report about a mirror. There is none if its process is too old to report.
 func (s *State) MirrorReport(st *Stream) (r MirrorReport, ok bool) {
-	if r = s.Mirrors[st.Name]; st.Mirror == nil || r.Stream != st.ID {
+	r = s.Mirrors[st.Name]
+	if st.Mirror == nil || r.Stream != st.ID {
 		return MirrorReport{}, false
 	}
 	return r, true
@@ -54,7 +55,8 @@ func reportMirrors(s *State, cmd *command) *State {
 		if st := s.byName[n.Name]; n.Stream != 0 && (st == nil || st.ID != n.Stream) {
 			continue
 		}
-		r, last := MirrorReport{Stream: n.Stream, Heard: cmd.Now, Problem: n.Problem}, s.Mirrors[n.Name]
+		r := MirrorReport{Stream: n.Stream, Heard: cmd.Now, Problem: n.Problem}
+		last := s.Mirrors[n.Name]
 		switch {
 		case n.Stream == 0 && last.Stream != 0 && s.Streams[last.Stream] == s.byName[n.Name]:
 			r.Stream, r.Complete = last.Stream, last.Complete // it mirrors another stream, such as one that the source has recreated
@@ -86,7 +88,8 @@ func (s *State) expectReports(st *Stream, now int64) {
 // also removes those about streams that were never created.
 func (s *State) forgetReport(name string) {
 	s.Mirrors = maps.Clone(s.Mirrors)
-	if delete(s.Mirrors, name); !slices.ContainsFunc(s.living, func(st *Stream) bool { return st.Mirror != nil }) {
+	delete(s.Mirrors, name)
+	if !slices.ContainsFunc(s.living, func(st *Stream) bool { return st.Mirror != nil }) {
 		s.Mirrors = nil
 	}
 }

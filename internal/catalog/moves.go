@@ -72,7 +72,8 @@ func (s *State) editPartitions(edit func(*Stream, *Partition) bool) *State {
 			}
 			if next == nil {
 				c := *st
-				next, c.Partitions = &c, slices.Clone(st.Partitions)
+				next = &c
+				c.Partitions = slices.Clone(st.Partitions)
 				changed = append(changed, next)
 			}
 			next.Partitions[i] = p
@@ -107,8 +108,10 @@ func moveReplicas(s *State, cmd *command) (*State, error) {
 // beginMove gives a partition a target, for editPartitions.
 func (s *State) beginMove(p *Partition, target []uint64) {
 	added := without(target, p.Nodes...)
-	p.Nodes, p.Joining = slices.Concat(p.Nodes, added), slices.Concat(p.Joining, added)
-	p.Target, p.Since = target, s.MapVersion+1
+	p.Nodes = slices.Concat(p.Nodes, added)
+	p.Joining = slices.Concat(p.Joining, added)
+	p.Target = target
+	p.Since = s.MapVersion + 1
 }
 
 // cancelMove has the replicas of a partition stay where they were, for editPartitions. That is a move too, because the new nodes have to leave the
@@ -169,7 +172,12 @@ func moved(s *State, cmd *command) (*State, error) {
 				p.Leaving = append(slices.Clip(p.Leaving), id)
 			}
 		}
-		p.Nodes, p.Target, p.Since, p.Joining, p.Moved, p.ByAutopilot = p.Target, nil, 0, nil, true, false
+		p.Nodes = p.Target
+		p.Target = nil
+		p.Since = 0
+		p.Joining = nil
+		p.Moved = true
+		p.ByAutopilot = false
 		return true
 	}), nil
 }

@@ -179,7 +179,10 @@ func announce(s *State, cmd *command) (*State, *Node, error) {
 			return nil, nil, err
 		}
 		old := s.Nodes[node.ID]
-		node.Joined, node.Drained, node.Removing, node.Successor = old.Joined, old.Drained, old.Removing, old.Successor
+		node.Joined = old.Joined
+		node.Drained = old.Drained
+		node.Removing = old.Removing
+		node.Successor = old.Successor
 		node.Probation = old.Probation
 		if node.Run == old.Run { // Boot grows while the node runs, and its commands may arrive out of order
 			node.Boot = max(node.Boot, old.Boot)

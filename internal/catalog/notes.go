@@ -38,7 +38,8 @@ func (n Notes) with(change Notes) Notes {
 		next = make(Notes)
 	}
 	for name, text := range change {
-		if next[name] = text; text == "" {
+		next[name] = text
+		if text == "" {
 			delete(next, name)
 		}
 	}

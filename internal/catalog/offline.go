@@ -40,7 +40,8 @@ func readCatalog(log *storage.Log, last storage.Index) (*State, error) {
 		if e.Type != 0 { // an entry of Raft itself, not a command
 			continue
 		}
-		if m.Apply(e); m.broken != nil {
+		m.Apply(e)
+		if m.broken != nil {
 			return nil, m.broken
 		}
 	}

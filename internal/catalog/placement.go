@@ -67,7 +67,8 @@ func addLoad(loads map[uint64]nodeLoad, nodes []uint64, sign int) {
 		if i == 0 {
 			load.leaders += sign
 		}
-		if loads[node] = load; load == (nodeLoad{}) {
+		loads[node] = load
+		if load == (nodeLoad{}) {
 			delete(loads, node)
 		}
 	}

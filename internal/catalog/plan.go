@@ -107,7 +107,8 @@ func newPlanner(s *State, most int, down []uint64) *planner {
 	for _, st := range s.living {
 		parts := make([]planned, len(st.Partitions))
 		for i := range parts {
-			part, at := &parts[i], &st.Partitions[i]
+			part := &parts[i]
+			at := &st.Partitions[i]
 			*part = planned{Partition: at, stream: st, want: at.Wanted(), moves: at.Target != nil}
 			if part.moves {
 				p.room--

@@ -26,7 +26,8 @@ func (p *proposals) begin() (id string, answer <-chan result) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.waiting == nil {
-		p.run, p.waiting = rand.Text(), make(map[string]chan result)
+		p.run = rand.Text()
+		p.waiting = make(map[string]chan result)
 	}
 	p.last++
 	id = fmt.Sprintf("%s.%d", p.run, p.last)

@@ -22,7 +22,8 @@ func (a *Access) setQuota(cmd *command) (r result, changed bool) {
 	at, found := a.findQuota(cmd.Quota.Who)
 	end := at
 	if found {
-		r.quota, end = &a.Quotas[at], at+1
+		r.quota = &a.Quotas[at]
+		end = at + 1
 	}
 	var put []auth.Quota
 	if cmd.Quota.Limits != (auth.Amounts{}) {

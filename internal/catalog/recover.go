@@ -67,7 +67,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 	for _, n := range s.Nodes {
 		next.LeastIncarnation = max(next.LeastIncarnation, (n.Incarnation/incarnationStep+1)*incarnationStep)
 	}
-	next.Nodes, next.Rebalance = make(map[uint64]*Node), false
+	next.Nodes = make(map[uint64]*Node)
+	next.Rebalance = false
 	next.KafkaGroups = nil // the survivor may have missed generations and commits
 	if s.Autopilot != nil {
 		next.Autopilot = &Autopilot{Mode: s.Autopilot.Mode, Actions: s.Autopilot.Actions}
@@ -76,7 +77,9 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 		next.Nodes[id] = &Node{ID: id, Incarnation: next.LeastIncarnation, Address: n.Address, Joined: cmd.Now, Removing: n.Removing}
 	}
 	survivor := *me
-	survivor.Drained, survivor.Removing, survivor.Successor = false, false, 0
+	survivor.Drained = false
+	survivor.Removing = false
+	survivor.Successor = 0
 	next.Nodes[me.ID] = &survivor
 
 	anew := make(map[uint64]uint64) // new groups, by old group
@@ -98,7 +101,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 		} else {
 			*p = Partition{Group: p.Group, Nodes: nodes, Servers: p.Servers, Moved: true}
 		}
-		p.Generation, p.Losses = old.Generation, old.Losses
+		p.Generation = old.Generation
+		p.Losses = old.Losses
 		switch r := old.Recovery; {
 		case r != nil && r.Server == me.Server() && r.Resume != 0 && p.Group == old.Group: // its log may have skipped offsets
 			p.Recovery = r

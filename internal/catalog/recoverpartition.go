@@ -91,7 +91,8 @@ func beginRecovery(s *State, cmd *command) (*State, error) {
 		case old != nil && old.Server == r.Server:
 			return true
 		case old != nil && old.Node != r.Node:
-			p.Nodes, p.Leaving = without(p.Nodes, old.Node), append(slices.Clip(p.Leaving), old.Node)
+			p.Nodes = without(p.Nodes, old.Node)
+			p.Leaving = append(slices.Clip(p.Leaving), old.Node)
 		}
 		p.beginRecovery(st, r)
 		return true

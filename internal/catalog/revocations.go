@@ -108,13 +108,16 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 	case s.CurrentAccess().Revocation(r.Key) != nil:
 		return nil
 	}
-	holders, left, up := s.nodesWithKey(r.Key), 0, 0
+	holders := s.nodesWithKey(r.Key)
+	left := 0
+	up := 0
 	if len(holders) == 0 {
 		return nil
 	}
 	for _, n := range s.members() {
 		if n.Key != r.Key && s.CurrentAccess().Revocation(n.Key) == nil {
-			if left++; !slices.Contains(down, n.ID) {
+			left++
+			if !slices.Contains(down, n.ID) {
 				up++
 			}
 		}
@@ -127,7 +130,8 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 	case !force:
 		return refuse("it is the certificate of %s, which the cluster would disconnect: first put a certificate with a new key there, or give --force", nameNodes(holders))
 	}
-	r.Role, r.Node = creds.Node, holders[0]
+	r.Role = creds.Node
+	r.Node = holders[0]
 	return nil
 }
 

@@ -28,7 +28,10 @@ func (p *planner) measure(o *Observations) {
 	}
 	for id, d := range p.disks {
 		n := o.Nodes[id]
-		d.capacity, d.limit, d.settled, d.peak = float64(n.Capacity), o.Fill, float64(n.Used), float64(n.Used)
+		d.capacity = float64(n.Capacity)
+		d.limit = o.Fill
+		d.settled = float64(n.Used)
+		d.peak = float64(n.Used)
 		if n.Full {
 			d.peak = max(d.peak, d.capacity)
 		}
@@ -37,7 +40,8 @@ func (p *planner) measure(o *Observations) {
 			if part == nil { // of a deleted stream, so it cannot move
 				continue
 			}
-			if part.size = max(part.size, float64(bytes)); !slices.Contains(part.want, id) {
+			part.size = max(part.size, float64(bytes))
+			if !slices.Contains(part.want, id) {
 				d.settled -= float64(bytes) // whole numbers, so the order does not matter
 			}
 		}
@@ -46,7 +50,8 @@ func (p *planner) measure(o *Observations) {
 		replicas := o.Nodes[id].Replicas
 		for _, part := range p.held[id] {
 			has := float64(replicas[part.Group])
-			if d.replicas += has; has == 0 || slices.Contains(part.Joining, id) {
+			d.replicas += has
+			if has == 0 || slices.Contains(part.Joining, id) {
 				d.add(part.size - has)
 			}
 		}
@@ -67,7 +72,9 @@ func (p *planner) shiftSpace(part *planned, nodes []uint64) {
 
 // add counts bytes that will arrive.
 func (d *space) add(bytes float64) {
-	d.settled, d.peak, d.replicas = d.settled+bytes, d.peak+bytes, d.replicas+bytes
+	d.settled += bytes
+	d.peak += bytes
+	d.replicas += bytes
 }
 
 // pressure says how full the disk is when all moves have ended, and it has got more bytes. Above 1 it is too full.

@@ -58,7 +58,8 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 				if slices.Contains(next.Wanted(), low) || !p.disks[high].mayShare(next.size, p.disks[low]) || p.zones.gain(next.want, high, p.zones[low]) < 0 {
 					continue
 				}
-				if from, to = high, low; p.rests(next) && p.takes(low, next) {
+				from, to = high, low
+				if p.rests(next) && p.takes(low, next) {
 					return from, to, next
 				}
 			}

@@ -114,7 +114,9 @@ func (s *State) DeletedStreams(name string) (found []*Stream) {
 func (s *State) with(gone *Stream, put ...*Stream) *State {
 	next := *s
 	next.MapVersion++
-	next.Streams, next.byName, next.loads = maps.Clone(s.Streams), maps.Clone(s.byName), maps.Clone(s.loads)
+	next.Streams = maps.Clone(s.Streams)
+	next.byName = maps.Clone(s.byName)
+	next.loads = maps.Clone(s.loads)
 	for _, st := range put {
 		if old := s.Streams[st.ID]; old != nil {
 			addStream(next.loads, old, -1)
@@ -142,7 +144,8 @@ func (s *State) with(gone *Stream, put ...*Stream) *State {
 
 // PartitionOf returns the stream of a Raft group, and the number of the partition. The stream is nil if it was purged.
 func (s *State) PartitionOf(group uint64) (st *Stream, number int) {
-	if st, _ = s.partition(group); st == nil {
+	st, _ = s.partition(group)
+	if st == nil {
 		return nil, 0
 	}
 	return st, slices.IndexFunc(st.Partitions, func(p Partition) bool { return p.Group == group })

@@ -322,8 +322,10 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	next := s.with(nil, st)
 	next.NextStream = max(s.NextStream, st.ID+1)
-	if next.NextGroup += uint64(spec.Partitions); st.Standby() {
-		if next.expectReports(st, cmd.Now); next.Consumers != nil {
+	next.NextGroup += uint64(spec.Partitions)
+	if st.Standby() {
+		next.expectReports(st, cmd.Now)
+		if next.Consumers != nil {
 			next.Consumers = next.Consumers.StandBy(st.ID)
 		}
 	}
@@ -421,7 +423,8 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		return nil, nil, err
 	}
 	if cmd.Update.Notes != nil {
-		if st.Notes = old.Notes.with(cmd.Update.Notes); len(st.Notes) > MaxNotes {
+		st.Notes = old.Notes.with(cmd.Update.Notes)
+		if len(st.Notes) > MaxNotes {
 			return nil, nil, &StreamError{old.Name, MaxNotes, fmt.Sprintf("has %d notes, and the limit is %d: remove some", len(old.Notes), MaxNotes), ErrLimit}
 		}
 	}
@@ -562,7 +565,10 @@ func (s *State) withData(partitions []Partition) []Partition {
 	for i := range partitions {
 		p := &partitions[i]
 		p.Nodes = slices.DeleteFunc(slices.Concat(p.Nodes, p.Leaving), func(id uint64) bool { return len(s.Nodes) > 0 && s.Nodes[id] == nil })
-		p.Target, p.Since, p.Joining, p.Leaving = nil, 0, nil, nil
+		p.Target = nil
+		p.Since = 0
+		p.Joining = nil
+		p.Leaving = nil
 	}
 	return partitions
 }
@@ -576,7 +582,8 @@ func (s *State) dataRemoved(stream, node uint64) *State {
 	left := *st
 	left.Partitions = nil
 	for _, p := range st.Partitions {
-		if p.Nodes = without(p.Nodes, node); len(p.Nodes) > 0 {
+		p.Nodes = without(p.Nodes, node)
+		if len(p.Nodes) > 0 {
 			left.Partitions = append(left.Partitions, p)
 		}
 	}

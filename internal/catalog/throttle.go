@@ -56,7 +56,8 @@ func setThrottling(s *State, cmd *command) (*State, error) {
 	if pilot.Throttling == cmd.On {
 		return s, nil
 	}
-	pilot.Throttling, pilot.Throttles = cmd.On, nil
+	pilot.Throttling = cmd.On
+	pilot.Throttles = nil
 	next := *s
 	next.Autopilot = &pilot
 	return &next, nil
@@ -64,7 +65,8 @@ func setThrottling(s *State, cmd *command) (*State, error) {
 
 // throttle is act for an action about a stream.
 func throttle(s *State, cmd *command) (*State, error) {
-	pilot, a := *s.CurrentAutopilot(), *cmd.Action
+	pilot := *s.CurrentAutopilot()
+	a := *cmd.Action
 	_, had := pilot.Throttles[a.Stream]
 	lifts := a.Kind == KindFloodOver
 	if pilot.Mode != ModeOn || !pilot.Throttling || lifts && !had {
@@ -72,10 +74,12 @@ func throttle(s *State, cmd *command) (*State, error) {
 	}
 	pilot.Throttles = make(map[uint64]Throttle)
 	maps.Copy(pilot.Throttles, s.CurrentAutopilot().Throttles)
-	if delete(pilot.Throttles, a.Stream); !lifts {
+	delete(pilot.Throttles, a.Stream)
+	if !lifts {
 		pilot.Throttles[a.Stream] = Throttle{a.Throttle.Rate, cmd.Now, a.Throttle.Free}
 	}
-	if a.Time = cmd.Now; lifts || !had { // adjustments would push all other actions out of the list
+	a.Time = cmd.Now
+	if lifts || !had { // adjustments would push all other actions out of the list
 		pilot.remember(a)
 	}
 	next := *s

@@ -25,10 +25,12 @@ type zones map[uint64]string
 
 // zones returns the zones of the nodes. It returns nil if they make no difference: if there are fewer than two, or each has only one node.
 func (s *State) zones() zones {
-	all, names := make(zones), make(map[string]bool)
+	all := make(zones)
+	names := make(map[string]bool)
 	for id, n := range s.Nodes {
 		if n.Zone != "" {
-			all[id], names[n.Zone] = n.Zone, true
+			all[id] = n.Zone
+			names[n.Zone] = true
 		}
 	}
 	if len(names) < 2 || len(names) == len(all) {
@@ -83,7 +85,9 @@ func (p *planner) byZone(may func(id uint64) bool) (all [][]*space) {
 		}
 		i, known := places[p.zones[id]]
 		if !known {
-			i, places[p.zones[id]], all = len(all), len(all), append(all, nil)
+			i = len(all)
+			places[p.zones[id]] = len(all)
+			all = append(all, nil)
 		}
 		all[i] = append(all[i], p.disks[id])
 	}

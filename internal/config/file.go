@@ -144,7 +144,8 @@ func (r *reader) pair(prefix string, pair *ast.MappingValueNode) {
 		if len(r.problems) > before {
 			return
 		}
-		text, ok = cmp.Or(issuersText(list), "[]"), true
+		text = cmp.Or(issuersText(list), "[]")
+		ok = true
 	}
 	if !ok {
 		r.problems.add(idType, r.at(pair.Value), "%s is %s, but must be a single value: %s", key, yamlfile.Describe(pair.Value), s.Kind)
@@ -191,11 +192,13 @@ func sectionOf(key string) bool {
 
 // nearSection returns the section that is spelled most like key, or "".
 func nearSection(key string) string {
-	best, at := "", 3
+	best := ""
+	at := 3
 	for i := range table {
 		section, _, ok := strings.Cut(table[i].Key, ".")
 		if d := spelling.Distance(key[:min(len(key), maxKey)], section); ok && d < at {
-			best, at = section, d
+			best = section
+			at = d
 		}
 	}
 	return best

@@ -63,7 +63,8 @@ type typed struct {
 }
 
 func (t *typed) Set(s string) error {
-	if t.empty = strings.TrimSpace(s) == ""; t.empty {
+	t.empty = strings.TrimSpace(s) == ""
+	if t.empty {
 		return nil
 	}
 	text := s

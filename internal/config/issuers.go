@@ -138,7 +138,8 @@ func (r *reader) issuer(what string, n ast.Node) (issuer broker.Issuer, places i
 		case at < 0:
 			todo := "an issuer has " + strings.Join(issuerKeyNames(), ", ")
 			if near := spelling.Nearest(strings.ToLower(name[:min(len(name), maxKey)]), issuerKeyNames()); near != "" {
-				todo, places.wrong[near] = "did you mean "+near+"?", true
+				todo = "did you mean " + near + "?"
+				places.wrong[near] = true
 			}
 			r.problems.add(idUnknown, where, "%s: %.*q is not a key: %s", what, maxKey, name, todo)
 		case places.keys[name] != "":
@@ -147,7 +148,8 @@ func (r *reader) issuer(what string, n ast.Node) (issuer broker.Issuer, places i
 		default:
 			before := len(r.problems)
 			r.issuerValue(what+": "+name, &issuerKeys[at], &issuer, pair.Value)
-			places.keys[name], places.wrong[name] = where, len(r.problems) > before
+			places.keys[name] = where
+			places.wrong[name] = len(r.problems) > before
 		}
 	}
 	return issuer, places

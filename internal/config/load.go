@@ -154,7 +154,8 @@ func exists(path string) bool {
 func (l *Loaded) invalid(err error) (where, why string) {
 	field, reason := "", err.Error()
 	if e, ok := errors.AsType[*broker.FieldError](err); ok {
-		if field = e.Field; e.Insecure { // its reason ends with the name of that setting
+		field = e.Field
+		if e.Insecure { // its reason ends with the name of that setting
 			reason += ": true in the file, TIDEWIRE_INSECURE=true or --insecure"
 		}
 	}
@@ -288,10 +289,12 @@ func beginningOf(name string) (longest string) {
 func nearestEnv(name string) string {
 	rest := strings.TrimPrefix(name, "TIDEWIRE_")
 	_, short, _ := strings.Cut(rest, "_")
-	best, at := "", 1+len(rest)/3
+	best := ""
+	at := 1 + len(rest)/3
 	consider := func(variable string, d int) {
 		if d < at || d == at && best != "" && variable < best {
-			best, at = variable, d
+			best = variable
+			at = d
 		}
 	}
 	for _, own := range []string{"SERVER", "CONTEXT", "CONFIG"} {

@@ -132,7 +132,8 @@ func (s *Setting) put(c *Config, n int64) {
 
 // nearest returns the setting whose key is spelled most like key, or "" if none is similar.
 func nearest(key string) string {
-	best, at := "", 1+len(key)/3
+	best := ""
+	at := 1 + len(key)/3
 	for i := range table {
 		k := table[i].Key
 		d := spelling.Distance(key, k)
@@ -140,7 +141,8 @@ func nearest(key string) string {
 			d = min(d, 1+spelling.Distance(key[strings.LastIndexByte(key, '.')+1:], name)) // right name, wrong section
 		}
 		if d < at || d == at && best == "" {
-			best, at = k, d
+			best = k
+			at = d
 		}
 	}
 	return best

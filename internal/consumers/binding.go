@@ -46,13 +46,16 @@ func (s *State) bind(d *decoder, placed func(c, before *Consumer)) {
 		s.drop(c)
 		b.Offset = c.Floor
 	}
-	if c = s.byName[b.Name]; c == nil {
+	c = s.byName[b.Name]
+	if c == nil {
 		c = &Consumer{Name: b.Name, Floor: b.Offset, Binding: b.Binding}
 		s.add(c)
 		placed(c, nil)
 	}
 	c.setConfig(b.Config)
-	c.Binding, c.PausedUntil, c.Since = b.Binding, b.PausedUntil, 0
+	c.Binding = b.Binding
+	c.PausedUntil = b.PausedUntil
+	c.Since = 0
 }
 
 // Progress is Consumer, but also returns a dormant one.

@@ -20,10 +20,14 @@ func (s *State) Changes(data []byte) bool {
 func (s *State) has(d *decoder) bool {
 	switch op := d.byte(); op {
 	case opConfigure, opNoted:
-		c, _, config := s.Consumer(d.string()), d.number(), d.config()
+		c := s.Consumer(d.string())
+		_ = d.number()
+		config := d.config()
 		return c != nil && bytes.Equal(appendConfig(nil, &config), appendConfig(nil, &c.Config)) && (op == opConfigure || d.string() == c.Note)
 	case opCommit:
-		c, offset, metadata := s.Consumer(d.string()), d.number(), d.string()
+		c := s.Consumer(d.string())
+		offset := d.number()
+		metadata := d.string()
 		return c != nil && c.Config.Kind == wire.KindPositions && c.Committed && c.Floor == offset && c.Metadata == metadata &&
 			len(c.done)+len(c.failed) == 0
 	case opMark:

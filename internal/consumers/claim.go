@@ -27,7 +27,10 @@ func (q *Queue) Claim(w *Worker, offset, key uint64, c *wire.Claim, now int64, o
 		return false
 	default:
 		q.leaveHand(r) // of a worker with an earlier delivery
-		r.worker, r.deliveries, r.begun, r.due = w, c.Deliveries, true, now+c.Wait.Milliseconds()
+		r.worker = w
+		r.deliveries = c.Deliveries
+		r.begun = true
+		r.due = now + c.Wait.Milliseconds()
 		w.held++
 		q.held++
 		q.wakeAt(r.due)

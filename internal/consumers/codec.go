@@ -108,11 +108,13 @@ func (d *decoder) config() (c wire.ConsumerConfig) {
 	for range d.count() {
 		c.Filters = append(c.Filters, d.string())
 	}
-	c.AckWait, c.MaxDeliveries = d.ms(), d.number32()
+	c.AckWait = d.ms()
+	c.MaxDeliveries = d.number32()
 	for range d.count() {
 		c.Backoff = append(c.Backoff, d.ms())
 	}
-	c.DeadLetter, c.Expire = d.string(), d.ms()
+	c.DeadLetter = d.string()
+	c.Expire = d.ms()
 	return c
 }
 

@@ -43,7 +43,8 @@ func (d *Delays) Add(due, delay int64) {
 	if d.Next == 0 || due < d.Next {
 		d.Next = due
 	}
-	d.Records, d.Longest = d.Records+1, max(d.Longest, delay)
+	d.Records++
+	d.Longest = max(d.Longest, delay)
 }
 
 // Delayed returns the records that are not due.

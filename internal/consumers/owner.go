@@ -18,7 +18,8 @@ func Owners(members []string, partitions []wire.PartitionRef) []int {
 	for i, m := range members {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(m))
-		hashes[i], byName[i] = h.Sum64(), i
+		hashes[i] = h.Sum64()
+		byName[i] = i
 	}
 	slices.SortFunc(byName, func(a, b int) int { return cmp.Compare(members[a], members[b]) })
 	order := make([]int, len(partitions))
@@ -31,16 +32,19 @@ func Owners(members []string, partitions []wire.PartitionRef) []int {
 	share, more := len(partitions)/len(members), len(partitions)%len(members) // so many members get one more
 	owners, has := make([]int, len(partitions)), make([]int, len(members))
 	for _, p := range order {
-		best, most := -1, uint64(0)
+		best := -1
+		most := uint64(0)
 		for _, m := range byName {
 			if has[m] > share || has[m] == share && more == 0 {
 				continue
 			}
 			if h := mix(hashes[m] ^ mix(partitions[p].Stream<<32^uint64(partitions[p].Partition))); best < 0 || h > most {
-				best, most = m, h
+				best = m
+				most = h
 			}
 		}
-		if owners[p] = best; has[best] == share {
+		owners[p] = best
+		if has[best] == share {
 			more--
 		}
 		has[best]++

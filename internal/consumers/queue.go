@@ -72,7 +72,8 @@ type Worker struct {
 // Ask gives the worker n more records than it has asked for before. With 0, it gets none, and not those either. Until
 // the first Ask, and after one for wire.NoDemandLimit, a worker gets all records for which it has room.
 func (w *Worker) Ask(n int) {
-	if w.onDemand = n < wire.NoDemandLimit; n == 0 {
+	w.onDemand = n < wire.NoDemandLimit
+	if n == 0 {
 		w.demand = 0
 		return
 	}
@@ -157,7 +158,8 @@ func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 // Next returns the offset from which the caller has to read, to give out records. ok is false if there is nothing to do before Wake, or until a
 // worker has room or there are later records.
 func (q *Queue) Next(now int64) (offset uint64, ok bool) {
-	if q.wanted = q.room(now); q.wanted == 0 {
+	q.wanted = q.room(now)
+	if q.wanted == 0 {
 		return 0, false
 	}
 	for ; q.look < len(q.live); q.look++ {
@@ -201,7 +203,8 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	if offset < q.next || q.consumer.next(offset) != offset {
 		return true
 	}
-	if q.refused = q.Full(); q.refused {
+	q.refused = q.Full()
+	if q.refused {
 		q.next = offset
 		return false
 	}
@@ -230,18 +233,22 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 // admit adds a record to live. It must be the first one of its key.
 func (q *Queue) admit(r record) *record {
 	if f := q.consumer.failure(r.offset); f != nil { // a leader before this one has tried
-		r.deliveries, r.due = f.Deliveries, f.Due
-		if r.dead = f.Rejected || q.exhausted(f.Deliveries); r.dead {
+		r.deliveries = f.Deliveries
+		r.due = f.Due
+		r.dead = f.Rejected || q.exhausted(f.Deliveries)
+		if r.dead {
 			q.dead[r.offset] = f.Reason
 		} else if r.due != 0 {
 			q.wakeAt(r.due)
 		}
 	}
-	i, grows := len(q.live), len(q.live) == cap(q.live)
+	i := len(q.live)
+	grows := len(q.live) == cap(q.live)
 	if i > 0 && r.offset < q.live[i-1].offset {
 		i, _ = q.find(r.offset)
 	}
-	if q.live = slices.Insert(q.live, i, r); grows {
+	q.live = slices.Insert(q.live, i, r)
+	if grows {
 		q.spare = q.live
 	}
 	q.look = min(q.look, i)
@@ -346,13 +353,16 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 	end, _ := q.find(r.End)
 	i = max(i, q.look)
 	n := min(w.room(now, true), (end-i+ready-1)/ready, cmp.Or(w.AtOnce, w.Max))
-	until, before := now+q.ackWait(), len(into)
+	until := now + q.ackWait()
+	before := len(into)
 	for ; n > 0 && i < end; i++ {
 		rec := &q.live[i]
 		if !q.ready(rec, now) {
 			continue
 		}
-		rec.worker, rec.due, rec.begun = w, until, false
+		rec.worker = w
+		rec.due = until
+		rec.begun = false
 		rec.deliveries++
 		into = append(into, Delivery{rec.offset, rec.deliveries})
 		n--
@@ -381,8 +391,10 @@ func (q *Queue) pick(now int64) (found *Worker, ready, turn int) {
 	for i := range q.workers {
 		at := (q.turn + i) % len(q.workers)
 		if w := q.workers[at]; w.room(now, all) > 0 {
-			if ready++; ready == 1 {
-				found, turn = w, at+1
+			ready++
+			if ready == 1 {
+				found = w
+				turn = at + 1
 			}
 		}
 	}
@@ -418,7 +430,8 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 		w.Ready()
 	}
 	i, _ := q.find(r.Start)
-	got, foreign := 0, false
+	got := 0
+	foreign := false
 	for i < len(q.live) && q.live[i].offset < r.End {
 		if q.live[i].worker != w {
 			foreign = true

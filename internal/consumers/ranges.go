@@ -70,7 +70,8 @@ func (s ranges) within(r Range) (parts []Range) {
 
 // remove removes the offsets of r, and returns them.
 func (s *ranges) remove(r Range) (removed []Range) {
-	if removed = s.within(r); len(removed) == 0 {
+	removed = s.within(r)
+	if len(removed) == 0 {
 		return nil
 	}
 	i := s.after(r.Start + 1)

@@ -24,7 +24,8 @@ func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
 		}
 		due := now + c.Wait.Milliseconds()
 		all.jobs = append(all.jobs, record{offset: c.Offset, key: c.Key, worker: w, due: due})
-		if q.wakeAt(due); all.keys == nil {
+		q.wakeAt(due)
+		if all.keys == nil {
 			all.keys = make(map[uint64]int)
 		}
 		if c.Key != 0 {
@@ -42,7 +43,8 @@ func (q *Queue) settleRemoved(w *Worker, r Range, c *wire.Consumed, now int64) (
 		if job.worker != w {
 			return false
 		}
-		if held++; c.Outcome == wire.OutcomeExtend {
+		held++
+		if c.Outcome == wire.OutcomeExtend {
 			job.due = now + cmp.Or(c.Delay.Milliseconds(), q.ackWait())
 			q.wakeAt(job.due)
 		}
@@ -61,7 +63,8 @@ func (q *Queue) expireRemoved(now int64) {
 
 // endRemoved ends those of the removed jobs from i to j for which ends returns true.
 func (q *Queue) endRemoved(i, j int, ends func(*record) bool) {
-	all, kept := &q.removed, i
+	all := &q.removed
+	kept := i
 	for k := i; k < j; k++ {
 		if job := &all.jobs[k]; !ends(job) {
 			all.jobs[kept] = *job
@@ -71,7 +74,8 @@ func (q *Queue) endRemoved(i, j int, ends func(*record) bool) {
 			q.look = 0
 		}
 	}
-	if all.jobs = slices.Delete(all.jobs, kept, j); len(all.jobs) == 0 {
+	all.jobs = slices.Delete(all.jobs, kept, j)
+	if len(all.jobs) == 0 {
 		*all = removedJobs{}
 	}
 }

@@ -50,7 +50,8 @@ func (q *Queue) nextOfKey(key uint64) (offset uint64, ok bool) {
 	}
 	offset = later[0].Start
 	q.blocked--
-	if later[0].Start++; later[0].Empty() {
+	later[0].Start++
+	if later[0].Empty() {
 		q.keys[key] = later[1:]
 		q.runs--
 	}
@@ -90,7 +91,8 @@ func (q *Queue) remove(i, j int) {
 		q.look = i
 	}
 	if len(q.live) == 0 {
-		q.live, q.look = q.spare[:0], 0
+		q.live = q.spare[:0]
+		q.look = 0
 	}
 }
 
@@ -157,14 +159,16 @@ func (q *Queue) unanswered(i int, now int64, reason string) {
 func (q *Queue) deadLetter(i int, reason string) {
 	r := &q.live[i]
 	q.leaveHand(r)
-	r.dead, r.due = true, 0
+	r.dead = true
+	r.due = 0
 	q.dead[r.offset] = reason
 	q.noteFailure(r, true, reason)
 }
 
 func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
 	if r.from < r.offset { // so the floor names the record that fails
-		q.gaps, r.from = append(q.gaps, Range{r.from, r.offset}), r.offset
+		q.gaps = append(q.gaps, Range{r.from, r.offset})
+		r.from = r.offset
 	}
 	f := Failure{Offset: r.offset, Count: 1, Deliveries: r.deliveries, Due: r.due, Rejected: rejected, Reason: reason}
 	if n := len(q.failures); n > 0 {
@@ -209,7 +213,8 @@ func (q *Queue) Expire(now int64, out *Commands) {
 	if q.wake == 0 || q.wake > now {
 		return
 	}
-	q.wake, q.look = 0, 0
+	q.wake = 0
+	q.look = 0
 	for _, w := range q.workers {
 		if w.rest > now {
 			q.wakeAt(w.rest)

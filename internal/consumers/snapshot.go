@@ -109,7 +109,8 @@ func (s *State) Restore(data []byte) error {
 	for range d.count() {
 		c := d.consumer()
 		if v >= lossVersion {
-			c.Lost, c.Untold = d.number(), Range{d.number(), d.number()}
+			c.Lost = d.number()
+			c.Untold = Range{d.number(), d.number()}
 		}
 		if v >= noteVersion {
 			c.Note, c.Mark = d.string(), d.string()
@@ -118,7 +119,8 @@ func (s *State) Restore(data []byte) error {
 			}
 		}
 		if v >= metadataVersion {
-			c.Committed, c.Metadata = d.bool(), d.string()
+			c.Committed = d.bool()
+			c.Metadata = d.string()
 		}
 		if v >= pauseVersion {
 			c.PausedUntil = int64(d.number())

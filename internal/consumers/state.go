@@ -223,7 +223,8 @@ func (c *Commands) Entries() [][]byte {
 
 func (c *Commands) begin(op byte) {
 	if len(c.b) >= maxEntry {
-		c.full, c.b = append(c.full, c.b), nil
+		c.full = append(c.full, c.b)
+		c.b = nil
 	}
 	if len(c.b) == 0 {
 		c.b = append(c.b, version)
@@ -325,12 +326,17 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 	for len(d.b) > 0 {
 		switch op := d.byte(); op {
 		case opConfigure:
-			name, offset, config := d.string(), d.number(), d.config()
+			name := d.string()
+			offset := d.number()
+			config := d.config()
 			if d.err == nil {
 				s.configure(name, offset, config)
 			}
 		case opNoted:
-			name, offset, config, note := d.string(), d.number(), d.config(), d.string()
+			name := d.string()
+			offset := d.number()
+			config := d.config()
+			note := d.string()
 			if d.err == nil {
 				if c := s.Consumer(name); c != nil {
 					c.Binding = Binding{} // the door takes it over
@@ -339,7 +345,9 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 				s.byName[name].Note = note
 			}
 		case opCommit:
-			name, offset, metadata := d.string(), d.number(), d.string()
+			name := d.string()
+			offset := d.number()
+			metadata := d.string()
 			if d.err == nil {
 				s.commit(name, offset, metadata)
 			}
@@ -364,7 +372,8 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			}
 		case opNumbered:
 			c, number, f := s.byID[d.number()], d.number(), d.failure(0)
-			if f.Number = number; d.err == nil && c != nil {
+			f.Number = number
+			if d.err == nil && c != nil {
 				c.fail(f)
 			}
 		case opDone:
@@ -428,13 +437,18 @@ func (s *State) commit(name string, offset uint64, metadata string) {
 		s.configure(name, offset, wire.ConsumerConfig{Kind: wire.KindPositions})
 	}
 	if c := s.byName[name]; c.Config.Kind == wire.KindPositions {
-		c.Floor, c.Committed, c.Metadata, c.done, c.failed = offset, true, metadata, nil, nil
+		c.Floor = offset
+		c.Committed = true
+		c.Metadata = metadata
+		c.done = nil
+		c.failed = nil
 	}
 }
 
 // add gives c the next ID.
 func (s *State) add(c *Consumer) {
-	if s.last++; c.Definition != 0 {
+	s.last++
+	if c.Definition != 0 {
 		s.bound++
 	}
 	c.ID = s.last
@@ -443,7 +457,8 @@ func (s *State) add(c *Consumer) {
 
 func (s *State) put(c *Consumer) {
 	if s.byID == nil {
-		s.byID, s.byName = make(map[uint64]*Consumer), make(map[string]*Consumer)
+		s.byID = make(map[uint64]*Consumer)
+		s.byName = make(map[string]*Consumer)
 	}
 	s.byID[c.ID], s.byName[c.Name] = c, c
 }
@@ -497,7 +512,8 @@ func (c *Consumer) forget(r Range) {
 			left = append(left, f)
 		}
 	}
-	if c.failed = slices.Replace(c.failed, i, j, left...); len(c.failed) == 0 {
+	c.failed = slices.Replace(c.failed, i, j, left...)
+	if len(c.failed) == 0 {
 		c.failed = nil
 	}
 }

@@ -35,7 +35,8 @@ func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
 		case st.Replicas < enoughReplicas:
 			few = append(few, st)
 		default:
-			needed, groups = append(needed, st), append(groups, of...)
+			needed = append(needed, st)
+			groups = append(groups, of...)
 		}
 	}
 	catalog := s.catalog()

@@ -40,10 +40,12 @@ func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
 	var hosts []string
 	for _, n := range nodes {
 		if lost := s.lostHosts(n, leastPause); len(lost) > 0 {
-			ids, hosts = append(ids, n.Id), append(hosts, lost...)
+			ids = append(ids, n.Id)
+			hosts = append(hosts, lost...)
 		}
 	}
-	if slices.Sort(hosts); len(ids) > 0 {
+	slices.Sort(hosts)
+	if len(ids) > 0 {
 		*found = slices.DeleteFunc(*found, func(f Finding) bool { // the same cause, with less evidence
 			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool { return s.Node(id).About() == f.About })
 		})
@@ -79,7 +81,8 @@ func (s *Snapshot) examineSlowReaders(found *Findings) {
 
 func hostsOf(all []*tally) (nodes []uint64, hosts []string) {
 	for _, t := range all {
-		nodes, hosts = append(nodes, t.nodes...), append(hosts, t.Client)
+		nodes = append(nodes, t.nodes...)
+		hosts = append(hosts, t.Client)
 	}
 	slices.Sort(nodes)
 	slices.Sort(hosts)

@@ -113,7 +113,8 @@ func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bo
 		if r.Joining && !r.Votes && !mayVote {
 			continue
 		}
-		if voters++; r.Node != node && counts(t) {
+		voters++
+		if r.Node != node && counts(t) {
 			good = append(good, s.Node(r.Node))
 		}
 	}

@@ -99,7 +99,8 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	examineImported(found, c)
 	here := s.servedHere(c)
 	if here == nil {
-		if s.examineGivenUp(found, c); len(c.Members) > 0 { // a client reads a mirror
+		s.examineGivenUp(found, c)
+		if len(c.Members) > 0 { // a client reads a mirror
 			s.examineLost(found, c)
 		}
 		return
@@ -114,7 +115,8 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	if p := pausedIn(c); p != nil {
 		s.explainPaused(&own, c, p)
 	} else if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) && !s.examineCoordinated(&own, c) {
-		if s.examineProgress(&own, c); len(own) > 0 {
+		s.examineProgress(&own, c)
+		if len(own) > 0 {
 			s.explainObstacles(&own[0], c)
 		}
 	}
@@ -173,7 +175,9 @@ func pausedIn(c *adminv1.Consumer) *adminv1.ConsumerPartition {
 
 // explainPaused adds a consumer that is paused in p.
 func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv1.ConsumerPartition) {
-	level, end, until := levelNote, p.PausedUntil.AsTime(), ""
+	level := levelNote
+	end := p.PausedUntil.AsTime()
+	until := ""
 	if s.Lag(c) >= 2*patienceFor(c) && end.Sub(s.Now) > longPause {
 		level = levelWarning
 	}
@@ -254,7 +258,8 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 		}
 	}
 	if failures.exits.Total > 0 {
-		if f.because("%s", f.lastExit(&failures.exits)); s.leftBehind(c) {
+		f.because("%s", f.lastExit(&failures.exits))
+		if s.leftBehind(c) {
 			f.Do = nil
 			f.because("That client has left several groups on this stream, one after the other. It seems to take a new group id at each start.").
 				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls").
@@ -286,7 +291,8 @@ func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args
 func blockedIn(c *adminv1.Consumer, patience time.Duration) (all []*adminv1.ConsumerPartition) {
 	round := queueRound(c)
 	for _, p := range c.PartitionStates {
-		failures, held := p.Oldest.GetFailures(), p.PositionIdle.AsDuration()
+		failures := p.Oldest.GetFailures()
+		held := p.PositionIdle.AsDuration()
 		if c.Queue != nil && p.Oldest != nil && (failures >= manyFailures && held >= failingFor || failures > 0 && held >= patience ||
 			p.InFlight > 0 && held >= 2*patience+round) {
 			all = append(all, p)
@@ -298,20 +304,23 @@ func blockedIn(c *adminv1.Consumer, patience time.Duration) (all []*adminv1.Cons
 
 // explainBlocked adds a queue with a record that is not finished.
 func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) {
-	p, level := blocked[0], LevelProblem
+	p := blocked[0]
+	level := LevelProblem
 	if c.Queue.MaxDeliveries > 0 && p.Oldest.Failures > 0 && !p.Oldest.Rejected { // it ends by itself
 		level = levelWarning
 	}
 	f := found.add(level, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck at offset %d of %s/%d.", c.Name, p.Oldest.Offset, p.Stream, p.Partition)
 	s.explainRecord(f, c, blocked)
-	if f.because("The queue has %s.", s.left(c)); len(blocked) > 1 {
+	f.because("The queue has %s.", s.left(c))
+	if len(blocked) > 1 {
 		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:", "consumer", "show", operand(c.Name))
 	}
 }
 
 // explainRecord says why the oldest record of the first blocked partition is not finished, and what helps.
 func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) {
-	p, r := blocked[0], blocked[0].Oldest
+	p := blocked[0]
+	r := blocked[0].Oldest
 	f.because("%s.", DescribeRecord(r))
 	if len(r.Key) > 0 {
 		f.because("Later records with this key wait for it.")
@@ -355,7 +364,8 @@ func DescribeRecord(r *adminv1.UnfinishedRecord) string {
 	if r.Failures == 0 {
 		return said + " is not acked"
 	}
-	if said += " has failed " + prose.Plural(r.Failures, "time"); r.LastError != "" {
+	said += " has failed " + prose.Plural(r.Failures, "time")
+	if r.LastError != "" {
 		said += fmt.Sprintf(", last with %q", r.LastError)
 	}
 	return said

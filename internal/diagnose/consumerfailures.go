@@ -70,11 +70,13 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 	case DeadLettered:
 		c.deadLettered.add(f, node)
 	case Dropped:
-		if c.dropped.add(f, node); f.Stored != 0 {
+		c.dropped.add(f, node)
+		if f.Stored != 0 {
 			c.droppedSince[f.Stream] = min(f.Stored, cmp.Or(c.droppedSince[f.Stream], f.Stored))
 		}
 	case Rebalanced:
-		if c.exits.add(f, node); f.Reason != LastMemberLeft {
+		c.exits.add(f, node)
+		if f.Reason != LastMemberLeft {
 			c.rebalances.add(f, node)
 		}
 		if f.Reason == MemberLost {
@@ -162,11 +164,13 @@ func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms 
 	if ms == 0 {
 		return
 	}
-	age, safe := s.Now.Sub(time.UnixMilli(ms)), c.UnknownPartitions == 0
+	age := s.Now.Sub(time.UnixMilli(ms))
+	safe := c.UnknownPartitions == 0
 	for _, p := range c.PartitionStates {
 		if p.Stream == st.Name {
 			exact := p.Lag.GetOldest() != nil && st.Tiering == nil // the age of a backlog in object storage is an estimate
-			age, safe = max(age, s.storedFor(p)), safe && p.Delayed == 0 && (p.Lag.GetRecords() == 0 || exact)
+			age = max(age, s.storedFor(p))
+			safe = safe && p.Delayed == 0 && (p.Lag.GetRecords() == 0 || exact)
 		}
 	}
 	if !safe {
@@ -236,7 +240,8 @@ func (f *Finding) lastExit(t *tally) string {
 func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) bool {
 	oldest := uint64(0)
 	for _, p := range blocked {
-		if oldest += uint64(max(p.Oldest.Failures, 1)); p.Oldest.Rejected {
+		oldest += uint64(max(p.Oldest.Failures, 1))
+		if p.Oldest.Rejected {
 			return false
 		}
 	}

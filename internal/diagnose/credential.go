@@ -73,7 +73,8 @@ func (s *Snapshot) expiring() (due []Credential) {
 // examineCredentials finds the tokens and certificates of clients that expire while they are in use.
 func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 	for _, c := range s.expiring() {
-		whose, left := "The certificate of "+c.User, c.Ends.Sub(s.Now)
+		whose := "The certificate of " + c.User
+		left := c.Ends.Sub(s.Now)
 		if c.Token != "" {
 			whose = "The token " + c.Token + " of " + c.User
 		}
@@ -96,7 +97,8 @@ func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 			f.do("Renew it with `tidewire cert renew " + prose.QuoteArg(c.User) + "` where ca.key is, or with its issuer. Then give the client the new file, and reconnect it.")
 			continue
 		}
-		if f.do("Create a new token, and give it to the client:", "token", "create", operand(c.User)); left > 0 {
+		f.do("Create a new token, and give it to the client:", "token", "create", operand(c.User))
+		if left > 0 {
 			f.do("When no client needs the old one:", "token", "revoke", c.Token)
 		} else if !c.Pruned {
 			f.do("Or, if that client is not needed any more:", "token", "revoke", c.Token)

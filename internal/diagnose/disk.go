@@ -21,8 +21,10 @@ const (
 
 // examineSpace finds a disk that is full, or will be.
 func (s *Snapshot) examineSpace(found *Findings, n *Node) {
-	a, free := n.Activity, prose.Size(n.Disk.GetFreeBytes())
-	forecast, stream := a.DiskForecast, ""
+	a := n.Activity
+	free := prose.Size(n.Disk.GetFreeBytes())
+	forecast := a.DiskForecast
+	stream := ""
 	var f *Finding
 	switch {
 	case a.DiskFull:
@@ -33,7 +35,8 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 			s.explainWeakened(f, n)
 			return
 		}
-		if f.because("%s are free.", free); n.DiskFloor > 0 {
+		f.because("%s are free.", free)
+		if n.DiskFloor > 0 {
 			f.because("The node keeps %s free (storage.min-free).", prose.Size(n.DiskFloor))
 		}
 		s.explainWeakened(f.because("It continues by itself when there is space."), n)
@@ -47,18 +50,22 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the current rate continues.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
 			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))
-		stream, f.left = a.FillingStream, a.FullAfter.AsDuration()
+		stream = a.FillingStream
+		f.left = a.FullAfter.AsDuration()
 		f.shares(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.left)+" if the current rate continues.")
 	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
-		at, will := forecast.FullTime, "will probably be"
+		at := forecast.FullTime
+		will := "will probably be"
 		if at == nil {
-			at, will = forecast.AlarmTime, "may be"
+			at = forecast.AlarmTime
+			will = "may be"
 		}
 		when := prose.When(prose.TimeOf(at.AsTime()), s.Now)
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, when).
 			shares(n, forecast.Stream, "The disks of %s are filling. The first "+will+" full "+when+".").
 			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
-		stream, f.left = forecast.Stream, forecast.AlarmTime.AsTime().Sub(s.Now)
+		stream = forecast.Stream
+		f.left = forecast.AlarmTime.AsTime().Sub(s.Now)
 	default:
 		return
 	}
@@ -101,10 +108,12 @@ func (s *Snapshot) sizeLimit(n *Node, st *Stream) (least *adminv1.SizeLimit) {
 func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 	limit := s.sizeLimit(n, st)
 	tiered := st.Tiering.GetAfter().AsDuration() > 0 || st.Tiering.GetLocalBytes() > 0
-	flag, has := "--max-bytes", st.Retention.GetMaxBytes()
+	flag := "--max-bytes"
+	has := st.Retention.GetMaxBytes()
 	text := "Keep only as much of each partition as fits%s, which deletes the oldest records:"
 	if tiered {
-		flag, has = "--tier-bytes", st.Tiering.LocalBytes
+		flag = "--tier-bytes"
+		has = st.Tiering.LocalBytes
 		text = "Keep only as much of each partition on disk as fits%s. The rest moves to object storage:"
 	}
 	switch {
@@ -141,8 +150,11 @@ func (s *Snapshot) streamBytes(n *Node) (bytes uint64) {
 
 // examineSpeed finds a disk that hangs or is slow, and a node that gets more than it can store.
 func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
-	a, v := n.Activity, s.verdict(n.Id)
-	sync, others, slower := a.Sync.AsDuration(), v.OthersSync, v.SlowerDisk
+	a := n.Activity
+	v := s.verdict(n.Id)
+	sync := a.Sync.AsDuration()
+	others := v.OthersSync
+	slower := v.SlowerDisk
 	var f *Finding
 	switch {
 	case n.DiskHangs:

@@ -127,10 +127,15 @@ type tally struct {
 
 func (t *tally) add(f *Failure, node uint64) {
 	if t.Total == 0 || f.Ago < t.Ago {
-		t.Cause, t.Host, t.Session, t.Words, t.Ago = f.Cause, f.Host, f.Session, cmp.Or(f.Words, t.Words), f.Ago
+		t.Cause = f.Cause
+		t.Host = f.Host
+		t.Session = f.Session
+		t.Words = cmp.Or(f.Words, t.Words)
+		t.Ago = f.Ago
 		t.Member = f.Member
 	}
-	t.Words, t.Total = cmp.Or(t.Words, f.Words), t.Total+f.Total
+	t.Words = cmp.Or(t.Words, f.Words)
+	t.Total += f.Total
 	t.Counts = append(t.Counts, make([]uint64, max(len(f.Counts)-len(t.Counts), 0))...)
 	for i, count := range f.Counts {
 		t.Counts[i] += count

@@ -77,7 +77,8 @@ func (f *Finding) unsettling() *Finding {
 func (f *Finding) Text() string {
 	parts := []string{f.What, f.Why}
 	for _, do := range f.Do {
-		if parts = append(parts, do.Text); do.Command != "" {
+		parts = append(parts, do.Text)
+		if do.Command != "" {
 			parts = append(parts, "`"+do.Command+"`.")
 		}
 	}

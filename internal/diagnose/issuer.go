@@ -37,7 +37,8 @@ func (s *Snapshot) issuersWith(match func(Issuer) bool) (found [][]issuerAt) {
 			}
 			at := slices.IndexFunc(found, func(same []issuerAt) bool { return same[0].Prefix == is.Prefix })
 			if at < 0 {
-				at, found = len(found), append(found, nil)
+				at = len(found)
+				found = append(found, nil)
 			}
 			found[at] = append(found[at], issuerAt{is, n})
 		}
@@ -58,12 +59,15 @@ func nodesOfIssuer(all []issuerAt) string {
 func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 	for _, all := range s.issuersWith(func(is Issuer) bool { return is.Problem != "" }) {
 		first := slices.MaxFunc(all, func(a, b issuerAt) int { return cmp.Compare(a.Failing, b.Failing) })
-		level, effect := levelNote, "Tokens with the known keys stay valid. One with a newer key is refused, and a withdrawn key stays in use."
+		level := levelNote
+		effect := "Tokens with the known keys stay valid. One with a newer key is refused, and a withdrawn key stays in use."
 		switch keyless := slices.DeleteFunc(slices.Clone(all), func(one issuerAt) bool { return one.Keys > 0 }); {
 		case len(keyless) > 0:
-			level, effect = LevelProblem, "All its tokens are refused by "+nodesOfIssuer(keyless)+", for lack of any key."
+			level = LevelProblem
+			effect = "All its tokens are refused by " + nodesOfIssuer(keyless) + ", for lack of any key."
 		case slices.ContainsFunc(s.refusals(func(Cause) bool { return true }), func(t *tally) bool { return t.About.Detail == wire.DetailIssuerDown && t.continues() }):
-			level, effect = LevelProblem, "Clients are refused, because their tokens have a key that the nodes do not know."
+			level = LevelProblem
+			effect = "Clients are refused, because their tokens have a key that the nodes do not know."
 		case first.Failing >= issuerPatience && about.Kind == "":
 			level = levelWarning
 		}
@@ -89,9 +93,12 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 		}
 	}
 	for _, all := range s.issuersWith(func(is Issuer) bool { return is.Skew.Abs() > MostClockSpread }) {
-		first, side, effect := all[0], "ahead of", "Its tokens seem to expire early."
+		first := all[0]
+		side := "ahead of"
+		effect := "Its tokens seem to expire early."
 		if first.Skew < 0 {
-			side, effect = "behind", "Its tokens seem to come from the future, and stay valid for too long."
+			side = "behind"
+			effect = "Its tokens seem to come from the future, and stay valid for too long."
 		}
 		f := found.add(levelWarning, "issuer-clock-differs", "cluster", "The clock of %s is %s %s that of the issuer %s.",
 			nodesOfIssuer(all), prose.Roughly(first.Skew.Abs()), side, first.Prefix).

@@ -121,7 +121,9 @@ func (s *Snapshot) uncommitted() (found Findings) {
 	if s.Unanswered {
 		return nil
 	}
-	known, told, busy := s.consumersByName(), make(map[string]bool), make(map[uint64]bool)
+	known := s.consumersByName()
+	told := make(map[string]bool)
+	busy := make(map[uint64]bool)
 	for _, name := range slices.Sorted(maps.Keys(s.failing())) {
 		if f := s.failing()[name]; known[name] == nil && f.exits.Protocol == "kafka" && (f.lost.continues() || f.exits.repeats(churnSteps)) {
 			told[name] = true
@@ -160,7 +162,8 @@ func ApplicationsOf(ids []string) (names []string) {
 			names = append(names, m[1])
 		}
 	}
-	if slices.Sort(names); len(names) != 2 {
+	slices.Sort(names)
+	if len(names) != 2 {
 		return nil
 	}
 	return names

@@ -28,7 +28,8 @@ func (f *Finding) after(patience time.Duration) *Finding {
 
 // Watch examines the whole cluster. It returns the findings, and what the next snapshots need as Seen.
 func (s *Snapshot) Watch() (Findings, Seen) {
-	all, next := s.examine(Target{}).Findings, make(Seen)
+	all := s.examine(Target{}).Findings
+	next := make(Seen)
 	for i := range all {
 		if f := &all[i]; f.patience > 0 {
 			since, known := s.Seen[f.key()]

@@ -36,7 +36,8 @@ func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1
 			s.eachLimit(st, p, func(l limit, part float64) { parts[l] = max(parts[l], part) })
 		}
 	}
-	r, args := st.Retention, []any{"stream", "edit", operand(st.Name)}
+	r := st.Retention
+	args := []any{"stream", "edit", operand(st.Name)}
 	if age := r.GetMaxAge().AsDuration(); age > 0 {
 		parts[ageLimit] = max(parts[ageLimit], float64(longestDelay(c, st))/float64(age))
 	}
@@ -56,7 +57,8 @@ func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1
 func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, part float64) {
 	s.eachLimit(st, p, func(other limit, near float64) {
 		if near > part || l == "" {
-			l, part = other, near
+			l = other
+			part = near
 		}
 	})
 	return l, part
@@ -105,7 +107,9 @@ func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part flo
 	for _, p := range partitionsIn(c, st) {
 		other, near := s.nearest(st, p)
 		if p.Lag.GetRecords()+p.Delayed > 0 && (at == nil || near > part) {
-			l, part, at = other, near, p
+			l = other
+			part = near
+			at = p
 		} else if l == "" {
 			l = other
 		}
@@ -130,7 +134,8 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 			continue
 		}
 		near := part >= nearLimit && (l == ageLimit || len(c.Members) == 0 && !p.Rejoining || s.Lag(c) >= burstAge || p.Delayed > 0)
-		ahead, when := s.Forecasts.Of(c.Name, st.Name), "soon"
+		ahead := s.Forecasts.Of(c.Name, st.Name)
+		when := "soon"
 		switch expected := ahead.GetLosesTime(); {
 		case !near && (expected == nil || !ahead.Warns):
 			continue
@@ -162,7 +167,8 @@ func longestDelay(c *adminv1.Consumer, st *Stream) (longest time.Duration) {
 func sinceLost(c *adminv1.Consumer) (since time.Duration, known bool) {
 	for _, p := range c.PartitionStates {
 		if p.SinceLost != nil && (!known || p.SinceLost.AsDuration() < since) {
-			since, known = p.SinceLost.AsDuration(), true
+			since = p.SinceLost.AsDuration()
+			known = true
 		}
 	}
 	return since, known
@@ -173,7 +179,8 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	var most *adminv1.ConsumerPartition
 	atLeast := uint64(0)
 	for _, p := range c.PartitionStates {
-		if atLeast += p.LostAtLeast; p.Lost > most.GetLost() {
+		atLeast += p.LostAtLeast
+		if p.Lost > most.GetLost() {
 			most = p
 		}
 	}
@@ -188,7 +195,8 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	case atLeast < c.Lost:
 		what = "has lost between " + prose.Count(atLeast) + " and "
 	}
-	st, cause := s.Named[most.Stream], "Retention or a purge"
+	st := s.Named[most.Stream]
+	cause := "Retention or a purge"
 	limited := st != nil && len(st.limits()) > 0
 	if !limited {
 		cause = "A purge or an earlier limit of the stream"

@@ -43,8 +43,10 @@ func (all Findings) merged() (out Findings) {
 			for i := range parts {
 				one.Nodes = append(one.Nodes, parts[i].common.node)
 			}
-			one.What, one.Why = fmt.Sprintf(one.common.what, prose.Nodes(one.Nodes)), "On "+one.About+": "+one.Why
-			one.About, one.common = "cluster", common{parts: parts}
+			one.What = fmt.Sprintf(one.common.what, prose.Nodes(one.Nodes))
+			one.Why = "On " + one.About + ": " + one.Why
+			one.About = "cluster"
+			one.common = common{parts: parts}
 			out = append(out, one)
 		}
 	}
@@ -54,7 +56,8 @@ func (all Findings) merged() (out Findings) {
 // byNode is the reverse of merged.
 func (all Findings) byNode() (out Findings) {
 	for _, f := range all {
-		if out = append(out, f.common.parts...); f.common.parts == nil {
+		out = append(out, f.common.parts...)
+		if f.common.parts == nil {
 			out = append(out, f)
 		}
 	}

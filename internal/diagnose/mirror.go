@@ -62,7 +62,8 @@ type Mirrors struct {
 
 // SumMirrors returns nil if none of the streams is a mirror or read-only.
 func SumMirrors(streams ...*adminv1.Stream) *Mirrors {
-	sum, unknown := new(Mirrors), false
+	sum := new(Mirrors)
+	unknown := false
 	for _, st := range streams {
 		if st.GetReadOnly() != nil {
 			sum.ReadOnly, sum.MovesTo = sum.ReadOnly+1, append(sum.MovesTo, st.ReadOnly.MovesTo)
@@ -71,7 +72,9 @@ func SumMirrors(streams ...*adminv1.Stream) *Mirrors {
 		if m == nil {
 			continue
 		}
-		sum.Streams, sum.Sources, sum.all = sum.Streams+1, append(sum.Sources, m.Source), append(sum.all, m)
+		sum.Streams++
+		sum.Sources = append(sum.Sources, m.Source)
+		sum.all = append(sum.all, m)
 		if m.Standby {
 			sum.Standby++
 		}
@@ -111,7 +114,8 @@ func (m *Mirrors) Describe(now time.Time) string {
 		if m.Standby > 0 {
 			said = "standby of "
 		}
-		if said += prose.SomeNames(m.Sources); m.Complete != nil {
+		said += prose.SomeNames(m.Sources)
+		if m.Complete != nil {
 			said += ", complete up to " + timeOfDay(*m.Complete, now)
 		} else if m.Trouble(now) != "" {
 			said += ", not complete yet"
@@ -218,7 +222,8 @@ func (s *Snapshot) explainMirrors(found *Findings, kind string, streams []*Strea
 	} else {
 		f.because("The mirror is complete up to %s. Only %s has later records and acks.", timeOfDay(*sum.Complete, s.Now), source)
 	}
-	if problems = distinct(problems); len(problems) > 0 {
+	problems = distinct(problems)
+	if len(problems) > 0 {
 		f.because("The process has reported: %q.", problems[0])
 	}
 	if len(problems) > 1 {
@@ -260,7 +265,9 @@ func (s *Snapshot) servedHere(c *adminv1.Consumer) *adminv1.Consumer {
 		return nil
 	}
 	c = proto.CloneOf(c)
-	c.Streams, c.Lag, c.MostIdle = streams, &adminv1.Lag{AtMost: c.Lag.GetAtMost()}, nil
+	c.Streams = streams
+	c.Lag = &adminv1.Lag{AtMost: c.Lag.GetAtMost()}
+	c.MostIdle = nil
 	c.PartitionStates = slices.DeleteFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return elsewhere(p.Stream) })
 	for _, p := range c.PartitionStates {
 		c.Lag.Records += p.Lag.GetRecords()

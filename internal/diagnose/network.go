@@ -12,7 +12,8 @@ import (
 func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	var f *Finding
 	v := s.verdict(n.Id)
-	best, others := v.Trip, v.OthersTrip
+	best := v.Trip
+	others := v.OthersTrip
 	switch {
 	case v.KeepsPausing:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "The process of node %d keeps pausing.", n.Id).
@@ -38,7 +39,8 @@ func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 		return
 	}
 	alone := best.Mean >= health.FarWorse*others || v.StarvedAlone
-	if f.after(burstPatience); others > 0 && alone && n.mayLead() {
+	f.after(burstPatience)
+	if others > 0 && alone && n.mayLead() {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}
 }
@@ -65,7 +67,8 @@ func (s *Snapshot) examineReach(found *Findings, n *Node) {
 	idle := 0
 	for _, st := range s.Streams {
 		if count := s.avoided(st, n); count > 0 {
-			names, idle = append(names, st.Name), idle+count
+			names = append(names, st.Name)
+			idle += count
 		}
 	}
 	if idle == 0 {

@@ -60,7 +60,8 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	s.examineReach(found, n)
 	before := len(*found)
 	s.examineDelays(found, n)
-	if s.examineSpeed(found, n); len(*found) > before {
+	s.examineSpeed(found, n)
+	if len(*found) > before {
 		(*found)[before].nameBusiest(n)
 	}
 	s.examineSpace(found, n)
@@ -158,7 +159,8 @@ func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 	cut := s.cutFrom(n)
 	for _, other := range cut {
 		if cmp.Or(cmp.Compare(len(cut), len(s.cutFrom(other))), cmp.Compare(n.Id, other.Id)) > 0 {
-			if names = append(names, other.About()); !n.Starting && !other.Starting && !n.Stopping && !other.Stopping {
+			names = append(names, other.About())
+			if !n.Starting && !other.Starting && !n.Stopping && !other.Stopping {
 				patience = 0
 			}
 		}
@@ -185,7 +187,9 @@ func (s *Snapshot) isPartitioned(n *Node) bool {
 
 // examineLag finds a node whose replicas lack records, unless another trouble of the node explains that.
 func (s *Snapshot) examineLag(found *Findings, n *Node) {
-	held, copying, behind := 0, 0, 0
+	held := 0
+	copying := 0
+	behind := 0
 	for _, st := range s.Streams {
 		for i := range st.Groups {
 			g := &st.Groups[i]
@@ -226,9 +230,13 @@ func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 		if c.CA {
 			whose, about = "The certificate of the CA", "cluster"
 		}
-		level, what, why := levelWarning, whose+" expires on "+date+".", "After that, no client and no other node can connect."
+		level := levelWarning
+		what := whose + " expires on " + date + "."
+		why := "After that, no client and no other node can connect."
 		if left <= 0 {
-			level, what, why = LevelProblem, whose+" expired on "+date+".", "No client and no other node can connect."
+			level = LevelProblem
+			what = whose + " expired on " + date + "."
+			why = "No client and no other node can connect."
 		}
 		if slices.ContainsFunc(*found, func(f Finding) bool { return f.What == what }) {
 			continue // the nodes share the CA

@@ -40,7 +40,8 @@ func (n *Node) crashes() []Restart {
 func (all *Findings) addShared(level, kind string, ids []uint64, format string, args ...any) *Finding {
 	f := all.add(level, kind, fmt.Sprint(KindNode, " ", ids[0]), format, args...)
 	if len(ids) > 1 {
-		f.About, f.Nodes = "cluster", ids
+		f.About = "cluster"
+		f.Nodes = ids
 	}
 	return f
 }
@@ -122,7 +123,8 @@ func (s *Snapshot) lastWords(n *Node) *tally {
 
 // examineFlapping finds nodes that run all the time, and keep losing their connections. It blames those with most such peers.
 func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
-	peers, most := make(map[uint64]map[uint64]bool), 0
+	peers := make(map[uint64]map[uint64]bool)
+	most := 0
 	var all tally
 	for _, n := range s.Nodes {
 		for _, t := range tallies([]*Node{n}, LinkLost, byCause) {

@@ -19,7 +19,8 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 	if t := s.refusalOf(c); t != nil {
 		f.because("That is probably because the %s was refused %s ago: %s", t.who(), prose.Roughly(t.Ago), cmp.Or(t.Words, t.Code))
 		others := f.Do
-		f.Do, f.refusal = nil, &t.Cause
+		f.Do = nil
+		f.refusal = &t.Cause
 		f.do("Correct that, and restart the client if it has stopped retrying.")
 		if f.Kind == "consumer-stuck" || f.Kind == "consumer-full" { // the client may be that of another team, with the same name
 			f.Do = append(f.Do, others...)
@@ -27,7 +28,8 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		return
 	}
 	if hosts, sure := s.slowHosts(c); sure {
-		f.Why, f.Do = "", nil
+		f.Why = ""
+		f.Do = nil
 		f.because("It has %s. The network to its members at %s is slow, congested or lossy.", s.left(c), prose.SomeNames(hosts)).
 			do("Fix that network, or run the members closer to the cluster.")
 		return
@@ -62,7 +64,8 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 
 // slowHosts returns the hosts with a bad network at which a consumer may run. Only a Kafka group says where it does.
 func (s *Snapshot) slowHosts(c *adminv1.Consumer) (hosts []string, sure bool) {
-	if _, hosts = hostsOf(constant(s.Nodes, ClientSlow)); len(hosts) == 0 {
+	_, hosts = hostsOf(constant(s.Nodes, ClientSlow))
+	if len(hosts) == 0 {
 		return nil, false
 	}
 	for _, g := range s.kafkaGroups() {
@@ -121,7 +124,8 @@ func (f *Finding) quotes(t *tally) bool {
 
 // leftBehind reports whether the last member of a group has left other groups of the same stream, at different times.
 func (s *Snapshot) leftBehind(c *adminv1.Consumer) bool {
-	own, steps := &s.failuresOf(c).exits, make(map[time.Duration]bool)
+	own := &s.failuresOf(c).exits
+	steps := make(map[time.Duration]bool)
 	for _, other := range s.failing() {
 		if t := &other.exits; t.Member == own.Member && t.Stream == own.Stream && len(t.steps()) == 1 {
 			steps[t.Ago/FailureStep] = true

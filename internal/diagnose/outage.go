@@ -46,7 +46,8 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 
 // causes names the nodes whose replicas of groups do not count, each once. It leaves out the node except.
 func (s *Snapshot) causes(except uint64, groups ...*Group) string {
-	worst, cut := make(map[uint64]trouble), false
+	worst := make(map[uint64]trouble)
+	cut := false
 	for _, g := range groups {
 		// If the group would be stopped even with the replicas that lag, they lag because it is.
 		lagIsCause := except != 0 || s.commitsWithout(g, 0, func(t trouble) bool { return t.passing() || t == troubleLags })
@@ -143,7 +144,8 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	}
 	if len(electing) > 0 {
 		f := found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling()
-		if s.adviseElection(f).Streams = electing; added {
+		s.adviseElection(f).Streams = electing
+		if added {
 			f.after(firstElection)
 		}
 	}

@@ -37,7 +37,8 @@ func (all Findings) Problems() (texts []string, details []*adminv1.Problem) {
 	for _, f := range all.Unsettling() {
 		p := &adminv1.Problem{Kind: f.Kind, Text: f.Text()}
 		_, _ = fmt.Sscanf(f.About, "node %d", &p.Node) // stays 0 for anything else
-		texts, details = append(texts, p.Text), append(details, p)
+		texts = append(texts, p.Text)
+		details = append(details, p)
 	}
 	return texts, details
 }

@@ -46,7 +46,10 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 			do("If it needs more, raise the quota, for example to twice as much:",
 				"quota", "set", operand(r.Who), "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
 		if about.Kind == "" {
-			f.Level, f.patience, f.early, f.variant = levelWarning, quotaPatience, true, r.Who+" "+r.Limit
+			f.Level = levelWarning
+			f.patience = quotaPatience
+			f.early = true
+			f.variant = r.Who + " " + r.Limit
 			if r.Now {
 				f.patience = burstPatience
 			}
@@ -63,7 +66,9 @@ func (s *Snapshot) examineRateLimit(found *Findings, st *Stream) {
 	}
 	f := found.add(levelWarning, "quota-reached", st.About(), "The rate limit of stream %s throttles its publishers.", st.Name).
 		do("See which clients publish most to it:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes")
-	if f.patience, f.early = burstPatience, true; auto == 0 || own != 0 && own <= auto {
+	f.patience = burstPatience
+	f.early = true
+	if auto == 0 || own != 0 && own <= auto {
 		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:", "stream", "edit", operand(st.Name), "--max-publish-rate", 0)
 	} else {
 		f.because("The autopilot has set it to %s/s, because the stream would fill a disk.", prose.Size(auto)).

@@ -32,7 +32,8 @@ func (s *Snapshot) examineLosses(found *Findings, st *Stream) {
 			if s.damageShows(st, number, l) {
 				continue
 			}
-			if count++; count <= mostNamed {
+			count++
+			if count <= mostNamed {
 				describeLoss(found, st, number, l).adviseDismissal(st.Name, number)
 			}
 		}
@@ -49,7 +50,8 @@ func describeLoss(found *Findings, st *Stream, number int, l Loss) *Finding {
 			st.Name, number, l.Start).
 			because("%s It continues at offset %d. Readers get DATA_LOSS at the offsets between, and Kafka readers wait there.", cause, l.End)
 	}
-	which, cause := "the records", "They were corrupt, and no node had a good copy."
+	which := "the records"
+	cause := "They were corrupt, and no node had a good copy."
 	if l.Cause == "source-corruption" {
 		cause = "They were corrupt, so the restored backup lacks them. Readers get DATA_LOSS there, and Kafka readers wait."
 	}
@@ -118,10 +120,12 @@ func (s *Snapshot) explainDoubts(f *Finding, groups []*Group) {
 	undecided := false
 	for _, g := range groups {
 		for _, r := range g.Replicas {
-			ids, undecided = append(ids, s.waitsFor(g, &r)...), undecided || r.Undecided
+			ids = append(ids, s.waitsFor(g, &r)...)
+			undecided = undecided || r.Undecided
 		}
 	}
-	if slices.Sort(ids); len(ids) > 0 {
+	slices.Sort(ids)
+	if len(ids) > 0 {
 		f.because("The replicas wait for %s, which may have the only good copy.", prose.Nodes(slices.Compact(ids)))
 	} else if undecided {
 		f.because("All replicas have answered, and it is still unknown what the corrupt entries were. If that lasts, recover the partition.")
@@ -136,7 +140,8 @@ func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
 	if len(f.Do) == 0 {
 		f.do("Keep the data directories of all nodes, because one may have the only good copy.")
 	}
-	text, named := "If the missing replicas are lost for good, continue without them. This first shows which records may be lost:", 0
+	text := "If the missing replicas are lost for good, continue without them. This first shows which records may be lost:"
+	named := 0
 	if s.NoRecovery {
 		text = "No partition can be recovered until all nodes are upgraded, and cluster.max-format is unset. " + text
 	}
@@ -149,7 +154,8 @@ func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
 		}
 		if len(numbers) > 0 && named < mostNamed {
 			f.do(text, append([]any{"partition", "recover", operand(st.Name)}, numbers...)...)
-			text, named = "Likewise:", named+1
+			text = "Likewise:"
+			named++
 		}
 	}
 }
@@ -160,7 +166,9 @@ func (s *Snapshot) oneOfTwoDown(g Group) bool {
 }
 
 func (s *Snapshot) recoverable(g *Group) bool {
-	voters, missing, down := g.voters(), 0, 0
+	voters := g.voters()
+	missing := 0
+	down := 0
 	for _, r := range voters {
 		switch s.troubleOf(g, &r) {
 		case troubleDown:

@@ -39,7 +39,8 @@ func (s *Snapshot) refusals(match func(Cause) bool) []*tally {
 		if c.About.Detail != wire.DetailStreamFull { // which is a finding about each stream
 			c.About.Stream = ""
 		}
-		c.About, c.SomeSubjects = wire.About{Stream: c.About.Stream, Detail: c.About.Detail}, false
+		c.About = wire.About{Stream: c.About.Stream, Detail: c.About.Detail}
+		c.SomeSubjects = false
 		return c
 	})
 }
@@ -92,7 +93,8 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 			s.explainRefusal(&all, levelNote, t)
 		}
 	}
-	if all = all.sorted(""); len(all) > mostRefused {
+	all = all.sorted("")
+	if len(all) > mostRefused {
 		all[mostRefused-1].because("The report leaves out %s like this.", prose.Plural(len(all)-mostRefused, "older finding"))
 		all = all[:mostRefused]
 	}

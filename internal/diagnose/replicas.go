@@ -39,7 +39,8 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 	f := found.add(levelNote, "streams-unreplicated", "cluster", "The cluster has %d nodes, but %s only one replica: %s.", len(staying),
 		prose.Numbered(len(names), "stream has", "streams have"), prose.SomeNames(names)).
 		because("Such a stream stops with its node, and is lost with that node's disk.")
-	if f.Streams = names; len(older) > 0 {
+	f.Streams = names
+	if len(older) > 0 {
 		f.because("Adding nodes does not add replicas to existing streams.").Level = levelWarning
 	}
 	for _, name := range names[:min(len(names), mostAdvised)] {
@@ -72,12 +73,14 @@ func (s *Snapshot) examineCopying(found *Findings) {
 		for i := range st.Groups {
 			for _, r := range st.Groups[i].Replicas {
 				if r.Joining {
-					nodes, progress = append(nodes, r.Node), progress+r.End+st.Groups[i].ID
+					nodes = append(nodes, r.Node)
+					progress = progress + r.End + st.Groups[i].ID
 				}
 			}
 		}
 	}
-	if slices.Sort(nodes); len(nodes) > 0 {
+	slices.Sort(nodes)
+	if len(nodes) > 0 {
 		found.add(levelWarning, "moves-stuck", "cluster", "The new replicas on %s have copied nothing for %s or more.",
 			prose.Nodes(slices.Compact(nodes)), prose.Duration(copyPatience)).after(copyPatience).
 			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:", "cluster", "status").variant = fmt.Sprint(progress)

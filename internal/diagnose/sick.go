@@ -37,12 +37,14 @@ var illnesses = map[health.Cause]struct{ is, was, remedy string }{
 
 // examineSickness finds a node that is sick or on probation. It returns the finding, or nil.
 func (s *Snapshot) examineSickness(found *Findings, n *Node) (f *Finding) {
-	v, p := s.verdict(n.Id), n.Probation
+	v := s.verdict(n.Id)
+	p := n.Probation
 	switch {
 	case n.DiskHangs: // examineSpeed reports it
 		return nil
 	case v.Sick() != "":
-		words, share := illnesses[v.Sick()], ""
+		words := illnesses[v.Sick()]
+		share := ""
 		if v.Loses != "" {
 			share = fmt.Sprintf(" for at least %.0f%% of the time", 100*v.Share)
 		}

@@ -234,7 +234,10 @@ type Survey struct {
 
 // Add completes a snapshot with the survey from which its activity comes. It sets the partitions that are stopped or electing there.
 func (s *Snapshot) Add(survey *Survey) {
-	s.Asked, s.Joined, s.Listed, s.Seen = survey.Asked, survey.Joined, survey.Listed, survey.Seen
+	s.Asked = survey.Asked
+	s.Joined = survey.Joined
+	s.Listed = survey.Listed
+	s.Seen = survey.Seen
 	for _, n := range s.Nodes {
 		n.NodeFacts = survey.Nodes[n.Id]
 	}

@@ -177,7 +177,9 @@ func examineArrivals(found *Findings, st *Stream) {
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
 func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 	const seeRetention = "See what it holds:"
-	a, r, partitions := st.Activity, st.Retention, uint64(st.Partitions)
+	a := st.Activity
+	r := st.Retention
+	partitions := uint64(st.Partitions)
 	switch {
 	case a.Records == 0 || st.Restoring:
 	case len(st.limits()) == 0 && st.RemovesFinished != "":

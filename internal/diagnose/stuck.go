@@ -75,7 +75,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	if c.Queue != nil || len(stuck) > 1 && !exits { // no record is suspect
 		return
 	}
-	if s.adviseRead(f, c, p, offset); exits || !s.isKafka(c) { // a Kafka client does not say that it has paused
+	s.adviseRead(f, c, p, offset)
+	if exits || !s.isKafka(c) { // a Kafka client does not say that it has paused
 		s.adviseSkip(f, c, "Only if its log blames that record, skip it. The consumer then never gets it:",
 			"consumer", "seek", operand(c.Name), offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
@@ -87,9 +88,11 @@ const mostReads = 3
 // adviseRead adds the command that prints a record. It uses the consumer's filters, which its permissions cover. If the
 // record's subject is unknown, each filter for that stream gets a command.
 func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.ConsumerPartition, offset uint64) {
-	subjects, most := []string{">"}, mostReads
+	subjects := []string{">"}
+	most := mostReads
 	if subject := p.Oldest.GetSubject(); subject != "" && p.Oldest.Offset == offset {
-		subjects, most = []string{subject}, 1
+		subjects = []string{subject}
+		most = 1
 	} else if st := s.Named[p.Stream]; st != nil {
 		subjects = slices.Concat(st.Subjects, st.FormerSubjects)
 	}
@@ -97,7 +100,8 @@ func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.Consum
 	for _, filter := range c.Filters {
 		if most > 0 && slices.ContainsFunc(subjects, func(subject string) bool { return wire.Overlap(filter, subject) }) {
 			f.do(text, "sub", operand(filter), "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at, "--until", at)
-			text, most = "If that prints no record, try another of the consumer's filters:", most-1
+			text = "If that prints no record, try another of the consumer's filters:"
+			most--
 		}
 	}
 }
@@ -108,7 +112,8 @@ func explainUnread(f *Finding, c *adminv1.Consumer) {
 	since := " It is still at offset 0 there, as in added partitions."
 	for _, p := range c.PartitionStates {
 		if p.Owner == "" && p.Idle.AsDuration() >= ShortStall {
-			if unread = append(unread, fmt.Sprintf("%s/%d", p.Stream, p.Partition)); p.Position > 0 {
+			unread = append(unread, fmt.Sprintf("%s/%d", p.Stream, p.Partition))
+			if p.Position > 0 {
 				since = ""
 			}
 		}

@@ -48,7 +48,8 @@ func (s *Snapshot) Targets() (all []Target) {
 	for _, c := range s.Consumers {
 		all = append(all, Target{KindConsumer, c.Name})
 	}
-	known, groups := s.consumersByName(), s.kafkaGroups()
+	known := s.consumersByName()
+	groups := s.kafkaGroups()
 	for i, g := range groups {
 		if known[g.Name] == nil && !s.Unanswered && (i == 0 || groups[i-1].Name != g.Name) {
 			all = append(all, Target{KindConsumer, g.Name})
@@ -69,7 +70,8 @@ func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 		if kind != "" && t.Kind != kind {
 			continue
 		}
-		if names = append(names, t.Name); t.Name == name {
+		names = append(names, t.Name)
+		if t.Name == name {
 			found = append(found, t)
 		}
 	}
@@ -85,7 +87,8 @@ func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 	case len(found) > 1:
 		var kinds, commands []string
 		for _, t := range found {
-			kinds, commands = append(kinds, "a "+t.Kind), append(commands, "tidewire why "+t.Kind+" "+prose.QuoteArg(t.Name))
+			kinds = append(kinds, "a "+t.Kind)
+			commands = append(commands, "tidewire why "+t.Kind+" "+prose.QuoteArg(t.Name))
 		}
 		return Target{}, &problem.Error{ID: explain.AmbiguousName, What: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")), Code: problem.ExitUsage,
 			Todo: "say which: " + strings.Join(commands, ", or ")}

@@ -73,28 +73,39 @@ func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 				continue
 			}
 			t := n.Traffic[st.Name]
-			if busiest = max(busiest, t.Rate); !t.Learned {
+			busiest = max(busiest, t.Rate)
+			if !t.Learned {
 				continue
 			}
-			learned, voters, rate = learned+1, voters+1, rate+t.Rate
-			sum.Low, sum.High, sum.Quiet = sum.Low+t.Low, sum.High+t.High, max(sum.Quiet, t.Quiet)
+			learned++
+			voters++
+			rate += t.Rate
+			sum.Low += t.Low
+			sum.High += t.High
+			sum.Quiet = max(sum.Quiet, t.Quiet)
 			if t.Silent {
 				silent = append(silent, t.Since)
 			}
 			if t.Flood {
-				floods, flood = floods+1, append(flood, t.Since)
+				floods++
+				flood = append(flood, t.Since)
 			}
 			if t.Long {
 				long++
 			}
 		}
-		sum.Flood, sum.Long = sum.Flood || 2*floods > voters, sum.Long || 2*long > voters
+		sum.Flood = sum.Flood || 2*floods > voters
+		sum.Long = sum.Long || 2*long > voters
 	}
 	partitions := float64(len(st.Groups))
 	scale := partitions / max(learned, 1)
-	sum.Rate, sum.Low, sum.High, sum.Quiet = rate*scale, sum.Low*scale, sum.High*scale, sum.Quiet*partitions
+	sum.Rate = rate * scale
+	sum.Low = sum.Low * scale
+	sum.High = sum.High * scale
+	sum.Quiet = sum.Quiet * partitions
 	resumed := st.Activity.PublishedBytes > max(sum.Quiet, sum.Low/2)
-	sum.Silent, sum.Flood = len(silent) > 0 && busiest*partitions <= sum.Quiet && !resumed, sum.Flood && sum.Rate > sum.High
+	sum.Silent = len(silent) > 0 && busiest*partitions <= sum.Quiet && !resumed
+	sum.Flood = sum.Flood && sum.Rate > sum.High
 	if sum.Silent {
 		sum.Since = slices.MinFunc(silent, time.Time.Compare)
 	} else if sum.Flood {
@@ -153,7 +164,8 @@ func (s *Snapshot) PublishersOf(st *Stream) (all []Publisher) {
 			if p.First.Before(sum.First) {
 				sum.First = p.First
 			}
-			sum.Rate, sum.Shared = sum.Rate+p.RateAt(sum.Last), sum.Shared || p.Shared
+			sum.Rate += p.RateAt(sum.Last)
+			sum.Shared = sum.Shared || p.Shared
 		}
 	}
 	return all

@@ -20,7 +20,8 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		if i < 0 || j < 0 || !t.repeats(unmatchedSteps) {
 			continue
 		}
-		st, m := streams[i], matched[j]
+		st := streams[i]
+		m := matched[j]
 		earlier := t.Total - t.within(m.Ago+2*FailureStep)
 		if m.Ago < time.Duration(t.steps()[unmatchedSteps-1])*FailureStep || m.Total < 4+10*earlier {
 			continue

@@ -14,7 +14,8 @@ import (
 func (s *Snapshot) Why(t Target) *Report {
 	r := s.examine(t)
 	r.Findings = s.lasting(r.Findings, t.Kind != "").merged().sorted(r.About)
-	r.State, r.OK = prose.Printable(r.State), len(r.Findings.Serious()) == 0
+	r.State = prose.Printable(r.State)
+	r.OK = len(r.Findings.Serious()) == 0
 	return r
 }
 
@@ -58,10 +59,12 @@ func (s *Snapshot) examine(t Target) *Report {
 
 func (s *Snapshot) whyCluster(r *Report) {
 	s.examineOutages(&r.Findings, s.Streams)
-	up, published := 0, 0.0
+	up := 0
+	published := 0.0
 	for _, n := range s.Nodes {
 		s.examineNode(&r.Findings, n)
-		if published += n.Activity.GetPublishedRecords(); n.Reachable {
+		published += n.Activity.GetPublishedRecords()
+		if n.Reachable {
 			up++
 		}
 	}
@@ -94,7 +97,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 }
 
 func (s *Snapshot) whyNode(r *Report, n *Node) {
-	r.State, r.Checked = n.describe(), slices.Concat(nodeChecks, []string{"streams: those with replicas on the node take publishes"})
+	r.State = n.describe()
+	r.Checked = slices.Concat(nodeChecks, []string{"streams: those with replicas on the node take publishes"})
 	s.examineNode(&r.Findings, n)
 	s.examineNodeFailures(&r.Findings, []*Node{n})
 	s.examineOutages(&r.Findings, slices.DeleteFunc(slices.Clone(s.Streams), func(st *Stream) bool { return !slices.Contains(st.Activity.Nodes, n.Id) }))
@@ -141,7 +145,8 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 	}
 	for _, c := range s.Consumers {
 		if overlap(c.Filters, filter) {
-			readers, matching = append(readers, c.Name), append(matching, c)
+			readers = append(readers, c.Name)
+			matching = append(matching, c)
 		}
 	}
 	s.examineConsumers(&r.Findings, matching)

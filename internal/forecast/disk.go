@@ -33,7 +33,8 @@ func (s *Stored) Add(other *Stored) {
 // Full simulates the disk as a Space.
 func (d *Disk) Full() Full {
 	s := d.space()
-	f, c := s.Full(), s.course(likely)
+	f := s.Full()
+	c := s.course(likely)
 	for k := range f.Free {
 		f.Free[k] = d.Free - c.grown(time.Duration(k+1)*Slot)
 	}
@@ -42,9 +43,11 @@ func (d *Disk) Full() Full {
 
 func (d *Disk) space() *Space {
 	s := &Space{Free: d.Free, Logs: make([]Log, len(d.Stored))}
-	shares, rates := make([]float64, len(d.Stored)), make([]*Forecast, len(d.Stored))
+	shares := make([]float64, len(d.Stored))
+	rates := make([]*Forecast, len(d.Stored))
 	for i := range d.Stored {
-		shares[i], rates[i] = d.Stored[i].Share, d.Stored[i].Rate
+		shares[i] = d.Stored[i].Share
+		rates[i] = d.Stored[i].Rate
 	}
 	for i, share := range Divide(d.In, shares, rates) {
 		st := &d.Stored[i]
@@ -52,7 +55,8 @@ func (d *Disk) space() *Space {
 		rest := st.Bytes
 		for k, bytes := range st.Leaves[:Ahead] {
 			if bytes > 0 {
-				l.Held, rest = append(l.Held, Aged{st.MaxAge - time.Duration(k)*Slot, bytes}), rest-bytes
+				l.Held = append(l.Held, Aged{st.MaxAge - time.Duration(k)*Slot, bytes})
+				rest -= bytes
 			}
 		}
 		l.Held = append(l.Held, Aged{Bytes: max(rest, 0)})

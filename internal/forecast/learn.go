@@ -198,7 +198,8 @@ func (l *learner) compare(n int) {
 			}
 		}
 		if p.n >= week {
-			if l.full++; l.full == enough { // in the first week there were fewer models: leave its errors out from now on
+			l.full++
+			if l.full == enough { // in the first week there were fewer models: leave its errors out from now on
 				for h := range l.resid {
 					l.resid[h] = newest(l.resid[h], enough-1)
 					l.sum[h] = newest(l.sum[h], enough-1)
@@ -315,7 +316,8 @@ func (l *learner) ranges(n int, f *Forecast) {
 		today := slices.Clone(l.y[n-day : n])
 		slices.Sort(today)
 		for h := range Horizon {
-			f.Low[h], f.High[h] = min(f.Mean[h], quantile(today, .05)), max(f.Mean[h], quantile(today, .95))
+			f.Low[h] = min(f.Mean[h], quantile(today, .05))
+			f.High[h] = max(f.Mean[h], quantile(today, .95))
 		}
 		return
 	}

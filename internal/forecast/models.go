@@ -136,7 +136,8 @@ func (r *ridge) add(x *[features]float64, y float64) {
 }
 
 func (r *ridge) solve() {
-	a, b := r.a, r.b
+	a := r.a
+	b := r.b
 	for i := range a {
 		a[i][i] += 1e-6
 	}

@@ -9,7 +9,8 @@ import (
 // PresentRate returns the present one of rates, which are those of each Step, oldest first. It is the mean of the last half hour, or of the
 // time since the rate last doubled or halved. The last rate must be known.
 func PresentRate(rates []float64) float64 {
-	latest, first := rates[len(rates)-1], len(rates)-1
+	latest := rates[len(rates)-1]
+	first := len(rates) - 1
 	for first > max(0, len(rates)-stepsInSlot) && rates[first-1] > latest/2 && rates[first-1] < 2*latest {
 		first--
 	}
@@ -22,11 +23,14 @@ func Present(rates []float64) *Forecast {
 	rate := PresentRate(rates)
 	known := slices.DeleteFunc(slices.Clone(newest(rates, steps)), math.IsNaN)
 	slices.Sort(known)
-	usual, f := mean(known), new(Forecast)
+	usual := mean(known)
+	f := new(Forecast)
 	for h := range Horizon {
 		doubt := math.Pow(leastDoubt+firstDoubt/math.Sqrt(float64(len(known))), min(.6+float64(h)/doubtSlots, 1))
 		low, high := min(rate, usual)/doubt, max(rate, usual)*doubt // of the mean rate from now until slot h
-		f.Mean[h], f.Low[h], f.High[h] = rate, min(low, quantile(known, .05)/doubt), max(high, quantile(known, .95)*doubt)
+		f.Mean[h] = rate
+		f.Low[h] = min(low, quantile(known, .05)/doubt)
+		f.High[h] = max(high, quantile(known, .95)*doubt)
 		for i := range f.Excess[h] {
 			q := min(max(float64(i)/10, slow), fast)
 			f.Excess[h][i] = float64(h+1) * (max(q-likely, 0)*(high-rate) + max(likely-q, 0)*(low-rate)) / (fast - likely)
@@ -62,7 +66,8 @@ func FullAtPresentRates(free float64, logs []Growth) (after time.Duration, strea
 		}
 	}
 	c := s.course(likely)
-	if after = c.full(); after == Never {
+	after = c.full()
+	if after == Never {
 		return Never, ""
 	}
 	return after, c.grownMost(after)

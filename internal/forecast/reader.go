@@ -50,7 +50,9 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 				r.rates = append(r.rates, max(0, r.In.in(int(t/Slot), q)))
 			}
 			left := r.leftAfter(step)
-			before, lag, spare = before+r.left, lag+max(left, 0), spare+max(-left, 0)
+			before += r.left
+			lag += max(left, 0)
+			spare += max(-left, 0)
 		}
 		if spare >= lag {
 			return t + time.Duration(before/max(before+spare-lag, 1e-9)*float64(step)), loses

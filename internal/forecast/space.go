@@ -71,9 +71,11 @@ func (s Share) Times(factor float64) Share {
 // Divide divides the rate of in by weights. If a weight has a forecast of its own, that gives its share a course over the first day. own has
 // one entry for each weight, which may be nil.
 func Divide(in *Forecast, weights []float64, own []*Forecast) []Share {
-	sum, courses := 0.0, false
+	sum := 0.0
+	courses := false
 	for i, w := range weights {
-		sum, courses = sum+w, courses || own[i] != nil
+		sum += w
+		courses = courses || own[i] != nil
 	}
 	shares := make([]Share, len(weights))
 	for i, w := range weights {
@@ -113,7 +115,8 @@ func (s *Space) Full() Full {
 	c := s.course(likely)
 	f := Full{Likely: c.full(), Early: s.course(fast).full(), Alarm: s.course(alarm).full(), Latest: s.course(slow).full()}
 	f.Early, f.Latest = min(f.Early, f.Likely), max(f.Latest, f.Likely)
-	if f.Stream = c.grownMost(Horizon * Slot); f.Likely != Never {
+	f.Stream = c.grownMost(Horizon * Slot)
+	if f.Likely != Never {
 		f.Stream = c.grownMost(f.Likely)
 	}
 	return f
@@ -162,7 +165,8 @@ func (s *Space) course(q float64) *course {
 
 // sumsOf returns the sums of the first 0 to n values. A sum never falls below an earlier one.
 func sumsOf(n int, value func(int) float64) []float64 {
-	sums, sum := make([]float64, n+1), 0.0
+	sums := make([]float64, n+1)
+	sum := 0.0
 	for i := range n {
 		sum += value(i)
 		sums[i+1] = max(sum, sums[i])
@@ -223,13 +227,15 @@ func (c *course) full() time.Duration {
 
 // grownMost returns the name whose logs have grown most at t.
 func (c *course) grownMost(t time.Duration) (name string) {
-	grown, most := make(map[string]float64), 0.0
+	grown := make(map[string]float64)
+	most := 0.0
 	for i := range c.logs {
 		grown[c.logs[i].Name] += c.logs[i].grown(min(t, c.within))
 	}
 	for _, l := range c.logs {
 		if grown[l.Name] > most {
-			name, most = l.Name, grown[l.Name]
+			name = l.Name
+			most = grown[l.Name]
 		}
 	}
 	return name

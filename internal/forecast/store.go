@@ -75,7 +75,9 @@ func Open(root *os.Root, dir string, most int, now time.Time) (*Store, error) {
 
 // readLocked reads all files until today.
 func (s *Store) readLocked(today int64) (err error) {
-	s.today, s.latest, s.series = today, -1, make(map[string]*series)
+	s.today = today
+	s.latest = -1
+	s.series = make(map[string]*series)
 	for _, name := range s.files() {
 		date, _ := time.Parse(time.DateOnly, strings.TrimSuffix(name, fileSuffix))
 		at := date.Unix() / 86400
@@ -131,7 +133,8 @@ func (s *Store) Add(now time.Time, rates map[string]float64) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := now.Add(-Step / 2).Unix()
-	today, step := at/86400, int(at%86400/int64(Step/time.Second))
+	today := at / 86400
+	step := int(at % 86400 / int64(Step/time.Second))
 	switch today {
 	case s.today:
 	case s.today + 1:
@@ -148,7 +151,8 @@ func (s *Store) Add(now time.Time, rates map[string]float64) (err error) {
 		}
 		one := s.series[name]
 		if one == nil {
-			if one = s.admitLocked(rate); one == nil {
+			one = s.admitLocked(rate)
+			if one == nil {
 				continue
 			}
 			s.series[name] = one
@@ -172,7 +176,8 @@ func (s *Store) Add(now time.Time, rates map[string]float64) (err error) {
 }
 
 func (s *Store) nextDayLocked() {
-	s.today, s.latest = s.today+1, -1
+	s.today++
+	s.latest = -1
 	for name, one := range s.series {
 		delete(one.days, s.today-keepDays-1)
 		if len(one.days) == 0 {
@@ -194,7 +199,8 @@ func (s *Store) admitLocked(rate float64) *series {
 	least, lowest := "", rate/2 // so that two series do not take turns
 	for name, other := range s.series {
 		if other.weight < lowest {
-			least, lowest = name, other.weight
+			least = name
+			lowest = other.weight
 		}
 	}
 	if least == "" {
@@ -346,10 +352,14 @@ func checked(b []byte) []byte {
 }
 
 func (one *series) encode(b []byte, name string) []byte {
-	top, sum, n := 0.0, 0.0, 0
+	top := 0.0
+	sum := 0.0
+	n := 0
 	for _, v := range one.today {
 		if v == v {
-			top, sum, n = max(top, float64(v)), sum+float64(v), n+1
+			top = max(top, float64(v))
+			sum += float64(v)
+			n++
 		}
 	}
 	if n == 0 {
@@ -406,7 +416,8 @@ func (s *Store) decode(b []byte, at int64) error {
 func (s *Store) restore(name string, at int64, mean float64, codes []byte) {
 	one := s.series[name]
 	if one == nil {
-		if one = s.admitLocked(mean); one == nil {
+		one = s.admitLocked(mean)
+		if one == nil {
 			return
 		}
 		s.series[name] = one
@@ -419,7 +430,9 @@ func (s *Store) restore(name string, at int64, mean float64, codes []byte) {
 			if c > 0 {
 				v = math.Exp(float64(int(c)-highest) * growth)
 			}
-			one.today[i], sum, n = float32(v), sum+v, n+1
+			one.today[i] = float32(v)
+			sum += v
+			n++
 		}
 	}
 	if sum > 0 {

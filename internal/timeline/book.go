@@ -38,7 +38,8 @@ type Cursor struct {
 
 func (b *Book) initLocked() {
 	if b.byKind == nil {
-		b.run, b.byKind = rand.Text()[:10], make(map[Kind][]entry)
+		b.run = rand.Text()[:10]
+		b.byKind = make(map[Kind][]entry)
 	}
 }
 
@@ -90,19 +91,22 @@ func (b *Book) addLocked(e Event, now time.Time) {
 		if last := len(all) - 1; all[last].Time.Sub(now) > farAhead { // or the events of a wrong clock would push out all later ones
 			drop = last
 		}
-		if all = slices.Delete(all, drop, drop+1); drop == at {
+		all = slices.Delete(all, drop, drop+1)
+		if drop == at {
 			b.byKind[e.Kind] = all
 			return
 		}
 	}
-	b.byKind[e.Kind], b.count = all, b.count+1
+	b.byKind[e.Kind] = all
+	b.count++
 }
 
 // Since returns the events that were added after a cursor, the oldest first, and the cursor after them.
 func (b *Book) Since(c Cursor) (events []Event, next Cursor) {
 	b.mu.Lock()
 	b.initLocked()
-	if next = (Cursor{b.run, b.count}); c.Run != b.run {
+	next = Cursor{b.run, b.count}
+	if c.Run != b.run {
 		c.Count = 0
 	}
 	if c != next {
@@ -138,7 +142,8 @@ func (b *Book) Read() (out []Event) {
 			out[i].join(&e)
 			continue
 		}
-		first[key], out = len(out), append(out, e)
+		first[key] = len(out)
+		out = append(out, e)
 	}
 	return out
 }
@@ -146,7 +151,9 @@ func (b *Book) Read() (out []Event) {
 // join adds the report of another node.
 func (e *Event) join(other *Event) {
 	e.SeenBy = slices.Sorted(slices.Values(slices.Concat(e.SeenBy, other.SeenBy)))
-	e.Streams, e.Publishes, e.Reads = slices.Clip(e.Streams), e.Publishes || other.Publishes, e.Reads || other.Reads
+	e.Streams = slices.Clip(e.Streams)
+	e.Publishes = e.Publishes || other.Publishes
+	e.Reads = e.Reads || other.Reads
 	for _, st := range other.Streams {
 		if !e.HasStream(st.ID) {
 			e.Streams = append(e.Streams, st)

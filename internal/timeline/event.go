@@ -89,7 +89,10 @@ const (
 // bounded returns the event, cut to its limits and without tokens.
 func (e Event) bounded() Event {
 	e.Time = e.Time.UTC().Truncate(time.Millisecond)
-	e.User, e.Name, e.Holder, e.Detail = cut(e.User), cut(e.Name), cut(e.Holder), cut(e.Detail)
+	e.User = cut(e.User)
+	e.Name = cut(e.Name)
+	e.Holder = cut(e.Holder)
+	e.Detail = cut(e.Detail)
 	e.Client.Name = cut(e.Client.Name)
 	e.Streams = slices.Clone(e.Streams[:min(len(e.Streams), MostStreams)])
 	e.Changes = slices.Clone(e.Changes[:min(len(e.Changes), mostChanges)])
@@ -108,7 +111,8 @@ func (e Event) bounded() Event {
 
 // cut shortens a text that a client has chosen, and hides the tokens in it.
 func cut(s string) string {
-	if s = creds.HideTokens(s); len(s) > mostText {
+	s = creds.HideTokens(s)
+	if len(s) > mostText {
 		s = s[:mostText-len("…")] + "…"
 	}
 	return strings.ToValidUTF8(s, "?")

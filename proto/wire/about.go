@@ -60,9 +60,11 @@ const (
 // Or returns a, with its empty fields taken from b.
 func (a About) Or(b About) About {
 	a.Stream, a.Subject = cmp.Or(a.Stream, b.Stream), cmp.Or(a.Subject, b.Subject)
-	a.Consumer, a.Detail = cmp.Or(a.Consumer, b.Consumer), cmp.Or(a.Detail, b.Detail)
+	a.Consumer = cmp.Or(a.Consumer, b.Consumer)
+	a.Detail = cmp.Or(a.Detail, b.Detail)
 	if !a.HasPartition && a.Stream == b.Stream {
-		a.Partition, a.HasPartition = b.Partition, b.HasPartition
+		a.Partition = b.Partition
+		a.HasPartition = b.HasPartition
 	}
 	return a
 }
@@ -81,7 +83,8 @@ func appendAbout(dst []byte, a *About) []byte {
 func (d *decoder) about() (a About) {
 	a.Stream = d.text("stream", MaxText)
 	if partition := d.uvarint32("partition"); partition > 0 {
-		a.Partition, a.HasPartition = partition-1, true
+		a.Partition = partition - 1
+		a.HasPartition = true
 	}
 	a.Subject, a.Consumer = d.text("subject", MaxText), d.text("consumer", MaxText)
 	a.Detail = Detail(d.text("detail", MaxText))

@@ -182,6 +182,7 @@ func (b *Builder) Finish(sequence uint64, zstd bool) []byte {
 	}
 	seal(b.buf[b.start:])
 	out := b.buf
-	b.buf, b.count = nil, 0
+	b.buf = nil
+	b.count = 0
 	return out
 }

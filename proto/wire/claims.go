@@ -75,7 +75,8 @@ func (d *decoder) claimCount(size int) int {
 }
 
 func (c *Claims) append(dst []byte) []byte {
-	if dst = binary.AppendUvarint(dst, c.Ticket); c.Ticket == 0 {
+	dst = binary.AppendUvarint(dst, c.Ticket)
+	if c.Ticket == 0 {
 		return dst
 	}
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, c.Time), uint64(len(c.Jobs)))
@@ -89,11 +90,13 @@ func (c *Claims) append(dst []byte) []byte {
 }
 
 func (d *decoder) claims() (c Claims) {
-	if c.Ticket = d.uvarint("ticket"); c.Ticket == 0 {
+	c.Ticket = d.uvarint("ticket")
+	if c.Ticket == 0 {
 		return c
 	}
 	c.Time = d.uvarint("time of the claims")
-	n, from := d.claimCount(4), uint64(0)
+	n := d.claimCount(4)
+	from := uint64(0)
 	c.Jobs = sized[Claim](n)
 	for range n {
 		job := Claim{OffsetRange: d.offsetRange(from), Deliveries: d.uvarint32("deliveries"), Wait: d.ms("wait")}
@@ -129,7 +132,8 @@ func (c *Claimed) AppendTo(dst []byte, corr uint32) []byte {
 func (c *Claimed) Decode(body []byte) error {
 	d := decoder{what: "CLAIMED", b: body}
 	c.Ticket, c.Generation = d.uvarint("ticket"), d.uvarint("generation")
-	n, from := d.claimCount(2), uint64(0)
+	n := d.claimCount(2)
+	from := uint64(0)
 	c.Refused = sized[OffsetRange](n)
 	for range n {
 		r := d.offsetRange(from)

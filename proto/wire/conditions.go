@@ -92,7 +92,8 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 		c.AtOffset = bits == conditionAtOffset
 		bits &^= conditionAtOffset
 	} else {
-		c.Key, c.OnlyHere = KeyCondition(bits&^conditionOnlyHere), bits&conditionOnlyHere != 0
+		c.Key = KeyCondition(bits &^ conditionOnlyHere)
+		c.OnlyHere = bits&conditionOnlyHere != 0
 	}
 	c.Skipped = d.uvarint("skipped")
 	c.Offset = d.uvarint("offset")

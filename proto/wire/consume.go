@@ -179,23 +179,36 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	f.MaxWait = d.ms("max wait")
 	f.Read = Read(d.u8("read"))
 	f.MinOffset = d.uvarint("min offset")
-	f.Filter, f.Latest, f.Key, f.Subject, f.Below = "", 0, "", "", 0
-	f.Newest, f.KeysOnly, f.Bucket, f.PageBytes = version == 3, false, false, 0
-	f.Tombstones, f.Age = version == 6, 0
+	f.Filter = ""
+	f.Latest = 0
+	f.Key = ""
+	f.Subject = ""
+	f.Below = 0
+	f.Newest = version == 3
+	f.KeysOnly = false
+	f.Bucket = false
+	f.PageBytes = 0
+	f.Tombstones = version == 6
+	f.Age = 0
 	switch version {
 	case 1:
 		f.Filter = d.string("filter")
 	case 5:
-		if f.Filter, f.PageBytes = d.string("filter"), d.uvarint32("page bytes"); d.err == nil && f.PageBytes == 0 {
+		f.Filter = d.string("filter")
+		f.PageBytes = d.uvarint32("page bytes")
+		if d.err == nil && f.PageBytes == 0 {
 			d.fail("a page of 0 bytes")
 		}
 	case 6:
 		f.Filter = d.string("filter")
 		f.Age = d.longMs("age")
 	case 2, 4:
-		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), string(d.bytes("key")), d.string("subject")
+		f.Latest = d.uvarint32("latest")
+		f.Key = string(d.bytes("key"))
+		f.Subject = d.string("subject")
 		if version == 4 {
-			if f.Below = d.uvarint("below"); d.err == nil && f.Below == 0 {
+			f.Below = d.uvarint("below")
+			if d.err == nil && f.Below == 0 {
 				d.fail("no records are below offset 0")
 			}
 		}
@@ -337,7 +350,8 @@ func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 			d.fail("no partitions")
 		}
 	}
-	s.Bucket, s.Age = false, 0
+	s.Bucket = false
+	s.Age = 0
 	if version == 2 {
 		s.Bucket = d.bool("bucket")
 		s.Age = d.longMs("age")

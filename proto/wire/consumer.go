@@ -136,7 +136,8 @@ func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
 	dst = c.Start.append(c.Config.append(dst))
 	dst = binary.AppendUvarint(dst, c.Credit)
 	dst = binary.AppendUvarint(dst, uint64(c.MaxInFlight))
-	switch dst = appendMs(dst, c.Session); version {
+	dst = appendMs(dst, c.Session)
+	switch version {
 	case 1:
 		dst = append(dst, byte(c.Keep))
 	case 2, 3:
@@ -169,20 +170,31 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	c.Credit = d.uvarint("credit")
 	c.MaxInFlight = d.uvarint32("max in flight")
 	c.Session = d.ms("session")
-	c.Keep, c.Join, c.Committed, c.Time, c.ID, c.Revision = 0, JoinDeclare, 0, 0, 0, 0
+	c.Keep = 0
+	c.Join = JoinDeclare
+	c.Committed = 0
+	c.Time = 0
+	c.ID = 0
+	c.Revision = 0
 	c.Claims = Claims{}
 	switch version {
 	case 1:
 		c.Keep = SettingBits(d.u8("keep"))
 	case 2, 3:
-		c.Join, c.Committed, c.Time = Join(d.u8("join")), d.uvarint("committed"), d.uvarint("time")
+		c.Join = Join(d.u8("join"))
+		c.Committed = d.uvarint("committed")
+		c.Time = d.uvarint("time")
 		c.ID, c.Revision = d.uvarint("id"), d.uvarint("revision")
 		c.Claims = d.claims()
 	}
-	if c.Rebalance, c.Shared = 0, false; version == 3 {
-		c.Keep, c.Rebalance = SettingBits(d.u8("keep")), d.ms("rebalance")
+	c.Rebalance = 0
+	c.Shared = false
+	if version == 3 {
+		c.Keep = SettingBits(d.u8("keep"))
+		c.Rebalance = d.ms("rebalance")
 		shared := d.u8("shared")
-		if c.Shared = shared == 1; shared > 1 {
+		c.Shared = shared == 1
+		if shared > 1 {
 			d.fail("shared is %d, not 0 or 1", shared)
 		}
 	}
@@ -263,7 +275,8 @@ func BeginDeliver(dst []byte, corr uint32, h *DeliverHeader) (out []byte, at int
 // Decode decodes the header of a DELIVER. It returns the bytes of the runs, for NextRun.
 func (h *DeliverHeader) Decode(body []byte) (runs []byte, err error) {
 	d := decoder{what: "DELIVER", b: body}
-	if h.Deliveries = d.uvarint32("deliveries"); d.err == nil && h.Deliveries == 0 {
+	h.Deliveries = d.uvarint32("deliveries")
+	if d.err == nil && h.Deliveries == 0 {
 		d.fail("deliveries 0")
 	}
 	runs = d.records(&h.Records)
@@ -382,7 +395,8 @@ func (s Settled) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a SETTLED.
 func (s *Settled) Decode(body []byte) error {
 	d := decoder{what: "SETTLED", b: body}
-	if s.Count = d.uvarint("count"); d.err == nil && s.Count == 0 {
+	s.Count = d.uvarint("count")
+	if d.err == nil && s.Count == 0 {
 		d.fail("count 0")
 	}
 	return d.done()

@@ -19,7 +19,8 @@ var deletedEmptyKey = appendString(appendString(bytes.Clone(deletedHeaders), Kaf
 func (r *Record) Deletion() Record {
 	d := Record{OffsetDelta: r.OffsetDelta, Time: r.Time, Subject: r.Subject, Key: r.Key, headers: deletedHeaders, headerCount: 1}
 	if r.hasEmptyKey() {
-		d.headers, d.headerCount = deletedEmptyKey, 2
+		d.headers = deletedEmptyKey
+		d.headerCount = 2
 	}
 	return d
 }

@@ -161,7 +161,8 @@ func (e *Error) Is(target error) bool {
 // AppendFor appends an ERROR frame with the fields that a client with these features can decode.
 func (e *Error) AppendFor(dst []byte, corr uint32, features Features) []byte {
 	told := *e
-	if told.Bits &^= ErrorHasAbout; features&FeatureAbout != 0 {
+	told.Bits &^= ErrorHasAbout
+	if features&FeatureAbout != 0 {
 		told.Bits |= ErrorHasAbout
 	}
 	if features&FeatureRefusedRecords == 0 {
@@ -174,7 +175,8 @@ func (e *Error) AppendFor(dst []byte, corr uint32, features Features) []byte {
 func (e *Error) AppendTo(dst []byte, corr uint32) []byte {
 	dst, at := begin(dst, OpError, 0, corr)
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(e.Code))
-	bits, hasRecords := e.Bits, e.Records != "" && e.Bits&ErrorOneBatch != 0
+	bits := e.Bits
+	hasRecords := e.Records != "" && e.Bits&ErrorOneBatch != 0
 	if hasRecords {
 		bits |= errorHasRecords
 	}
@@ -203,8 +205,11 @@ func (e *Error) Decode(body []byte) error {
 	e.Value = d.uvarint("value")
 	e.Leader = d.text("leader", MaxText)
 	e.Message = d.text("message", MaxMessage)
-	if e.Records = ""; e.Bits&errorHasRecords != 0 && e.Bits&ErrorOneBatch != 0 {
-		if e.Bits, e.Records = e.Bits&^errorHasRecords, string(d.bytes("records")); d.err == nil && e.Records == "" {
+	e.Records = ""
+	if e.Bits&errorHasRecords != 0 && e.Bits&ErrorOneBatch != 0 {
+		e.Bits = e.Bits &^ errorHasRecords
+		e.Records = string(d.bytes("records"))
+		if d.err == nil && e.Records == "" {
 			d.fail("records is empty")
 		}
 	}

@@ -49,7 +49,8 @@ func AppendStripping(dst []byte, h *Batch, raw []byte, keep, strip func(*Record)
 				longer -= 3
 			}
 			if longer <= spare {
-				dst, spare = with, spare-longer
+				dst = with
+				spare -= longer
 				kept++
 			}
 			continue
@@ -99,7 +100,8 @@ func AppendKeys(dst []byte, h *Batch, raw []byte, keep func(*Record) (keep, valu
 			record = record[n:]
 		}
 		_, n := binary.Uvarint(record) // Length
-		if record = record[n:]; !value {
+		record = record[n:]
+		if !value {
 			record = record[:len(record)-len(rec.Value)]
 		}
 		dst = binary.AppendUvarint(dst, uint64(rec.OffsetDelta))

@@ -48,10 +48,12 @@ func (b Backlog) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a BACKLOG.
 func (b *Backlog) Decode(body []byte) error {
 	d := decoder{what: "BACKLOG", b: body}
-	b.Committed, b.HighWatermark = d.uvarint("committed"), d.uvarint("high watermark")
+	b.Committed = d.uvarint("committed")
+	b.HighWatermark = d.uvarint("high watermark")
 	b.Records, b.Oldest = d.uvarint("records"), d.uvarint("oldest")
 	atMost := d.u8("at most")
-	if b.AtMost = atMost == 1; atMost > 1 {
+	b.AtMost = atMost == 1
+	if atMost > 1 {
 		d.fail("at most is %d, not 0 or 1", atMost)
 	}
 	return d.done()

@@ -38,7 +38,8 @@ func FirstLarge(runs []byte) (offset uint64, found bool) {
 		if err != nil {
 			break
 		}
-		if offset, found = run.FirstLarge(); found {
+		offset, found = run.FirstLarge()
+		if found {
 			return offset, true
 		}
 		runs = rest
@@ -56,7 +57,8 @@ func (r Run) FirstLarge() (offset uint64, found bool) {
 		if b.Large() {
 			return offset, true
 		}
-		offset, rest = offset+uint64(b.Span), rest[len(b.Bytes):]
+		offset += uint64(b.Span)
+		rest = rest[len(b.Bytes):]
 	}
 	return 0, false
 }
@@ -108,9 +110,11 @@ func (l RecordLimit) Bytes() int {
 // Check returns TOO_LARGE, as an *Error that names the setting, unless the stream takes a record of this size. A caller
 // that knows only a lower bound of a size passes that.
 func (l RecordLimit) Check(stream string, s Size) error {
-	size, counted := s.Record, ""
+	size := s.Record
+	counted := ""
 	if size <= l.Bytes() && l.Bytes() <= MaxBatch && s.Batch > MaxBatch {
-		size, counted = s.Batch, " with its subject and framing"
+		size = s.Batch
+		counted = " with its subject and framing"
 	}
 	if size <= l.Bytes() {
 		return nil

@@ -20,7 +20,8 @@ func (p Paused) AppendTo(dst []byte, corr uint32) []byte {
 func (p *Paused) Decode(body []byte) error {
 	d := decoder{what: "PAUSED", b: body}
 	state := d.u8("paused")
-	if p.Paused = state == 1; state > 1 {
+	p.Paused = state == 1
+	if state > 1 {
 		d.fail("paused is %d, not 0 or 1", state)
 	}
 	return d.done()

@@ -82,7 +82,9 @@ func (it *Iterator) Next(r *Record) bool {
 		if n <= 0 || delta >= uint64(it.span) || int64(delta) <= it.last {
 			return it.fail("offset delta")
 		}
-		r.OffsetDelta, it.rest, it.last = uint32(delta), it.rest[n:], int64(delta)
+		r.OffsetDelta = uint32(delta)
+		it.rest = it.rest[n:]
+		it.last = int64(delta)
 	} else {
 		r.OffsetDelta = it.read
 	}
@@ -101,7 +103,8 @@ func (it *Iterator) Next(r *Record) bool {
 	b = b[n:]
 	r.Time = it.baseTime + delta
 	if it.mixed {
-		if r.Subject, b = cut(b); len(r.Subject) == 0 || len(r.Subject) > MaxSubject {
+		r.Subject, b = cut(b)
+		if len(r.Subject) == 0 || len(r.Subject) > MaxSubject {
 			return it.fail("subject")
 		}
 	} else {
@@ -109,11 +112,13 @@ func (it *Iterator) Next(r *Record) bool {
 	}
 	if len(b) >= 2 && b[0]|b[1] == 0 { // there is neither a key nor a header, as in most records
 		r.Key, r.Value = b[:0:0], b[2:]
-		r.headers, r.headerCount = nil, 0
+		r.headers = nil
+		r.headerCount = 0
 		it.read++
 		return true
 	}
-	if r.Key, b = cut(b); b == nil {
+	r.Key, b = cut(b)
+	if b == nil {
 		return it.fail("key")
 	}
 	count, n := uvarint(b)
@@ -121,10 +126,12 @@ func (it *Iterator) Next(r *Record) bool {
 		return it.fail("header count")
 	}
 	b = b[n:]
-	r.headerCount, r.headers = int(count), b
+	r.headerCount = int(count)
+	r.headers = b
 	for range count {
 		for range 2 { // name, value
-			if _, b = cut(b); b == nil {
+			_, b = cut(b)
+			if b == nil {
 				return it.fail("headers")
 			}
 		}

@@ -35,7 +35,9 @@ func (s *Stored) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a STORED.
 func (s *Stored) Decode(body []byte) error {
 	d := decoder{what: "STORED", b: body}
-	s.Config, s.Committed, s.Time = d.consumerConfig(), d.uvarint("committed"), d.uvarint("time")
+	s.Config = d.consumerConfig()
+	s.Committed = d.uvarint("committed")
+	s.Time = d.uvarint("time")
 	s.ID, s.Revision = d.uvarint("id"), d.uvarint("revision")
 	return d.done()
 }

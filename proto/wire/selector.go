@@ -32,8 +32,11 @@ type Selector struct {
 // unchanged. From a batch that also has unwanted subjects, it keeps only the wanted records. end is the
 // offset up to which it has come: To, the end of run or, if Full is set, the first batch or record that did not fit.
 func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err error) {
-	s.dst, s.run, s.whole = dst, run, 0
-	offset, taken := run.Base, 0
+	s.dst = dst
+	s.run = run
+	s.whole = 0
+	offset := run.Base
+	taken := 0
 	for taken < len(run.Batches) && offset < s.To {
 		b, err := ParseBatch(run.Batches[taken:])
 		if err != nil {
@@ -42,7 +45,8 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 		next := offset + uint64(b.Span)
 		want := next > s.From && (b.Mixed() || s.wants(b.Subject))
 		if want && s.Piece == 0 && (s.wantsAll() || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
-			if s.Full = !s.fits(&b, s.whole+len(b.Bytes)); s.Full {
+			s.Full = !s.fits(&b, s.whole+len(b.Bytes))
+			if s.Full {
 				break
 			}
 			if s.whole == 0 {
@@ -124,7 +128,8 @@ func (s *Selector) appendPart(offset uint64, b *Batch) (span uint32, err error) 
 	if b.Compressed() {
 		o.raw = raw[:0]
 	}
-	stored, left := int64(s.run.Time), s.Piece
+	stored := int64(s.run.Time)
+	left := s.Piece
 	part, err := AppendDeleting(o.part[:0], b, raw, func(r *Record) bool {
 		wanted := s.wants(r.Subject) && (s.Now == 0 || s.Deleting || !r.Expired(stored, s.Now))
 		switch {
@@ -143,17 +148,20 @@ func (s *Selector) appendPart(offset uint64, b *Batch) (span uint32, err error) 
 	if err != nil || len(part) == 0 {
 		return 0, err
 	}
-	if s.Full = !s.fits(b, len(part)); s.Full {
+	s.Full = !s.fits(b, len(part))
+	if s.Full {
 		return 0, nil
 	}
-	if s.Full = span > 0; s.Full {
+	s.Full = span > 0
+	if s.Full {
 		binary.LittleEndian.PutUint16(part[batchFixed+len(b.Subject):], uint16(span))
 		seal(part)
 	}
 	if b, err := ParseBatch(part); err == nil {
 		s.count(b.Count)
 	}
-	s.run.Base, s.run.Batches = offset, part
+	s.run.Base = offset
+	s.run.Batches = part
 	s.dst = s.run.AppendTo(s.dst)
 	return span, nil
 }

@@ -45,7 +45,8 @@ func (s Settings) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a SETTINGS.
 func (s *Settings) Decode(body []byte) error {
 	d := decoder{what: "SETTINGS", b: body}
-	s.AckWait, s.MaxDeliveries = d.ms("ack wait"), d.uvarint32("max deliveries")
+	s.AckWait = d.ms("ack wait")
+	s.MaxDeliveries = d.uvarint32("max deliveries")
 	if d.err == nil && s.AckWait == 0 {
 		d.fail("ack wait 0")
 	}

@@ -195,7 +195,8 @@ func NodeListOf(ids ...uint64) NodeList {
 func (l NodeList) IDs() (ids []uint64) {
 	for b := []byte(l.uvarints); len(b) > 0; {
 		id, n := binary.Uvarint(b)
-		ids, b = append(ids, id), b[n:]
+		ids = append(ids, id)
+		b = b[n:]
 	}
 	return ids
 }
@@ -246,7 +247,9 @@ func (t *Topology) AppendFrames(dst []byte, corr uint32) []byte {
 		if size >= topologyFrame && i+1 < len(t.Streams) {
 			part.Streams = t.Streams[first : i+1]
 			dst = part.AppendTo(dst, corr, FlagMore)
-			part.Nodes, size, first = nil, 0, i+1
+			part.Nodes = nil
+			size = 0
+			first = i + 1
 		}
 	}
 	part.Streams = t.Streams[first:]
@@ -465,7 +468,8 @@ func (c *CreateStream) DecodeVersion(body []byte, version uint8) error {
 	c.Subjects = d.subjects()
 	c.KeepLatest = 0
 	if version > 0 {
-		if c.KeepLatest = d.uvarint32("keep latest"); d.err == nil && (c.KeepLatest == 0 || c.KeepLatest > MaxKeepLatest) {
+		c.KeepLatest = d.uvarint32("keep latest")
+		if d.err == nil && (c.KeepLatest == 0 || c.KeepLatest > MaxKeepLatest) {
 			d.fail("keep latest %d is not 1 to %d", c.KeepLatest, MaxKeepLatest)
 		}
 	}

@@ -26,7 +26,8 @@ func parseMillis(digits []byte) (ms int64) {
 		if c < '0' || c > '9' {
 			return 0
 		}
-		if ms = ms*10 + int64(c-'0'); ms > maxTTL {
+		ms = ms*10 + int64(c-'0')
+		if ms > maxTTL {
 			return maxTTL
 		}
 	}

@@ -74,7 +74,8 @@ func oneZstdFrame(src []byte) error {
 		if len(rest) < 3+size {
 			return malformed("batch", "zstd: cut short")
 		}
-		if rest = rest[3+size:]; last {
+		rest = rest[3+size:]
+		if last {
 			if len(rest) != 0 {
 				return malformed("batch", "zstd: %d bytes follow the frame", len(rest))
 			}

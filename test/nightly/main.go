@@ -54,7 +54,8 @@ func main() {
 	only := flag.String("run", "", "run only the steps whose names match this regular expression")
 	flag.Parse()
 	var err error
-	if o.only, err = regexp.Compile(*only); err == nil {
+	o.only, err = regexp.Compile(*only)
+	if err == nil {
 		err = run(o)
 	}
 	if err != nil {
@@ -182,7 +183,8 @@ func (s *step) once() []byte {
 	interrupt := make(chan os.Signal, 1)
 	signal.Notify(interrupt, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(interrupt)
-	if s.err = cmd.Start(); s.err != nil {
+	s.err = cmd.Start()
+	if s.err != nil {
 		return nil
 	}
 	ended := make(chan error, 1)

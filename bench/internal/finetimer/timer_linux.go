@@ -25,7 +25,8 @@ func New() (*Timer, error) {
 		return nil, fmt.Errorf("create a timer: %w", err)
 	}
 	t := &Timer{file: os.NewFile(uintptr(fd), "timer")}
-	if t.conn, err = t.file.SyscallConn(); err != nil {
+	t.conn, err = t.file.SyscallConn()
+	if err != nil {
 		t.Close()
 		return nil, err
 	}

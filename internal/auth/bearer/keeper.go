@@ -113,7 +113,8 @@ func (k *Keeper) Next(ctx context.Context, old Token) (Token, error) {
 	k.askIfDueLocked() // a caller whose node refuses the newer token never waits here
 	for k.token.Text == old.Text {
 		var due <-chan time.Time
-		if k.askIfDueLocked(); !k.asking && k.ctx.Err() == nil {
+		k.askIfDueLocked()
+		if !k.asking && k.ctx.Err() == nil {
 			due = time.After(time.Until(k.due))
 		}
 		if err := k.waitLocked(ctx, due); err != nil {
@@ -176,13 +177,18 @@ func (k *Keeper) ask() {
 	k.mu.Lock()
 	now := time.Now()
 	begins := err != nil && k.err == nil && k.token.Text != ""
-	k.asking, k.asked, k.err = false, now, err
+	k.asking = false
+	k.asked = now
+	k.err = err
 	switch {
 	case err != nil:
 		k.due = now.Add(min(backoff(k.failures+1), max(k.lifetime/30, k.pollLocked())))
 		k.failures++
 	case t.Text == k.token.Text:
-		k.due, k.seen, k.failures, k.caches = now.Add(k.pollLocked()), now, 0, true
+		k.due = now.Add(k.pollLocked())
+		k.seen = now
+		k.failures = 0
+		k.caches = true
 	default:
 		k.takeLocked(t, now)
 	}
@@ -195,12 +201,17 @@ func (k *Keeper) ask() {
 
 // takeLocked makes t the current token.
 func (k *Keeper) takeLocked(t Token, now time.Time) {
-	if k.refusals++; !k.refused {
+	k.refusals++
+	if !k.refused {
 		k.refusals = 0
 	}
 	before := k.seen
-	k.token, k.refused, k.seen, k.failures = t, false, now, 0
-	k.lifetime, k.expires = unknownLifetime, time.Time{}
+	k.token = t
+	k.refused = false
+	k.seen = now
+	k.failures = 0
+	k.lifetime = unknownLifetime
+	k.expires = time.Time{}
 	if t.expires.IsZero() {
 		k.due = now.Add(longestPoll)
 		return

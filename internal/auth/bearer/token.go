@@ -51,7 +51,8 @@ var (
 
 // Parse reads a token. Spaces, line ends and a byte-order mark around it do not matter.
 func Parse(text string) (Token, error) {
-	switch text = creds.Trim(text); {
+	text = creds.Trim(text)
+	switch {
 	case text == "":
 		return Token{}, errEmpty
 	case strings.HasPrefix(text, "tw_"):

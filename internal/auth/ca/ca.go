@@ -63,7 +63,8 @@ func Init(dir string) (*Authority, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fileError(dir, err)
 	}
-	keyPath, caPath := filepath.Join(dir, creds.CAKeyFile), filepath.Join(dir, creds.CAFile)
+	keyPath := filepath.Join(dir, creds.CAKeyFile)
+	caPath := filepath.Join(dir, creds.CAFile)
 	if exists(caPath) && !exists(keyPath) {
 		return nil, &creds.FileError{Path: caPath, Err: errors.New("belongs to a CA that was made elsewhere: choose another directory for a new one")}
 	}
@@ -119,7 +120,8 @@ func selfSigned(key crypto.Signer) ([]byte, error) {
 // Errors: *creds.FileError. It unwraps to ErrNoKey if dir has no ca.key.
 func Open(dir string) (*Authority, error) {
 	a := &Authority{dir: dir}
-	keyPath, caPath := filepath.Join(dir, creds.CAKeyFile), filepath.Join(dir, creds.CAFile)
+	keyPath := filepath.Join(dir, creds.CAKeyFile)
+	caPath := filepath.Join(dir, creds.CAFile)
 	b, err := load(keyPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, &creds.FileError{Path: dir, Err: ErrNoKey}
@@ -127,10 +129,12 @@ func Open(dir string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.key, err = parseKey(b); err != nil {
+	a.key, err = parseKey(b)
+	if err != nil {
 		return nil, &creds.FileError{Path: keyPath, Err: err}
 	}
-	if a.bundle, err = load(caPath); err != nil {
+	a.bundle, err = load(caPath)
+	if err != nil {
 		return nil, err
 	}
 	all, err := parseCertificates(a.bundle)
@@ -151,7 +155,8 @@ func Open(dir string) (*Authority, error) {
 	case now.After(a.cert.NotAfter):
 		return nil, &creds.FileError{Path: caPath, Err: fmt.Errorf("expired on %s UTC: make a new CA in another directory", a.cert.NotAfter.UTC().Format(time.DateTime))}
 	}
-	if a.secret, err = load(filepath.Join(dir, creds.SecretFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	a.secret, err = load(filepath.Join(dir, creds.SecretFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	return a, nil
@@ -200,7 +205,8 @@ func (a *Authority) sign(public crypto.PublicKey, h creds.Holder, hosts []string
 	if h.Role == creds.Node {
 		t.ExtKeyUsage = append(t.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		var err error
-		if t.DNSNames, t.IPAddresses, err = nodeHosts(h.Name, hosts); err != nil {
+		t.DNSNames, t.IPAddresses, err = nodeHosts(h.Name, hosts)
+		if err != nil {
 			return nil, err
 		}
 	} else if len(hosts) > 0 {
@@ -253,7 +259,8 @@ func parseKey(b []byte) (crypto.Signer, error) {
 	}
 	for rest := b; ; {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			return nil, errors.New("has no line BEGIN PRIVATE KEY")
 		}
 		switch block.Type {
@@ -271,7 +278,8 @@ func parseCertificates(b []byte) ([]*x509.Certificate, error) {
 	var all []*x509.Certificate
 	for {
 		var block *pem.Block
-		if block, b = pem.Decode(b); block == nil {
+		block, b = pem.Decode(b)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

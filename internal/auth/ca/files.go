@@ -95,7 +95,8 @@ func (a *Authority) write(dir string, h creds.Holder, hosts []string) error {
 	if h.Role == creds.Node {
 		b.Secret = a.secret
 	}
-	if b.Cert, err = a.sign(key.Public(), h, hosts, 0); err != nil {
+	b.Cert, err = a.sign(key.Public(), h, hosts, 0)
+	if err != nil {
 		return err
 	}
 	return b.Write(dir, h.Role)
@@ -160,7 +161,8 @@ func machine() string {
 		}
 		return r
 	}, name), "-.@")
-	if name = name[:min(len(name), 64)]; name == "" {
+	name = name[:min(len(name), 64)]
+	if name == "" {
 		return "node"
 	}
 	return name

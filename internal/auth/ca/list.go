@@ -69,7 +69,8 @@ func listIn(dir, sub string, cas []*x509.Certificate) (found []Entry) {
 		chain, err := readCertificates(filepath.Join(dir, e.File))
 		if err == nil {
 			e.Cert = chain[0]
-			if e.Holder, err = creds.HolderOf(e.Cert); err == nil && !trusted(chain, cas) {
+			e.Holder, err = creds.HolderOf(e.Cert)
+			if err == nil && !trusted(chain, cas) {
 				err = errors.New("is from another CA")
 			}
 		}

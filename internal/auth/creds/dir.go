@@ -123,7 +123,8 @@ func (d *Dir) read() (*files, error) {
 	case err != nil:
 		return nil, err
 	default:
-		if f.cas, err = certificates(b); err != nil {
+		f.cas, err = certificates(b)
+		if err != nil {
 			return nil, &FileError{filepath.Join(d.path, CAFile), err}
 		}
 		f.roots = x509.NewCertPool()
@@ -146,7 +147,10 @@ func (d *Dir) readOwn(f *files) error {
 	cert, err := d.load(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		if other, otherErr := d.load("tls.crt"); otherErr == nil {
-			certFile, keyFile, cert, err = "tls.crt", "tls.key", other, nil
+			certFile = "tls.crt"
+			keyFile = "tls.key"
+			cert = other
+			err = nil
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) && d.role == Client {
@@ -173,13 +177,15 @@ func (d *Dir) readOwn(f *files) error {
 	if d.role == Node && !slices.ContainsFunc(own.Leaf.URIs, func(u *url.URL) bool { return u.Scheme == scheme }) {
 		return &FileError{at, errors.New("does not say that it belongs to a node: the certificate needs the subject alternative name URI:tidewire://node/NAME")}
 	}
-	if f.holder, err = HolderOf(own.Leaf); err != nil {
+	f.holder, err = HolderOf(own.Leaf)
+	if err != nil {
 		return &FileError{at, err}
 	}
 	if f.holder.Role != d.role {
 		return &FileError{at, fmt.Errorf("is the certificate of a %s, not of a %s", f.holder.Role, d.role)}
 	}
-	if f.own = &own; f.roots == nil {
+	f.own = &own
+	if f.roots == nil {
 		return nil
 	}
 	chains, err := verify(&own, f.roots, d.role)
@@ -206,7 +212,8 @@ func (d *Dir) load(name string) ([]byte, error) {
 func certificates(b []byte) (found []*x509.Certificate, err error) {
 	for {
 		var block *pem.Block
-		if block, b = pem.Decode(b); block == nil {
+		block, b = pem.Decode(b)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

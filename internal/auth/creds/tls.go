@@ -58,7 +58,8 @@ func (f Fingerprint) ClientConfig(host, protocol string) *tls.Config {
 func (t Token) ClientConfig(host, protocol string) *tls.Config {
 	cas := t.cas()
 	return clientConfig(host, protocol, func(chain []*x509.Certificate) (*x509.CertPool, error) {
-		roots, err := x509.NewCertPool(), ErrOtherCA
+		roots := x509.NewCertPool()
+		err := ErrOtherCA
 		for _, c := range chain {
 			if c.IsCA && slices.Contains(cas, FingerprintOf(c)) {
 				roots.AddCert(c)
@@ -85,7 +86,8 @@ func clientConfig(host, protocol string, roots func(chain []*x509.Certificate) (
 			if err != nil {
 				return err
 			}
-			leaf, between := s.PeerCertificates[0], x509.NewCertPool()
+			leaf := s.PeerCertificates[0]
+			between := x509.NewCertPool()
 			for _, c := range s.PeerCertificates[1:] {
 				between.AddCert(c)
 			}

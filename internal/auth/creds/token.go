@@ -69,7 +69,8 @@ func ParseToken(text string) (t Token, err error) {
 		return t, errToken
 	}
 	t, err = ParseCredentials(parts[1] + "_" + parts[2])
-	if copy(t.CA[:], ca); err != nil || t.String() != text { // base32 can write the same bytes in several ways
+	copy(t.CA[:], ca)
+	if err != nil || t.String() != text { // base32 can write the same bytes in several ways
 		return Token{}, errToken
 	}
 	return t, nil

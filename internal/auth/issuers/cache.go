@@ -37,8 +37,10 @@ func (c *cache) add(token string, v verified) {
 	size := len(token) + len(v.id.WithGroups) + overhead
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.bytes += size; c.all == nil || c.bytes > cacheBytes {
-		c.all, c.bytes = make(map[string]verified), size
+	c.bytes += size
+	if c.all == nil || c.bytes > cacheBytes {
+		c.all = make(map[string]verified)
+		c.bytes = size
 	}
 	c.all[strings.Clone(token)] = v
 }

@@ -41,7 +41,8 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.NameClaim, c.GroupsClaim = cmp.Or(c.NameClaim, "sub"), cmp.Or(c.GroupsClaim, "groups")
+	c.NameClaim = cmp.Or(c.NameClaim, "sub")
+	c.GroupsClaim = cmp.Or(c.GroupsClaim, "groups")
 	if len(c.Scopes) == 0 {
 		c.Scopes = []string{"openid", "profile", "email", "offline_access"}
 	}

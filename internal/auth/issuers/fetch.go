@@ -120,7 +120,8 @@ func (f *fetcher) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // fetch returns what the issuer says now. If a part fails, it returns that part of last, and an error.
 func (f *fetcher) fetch(ctx context.Context, last Known) (Known, error) {
-	now, source := last, f.Keys
+	now := last
+	source := f.Keys
 	now.CA = f.ca
 	var undiscovered error
 	if f.discovers() {
@@ -166,7 +167,8 @@ func (f *fetcher) discover(ctx context.Context, into *Endpoints) (string, error)
 			*endpoint = ""
 		}
 	}
-	if *into = found.Endpoints; found.Keys == "" && f.Keys == "" {
+	*into = found.Endpoints
+	if found.Keys == "" && f.Keys == "" {
 		return "", errors.New("the discovery document has no jwks_uri")
 	}
 	return found.Keys, nil

@@ -78,13 +78,15 @@ func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
 		is.log.Warn("the stored keys of an issuer cannot be used, so its tokens have to wait until it answers", zap.Error(err))
 	case last == nil:
 	case last.Source == known.Source:
-		known, is.stored = *last, last
+		known = *last
+		is.stored = last
 	case strings.HasSuffix(last.Source, " "+c.Keys): // the URL has changed while the node was down
 		known.URLs = last.URLs
 	}
 	known.URLs = is.follow(known.URLs, f.URL)
 	if c.KeysAreFile() {
-		if known.Keys, err = f.keys(context.Background(), c.Keys); err != nil {
+		known.Keys, err = f.keys(context.Background(), c.Keys)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -104,7 +106,8 @@ func (is *issuer) run(ctx context.Context, store Store, dial DialFunc, others Ot
 		}
 		is.mu.Unlock()
 
-		if this.err = is.refresh(ctx, dial); this.err != nil && !is.KeysAreFile() {
+		this.err = is.refresh(ctx, dial)
+		if this.err != nil && !is.KeysAreFile() {
 			is.adopt(others(ctx, is.Prefix))
 		}
 		unstored := is.save(store) // before a client learns that its key is known
@@ -210,7 +213,9 @@ func (is *issuer) adopt(others []*Known) {
 	for _, theirs := range others {
 		mine := *is.known.Load()
 		if theirs.Source == mine.Source && theirs.Since.After(mine.Since) && !same(theirs.Keys, mine.Keys) {
-			mine.Keys, mine.Since, mine.Endpoints = theirs.Keys, theirs.Since, theirs.Endpoints
+			mine.Keys = theirs.Keys
+			mine.Since = theirs.Since
+			mine.Endpoints = theirs.Endpoints
 			is.known.Store(&mine)
 			is.log.Info("the node uses the keys that another node has read from an issuer", zap.Int("keys", len(mine.Keys)))
 		}
@@ -246,7 +251,8 @@ func (is *issuer) note(err error, skew time.Duration) {
 		if wasFailing {
 			is.log.Info("an issuer answers again")
 		}
-		is.problem, is.skew = "", skew
+		is.problem = ""
+		is.skew = skew
 		return
 	}
 	text := creds.HideTokens(err.Error())

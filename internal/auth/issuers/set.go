@@ -146,7 +146,8 @@ func (s *Set) SignIn() []SignIn {
 			one.Token = "id"
 		}
 		known := is.known.Load()
-		one.CA, one.Endpoints = known.CA, known.Endpoints
+		one.CA = known.CA
+		one.Endpoints = known.Endpoints
 		all = append(all, one)
 	}
 	return all

@@ -152,7 +152,9 @@ func (w *Writer) Add(run *wire.Run) error {
 	if w.sum.Records == 0 {
 		w.sum.FirstTime = run.Time
 	}
-	w.sum.End, w.sum.LastTime, w.sum.LastEpoch = end, run.Time, run.Epoch
+	w.sum.End = end
+	w.sum.LastTime = run.Time
+	w.sum.LastEpoch = run.Epoch
 	w.sum.Records += records
 	w.sum.Large = w.sum.Large || large
 	if len(w.block) >= BlockBytes {
@@ -251,7 +253,8 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 	if v != version && v != largeVersion {
 		return nil, fmt.Errorf("%w: version %d, and this version of Tidewire reads up to version %d", ErrVersion, v, largeVersion)
 	}
-	position, blocks := binary.LittleEndian.Uint64(foot[48:]), binary.LittleEndian.Uint32(foot[56:])
+	position := binary.LittleEndian.Uint64(foot[48:])
+	blocks := binary.LittleEndian.Uint32(foot[56:])
 	length := uint64(blocks)*itemBytes + footerBytes
 	if length > uint64(size) || position != uint64(size)-length {
 		return nil, corrupt("an index of %d blocks does not fit into %d bytes", blocks, size)
@@ -271,7 +274,9 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 	a := &Archive{r: r, index: make([]item, blocks),
 		sum: Summary{First: u64(0), End: u64(8), Records: u64(16), FirstTime: u64(24), LastTime: u64(32), LastEpoch: u64(40), Bytes: size,
 			Large: v == largeVersion}}
-	at, base, ms := uint64(0), a.sum.First, a.sum.FirstTime
+	at := uint64(0)
+	base := a.sum.First
+	ms := a.sum.FirstTime
 	for n := range a.index {
 		b := tail[n*itemBytes:]
 		i := item{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint32(b[24:])}
@@ -279,7 +284,9 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 			return nil, corrupt("impossible block %d in the index", n)
 		}
 		a.index[n] = i
-		at, base, ms = at+blockHead+uint64(i.length), i.base+1, i.time
+		at = at + blockHead + uint64(i.length)
+		base = i.base + 1
+		ms = i.time
 	}
 	if at != position || base > a.sum.End || a.sum.End < a.sum.First {
 		return nil, corrupt("the index ends at %d, not at %d", at, position)
@@ -323,7 +330,9 @@ func (a *Archive) RunsWhile(from uint64, admit func(bytes int) error) iter.Seq2[
 				yield(wire.Run{}, err)
 				return
 			}
-			next, ms, limit := a.index[n].base, a.index[n].time, a.sum.End
+			next := a.index[n].base
+			ms := a.index[n].time
+			limit := a.sum.End
 			if n+1 < len(a.index) {
 				limit = a.index[n+1].base
 			}
@@ -379,7 +388,8 @@ func (a *Archive) FindTime(ms uint64) (uint64, error) {
 	if n > 0 && a.index[n-1].length <= MaxBlockBytes { // the end of the block before may be late enough, unless it has only one run
 		blocks := 0
 		for run, err := range a.RunsWhile(a.index[n-1].base, func(int) error {
-			if blocks++; blocks > 1 {
+			blocks++
+			if blocks > 1 {
 				return errNextBlock
 			}
 			return nil

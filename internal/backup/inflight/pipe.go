@@ -47,12 +47,15 @@ func (p *Pipe) Send(r *adminv1.RestoreRecordsRequest, reach uint64, stored func(
 	if err := context.Cause(p.ctx); err != nil {
 		return err
 	}
-	before, after, done := p.last, p.reach, make(chan struct{})
+	before := p.last
+	after := p.reach
+	done := make(chan struct{})
 	place, err := p.window.take(p.ctx, len(r.Runs), before)
 	if err != nil {
 		return err
 	}
-	p.last, p.reach = done, max(p.reach, reach)
+	p.last = done
+	p.reach = max(p.reach, reach)
 	go func() {
 		var got *adminv1.RestoreRecordsResponse
 		if place.ahead { // after an error, the plain call shows whether it lasts

@@ -57,7 +57,8 @@ func (w *Window) take(ctx context.Context, bytes int, before <-chan struct{}) (p
 		p.inFlight = w.used + p.bytes
 		fits := p.inFlight <= w.size
 		if p.ahead && fits && p.began.After(w.calm) || !p.ahead && (fits || w.plain < cmp.Or(w.Calls, 4)) {
-			if w.used = p.inFlight; !p.ahead {
+			w.used = p.inFlight
+			if !p.ahead {
 				w.plain++
 			}
 			w.mu.Unlock()
@@ -81,7 +82,8 @@ func (w *Window) take(ctx context.Context, bytes int, before <-chan struct{}) (p
 func (w *Window) release(p place, allowed uint64, missed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.used -= p.bytes; !p.ahead {
+	w.used -= p.bytes
+	if !p.ahead {
 		w.plain--
 	}
 	if missed {

@@ -85,7 +85,8 @@ func (c *Check) Suspect() (suspect bool) {
 		gapEnd := c.extents[r.partition].lastGapEnd
 		gapElsewhere := withGaps > 1 || withGaps == 1 && gapEnd == 0 // Kafka clients write a key to any partition
 		r.confirmed = gapEnd <= r.Offset && !gapElsewhere
-		c.newest[key], suspect = r, suspect || !r.confirmed
+		c.newest[key] = r
+		suspect = suspect || !r.confirmed
 	}
 	return suspect
 }
@@ -155,7 +156,8 @@ func (c *Check) each(partition int, runs []wire.Run, from, next uint64, f func(K
 			if err := it.Err(); err != nil {
 				return err
 			}
-			base, rest = base+uint64(b.Span), rest[len(b.Bytes):]
+			base += uint64(b.Span)
+			rest = rest[len(b.Bytes):]
 		}
 	}
 	return nil
@@ -174,7 +176,8 @@ func (c *Check) describe(r *wire.Record, partition uint32, offset uint64, stored
 	for h := range r.Headers {
 		switch name, value := string(h.Name), string(h.Value); {
 		case name == wire.DeletedHeader && len(r.Value) == 0:
-			if out.tombstone = true; value == keyorder.Replaced {
+			out.tombstone = true
+			if value == keyorder.Replaced {
 				out.Stored = 0
 			}
 		case name == "Nats-TTL" && key.IsSubject:

@@ -40,7 +40,8 @@ func (d *directory) String() string { return d.root }
 
 // fail describes an error of the file system.
 func (d *directory) fail(verb, name string, err error) error {
-	kind, why := ErrRefused, err.Error()
+	kind := ErrRefused
+	why := err.Error()
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		why = fmt.Sprintf("%s: %v", p.Path, p.Err)
 	}
@@ -48,9 +49,11 @@ func (d *directory) fail(verb, name string, err error) error {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		kind = ErrUnavailable
 	case errors.Is(err, fs.ErrNotExist):
-		kind, why = ErrNotFound, "it is not there"
+		kind = ErrNotFound
+		why = "it is not there"
 	case errors.Is(err, fs.ErrExist):
-		kind, why = ErrExists, "there is an object of this name already"
+		kind = ErrExists
+		why = "there is an object of this name already"
 	case errors.Is(err, fs.ErrPermission):
 		why += fmt.Sprintf(": let user %d write there", os.Geteuid())
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
@@ -147,7 +150,8 @@ func copyBody(ctx context.Context, f *os.File, body io.ReaderAt, size int64) err
 		if n == 0 {
 			return fmt.Errorf("the data ends at byte %d of %d: %w", at, size, io.ErrUnexpectedEOF)
 		}
-		if at += n; at < size { // the caller's sync writes the rest
+		at += n
+		if at < size { // the caller's sync writes the rest
 			if err := writeOut(f); err != nil {
 				return err
 			}

@@ -82,7 +82,8 @@ func openS3(address, roleService string) (Store, error) {
 		}
 		s.prefix += "/"
 	}
-	secure, role := true, ""
+	secure := true
+	role := ""
 	for key, values := range query {
 		v := values[len(values)-1]
 		switch key {
@@ -95,11 +96,13 @@ func openS3(address, roleService string) (Store, error) {
 			if scheme != "https" && scheme != "http" || host == "" || strings.ContainsAny(host, "/?#@ ") {
 				return nil, fmt.Errorf("endpoint=%s is not the address of a server: write endpoint=https://HOST:PORT", v)
 			}
-			secure, s.endpoint = scheme == "https", host
+			secure = scheme == "https"
+			s.endpoint = host
 		case "region":
 			s.region = v
 		case "role":
-			if role = v; role != "instance" {
+			role = v
+			if role != "instance" {
 				return nil, fmt.Errorf("role=%s is unknown: role=instance takes the credentials of this machine or pod", v)
 			}
 		default:
@@ -127,7 +130,8 @@ func openS3(address, roleService string) (Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the storage address: %w", err)
 	}
-	s.client, s.transport = *client, transport
+	s.client = *client
+	s.transport = transport
 	s.url = (&url.URL{Scheme: "s3", Host: s.bucket, Path: "/" + strings.TrimSuffix(s.prefix, "/"), RawQuery: u.RawQuery}).String()
 	if s.prefix == "" {
 		s.url = strings.Replace(s.url, s.bucket+"/", s.bucket, 1)
@@ -298,7 +302,8 @@ func (r *s3Reader) open() error {
 		}
 		return err
 	}
-	r.body, r.etag = body, info.ETag
+	r.body = body
+	r.etag = info.ETag
 	return nil
 }
 

@@ -47,7 +47,8 @@ type Progress struct {
 func Of(c *consumers.Consumer) *Consumer {
 	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since,
 		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Counters(), Metadata: c.Metadata}
-	if s.PausedUntil = c.PausedUntil; c.Config.Kind == wire.KindQueue {
+	s.PausedUntil = c.PausedUntil
+	if c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
 	}
 	return s
@@ -153,11 +154,13 @@ func (c *Consumer) Pieces() (all [][]byte) {
 	}
 	piece := *c
 	for done := range slices.Chunk(c.Done, pieceRanges) {
-		piece.Done, piece.Failures = done, nil
+		piece.Done = done
+		piece.Failures = nil
 		all = append(all, piece.Encode())
 	}
 	for failures := range slices.Chunk(c.Failures, pieceFailures) {
-		piece.Done, piece.Failures = nil, failures
+		piece.Done = nil
+		piece.Failures = failures
 		all = append(all, piece.Encode())
 	}
 	return all
@@ -180,7 +183,8 @@ func (c *Consumer) Unacked(skipped ...offsets.Range) (count uint64) {
 // Truncate forgets the progress from an offset on, because new records will get these offsets. It does not change Mark.
 func (p *Progress) Truncate(end uint64) {
 	if p.Floor > end {
-		p.Floor, p.Metadata = end, ""
+		p.Floor = end
+		p.Metadata = ""
 	}
 	p.Done = slices.DeleteFunc(p.Done, func(r consumers.Range) bool { return r.Start >= end })
 	for i := range p.Done {

@@ -101,7 +101,10 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		}
 		t.Last++
 		c := *put
-		c.ID, c.Revision, c.Name, c.Moves = cmp.Or(c.ID, t.Last), t.Last, e.Name, slices.Clone(c.Moves)
+		c.ID = cmp.Or(c.ID, t.Last)
+		c.Revision = t.Last
+		c.Name = e.Name
+		c.Moves = slices.Clone(c.Moves)
 		if old := t.Owner(e.Name, c.ID); old != nil && Subset(old.Config.Filters, c.Config.Filters) {
 			c.Added = without(c.Config.Filters, without(old.Config.Filters, old.Added))
 		} else {
@@ -117,15 +120,18 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 	for _, old := range t.Named(e.Name) {
 		switch {
 		case slices.Contains(e.Delete, old.ID):
-			t.Last, removed = t.Last+1, !expires
+			t.Last++
+			removed = !expires
 		case !slices.ContainsFunc(named, func(c *Consumer) bool { return c.Owns(old.ID) }):
 			named = append(named, old)
 		}
 	}
-	if slices.SortFunc(named, byID); removed {
+	slices.SortFunc(named, byID)
+	if removed {
 		t.noteRemoval(e.Name, named)
 	}
-	if t.put(base, e.Name, named); len(named) < 2 {
+	t.put(base, e.Name, named)
+	if len(named) < 2 {
 		return nil
 	}
 	for st := range living {
@@ -200,7 +206,9 @@ func (t *Table) checkGrowth(before *Table) error {
 }
 
 func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
-	t.Imports, t.Unsurveyed, t.Imported = c.Import, maps.Clone(t.Unsurveyed), make(map[uint64]map[string]uint64)
+	t.Imports = c.Import
+	t.Unsurveyed = maps.Clone(t.Unsurveyed)
+	t.Imported = make(map[uint64]map[string]uint64)
 	for _, id := range c.Surveyed {
 		delete(t.Unsurveyed, id)
 	}
@@ -221,6 +229,7 @@ func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
 // Skip returns the table of a catalog that may have lost changes. It never uses their numbers.
 func (t *Table) Skip() *Table {
 	next := new(*t)
-	next.Skipped, next.Last = append(slices.Clip(t.Skipped), t.Last), t.Last+skipMargin
+	next.Skipped = append(slices.Clip(t.Skipped), t.Last)
+	next.Last = t.Last + skipMargin
 	return next
 }

@@ -76,7 +76,10 @@ func without(all, some []string) []string {
 
 // Next returns a copy for an Edit. The caller may append to its slices.
 func (c Consumer) Next() *Consumer {
-	c.Revision, c.Moves, c.Without, c.Merged = 0, slices.Clip(c.Moves), slices.Clip(c.Without), slices.Clip(c.Merged)
+	c.Revision = 0
+	c.Moves = slices.Clip(c.Moves)
+	c.Without = slices.Clip(c.Without)
+	c.Merged = slices.Clip(c.Merged)
 	c.Awaits, c.Restored = nil, false // no copy knows better than a client
 	return &c
 }

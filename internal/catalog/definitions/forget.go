@@ -13,7 +13,8 @@ func (t *Table) followed(upTo map[uint64]uint64) *Table {
 			streams := len(m.Offsets)
 			m.Offsets = maps.Clone(m.Offsets)
 			maps.DeleteFunc(m.Offsets, func(stream uint64, _ []int64) bool { return m.Revision <= upTo[stream] })
-			if changed = changed || len(m.Offsets) < streams; len(m.Offsets) > 0 {
+			changed = changed || len(m.Offsets) < streams
+			if len(m.Offsets) > 0 {
 				moves = append(moves, m)
 			}
 		}
@@ -23,7 +24,8 @@ func (t *Table) followed(upTo map[uint64]uint64) *Table {
 	next.Imported = make(map[uint64]map[string]uint64)
 	for stream, ids := range t.Imported {
 		ids = maps.Clone(ids)
-		if maps.DeleteFunc(ids, func(_ string, id uint64) bool { return id <= upTo[stream] }); len(ids) > 0 {
+		maps.DeleteFunc(ids, func(_ string, id uint64) bool { return id <= upTo[stream] })
+		if len(ids) > 0 {
 			next.Imported[stream] = ids
 		}
 	}
@@ -33,8 +35,10 @@ func (t *Table) followed(upTo map[uint64]uint64) *Table {
 // Purged returns the table without any mention of a stream, whose ID a restored stream may get.
 func (t *Table) Purged(stream uint64) *Table {
 	next := t.followed(map[uint64]uint64{stream: t.Last}).rewritten(func(c *Consumer) bool {
-		before, is := len(c.Without)+len(c.Awaits), func(id uint64) bool { return id == stream }
-		c.Without, c.Awaits = slices.DeleteFunc(slices.Clone(c.Without), is), slices.DeleteFunc(slices.Clone(c.Awaits), is)
+		before := len(c.Without) + len(c.Awaits)
+		is := func(id uint64) bool { return id == stream }
+		c.Without = slices.DeleteFunc(slices.Clone(c.Without), is)
+		c.Awaits = slices.DeleteFunc(slices.Clone(c.Awaits), is)
 		return len(c.Without)+len(c.Awaits) < before
 	})
 	next.Unsurveyed = maps.Clone(t.Unsurveyed)
@@ -49,7 +53,8 @@ func (t *Table) rewritten(change func(*Consumer) bool) *Table {
 	next := new(*t)
 	var c Consumer
 	for old := range t.All {
-		if c = *old; change(&c) {
+		c = *old
+		if change(&c) {
 			named := slices.Clone(next.Named(c.Name))
 			named[slices.Index(named, old)] = new(c)
 			next.put(t, c.Name, named)

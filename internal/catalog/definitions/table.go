@@ -140,7 +140,8 @@ func (t *Table) put(base *Table, name string, named []*Consumer) {
 	}
 	s := *t.shards[i]
 	t.count, t.bytes = t.count+len(named)-len(s[name]), t.bytes+sizeOf(named)-sizeOf(s[name])
-	if s[name] = named; len(named) == 0 {
+	s[name] = named
+	if len(named) == 0 {
 		delete(s, name)
 	}
 }

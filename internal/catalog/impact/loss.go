@@ -58,7 +58,10 @@ func Estimate(ctx context.Context, cl *client.Client, st *adminv1.Stream, keep *
 		p := &adminv1.Partition{Number: described.Number, ArchivedBytes: described.ArchivedBytes, SkippedRanges: described.SkippedRanges}
 		if confirmed.ID == st.Id && i < len(confirmed.Partitions) {
 			at := confirmed.Partitions[i]
-			p.Leader, p.StartOffset, p.HighWatermark, p.Bytes = at.Leader, at.LogStart, at.HighWatermark, at.Bytes
+			p.Leader = at.Leader
+			p.StartOffset = at.LogStart
+			p.HighWatermark = at.HighWatermark
+			p.Bytes = at.Bytes
 			p.SkippedOffsets = at.Skipped
 		}
 		young := p.StartOffset

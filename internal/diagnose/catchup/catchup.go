@@ -25,7 +25,9 @@ func (all Forecasts) Of(consumer string, streams ...string) (whole *adminv1.Cons
 			whole = proto.CloneOf(f)
 			continue
 		}
-		left, speed, caughtUp := whole.LeftRecords+f.LeftRecords, whole.Speed+f.Speed, whole.CaughtUpTime
+		left := whole.LeftRecords + f.LeftRecords
+		speed := whole.Speed + f.Speed
+		caughtUp := whole.CaughtUpTime
 		atMost := whole.LeftAtMost || f.LeftAtMost
 		if before(caughtUp, f.CaughtUpTime) {
 			caughtUp = f.CaughtUpTime
@@ -33,7 +35,9 @@ func (all Forecasts) Of(consumer string, streams ...string) (whole *adminv1.Cons
 		if LosesBefore(f, whole) {
 			whole = proto.CloneOf(f)
 		}
-		whole.LeftRecords, whole.Speed, whole.CaughtUpTime = left, speed, caughtUp
+		whole.LeftRecords = left
+		whole.Speed = speed
+		whole.CaughtUpTime = caughtUp
 		whole.LeftAtMost = atMost
 	}
 	return whole

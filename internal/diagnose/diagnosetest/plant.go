@@ -67,7 +67,10 @@ func must[T any](value T, err error) T {
 }
 
 func lose(s *diagnose.Snapshot, n *diagnose.Node, port diagnose.Port) {
-	n.Reachable, n.HeardTime, n.Activity, n.NodeFacts = false, timestamppb.New(s.Now.Add(-12*time.Second)), nil, diagnose.NodeFacts{Port: port}
+	n.Reachable = false
+	n.HeardTime = timestamppb.New(s.Now.Add(-12 * time.Second))
+	n.Activity = nil
+	n.NodeFacts = diagnose.NodeFacts{Port: port}
 	for _, other := range s.Nodes {
 		other.Reaches = slices.DeleteFunc(other.Reaches, func(id uint64) bool { return id == n.Id })
 	}
@@ -95,7 +98,8 @@ func setField(v reflect.Value, path []string, value string, now time.Time) {
 	if v.Kind() == reflect.Pointer && v.IsNil() {
 		v.Set(reflect.New(v.Type().Elem()))
 	}
-	switch v = reflect.Indirect(v); {
+	v = reflect.Indirect(v)
+	switch {
 	case v.Kind() != reflect.Slice:
 		setField(v.FieldByName(path[0]), path[1:], value, now)
 	case path[0] == "*":
@@ -112,7 +116,8 @@ func setField(v reflect.Value, path []string, value string, now time.Time) {
 }
 
 func setValue(v reflect.Value, value string, now time.Time) {
-	if v.SetZero(); value == "nil" {
+	v.SetZero()
+	if value == "nil" {
 		return
 	}
 	switch v.Interface().(type) {

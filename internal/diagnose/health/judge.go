@@ -90,11 +90,14 @@ func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
 
 	switch silent, othersSilent := silences(node, reports); {
 	case majority(pausesLess):
-		v.Loses, v.Share = Pausing, own.Paused
+		v.Loses = Pausing
+		v.Share = own.Paused
 	case majority(stallsLess):
-		v.Loses, v.Share = DiskStalls, own.Stalled
+		v.Loses = DiskStalls
+		v.Share = own.Stalled
 	case answers && losesMore(silent, own.Paused) && majority(func(r Report) bool { return losesMore(r.Links[node].Lost, othersSilent) }):
-		v.Loses, v.Share = Dropouts, silent
+		v.Loses = Dropouts
+		v.Share = silent
 	}
 	v.judgeDelays(node, reports)
 	v.judgeDisk(node, reports)
@@ -124,18 +127,21 @@ func (v *Verdict) judgeDisk(node uint64, reports map[uint64]Report) {
 			others = append(others, r.Sync)
 		}
 	}
-	if slices.Sort(others); len(others) > 0 {
+	slices.Sort(others)
+	if len(others) > 0 {
 		v.OthersSync = others[(len(others)-1)/2]
 	}
 	sync := reports[node].Sync
 	if v.Starved { // the time of a sync includes the waits for the CPU
 		sync -= FarWorse * reports[node].Lateness
 	}
-	v.SlowDisk, v.SlowerDisk = sync >= SlowSync, v.OthersSync > 0 && sync >= max(slowerSync, FarWorse*v.OthersSync)
+	v.SlowDisk = sync >= SlowSync
+	v.SlowerDisk = v.OthersSync > 0 && sync >= max(slowerSync, FarWorse*v.OthersSync)
 }
 
 func (v *Verdict) judgeDelays(node uint64, reports map[uint64]Report) {
-	own, othersLateness := reports[node], time.Duration(0)
+	own := reports[node]
+	othersLateness := time.Duration(0)
 	for from, r := range reports {
 		if from != node {
 			othersLateness = max(othersLateness, r.Lateness)

@@ -111,7 +111,8 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 	o.paused = addLoss(o.paused, min(pause, MaxLoss), step)
 
 	lost := max(s.Stalled-o.stalledBefore-pause, 0)
-	o.stalled, o.stalledBefore = addLoss(o.stalled, lost, step), s.Stalled
+	o.stalled = addLoss(o.stalled, lost, step)
+	o.stalledBefore = s.Stalled
 	o.stall = min(s.Stall, o.stall+s.Slept)
 	o.longest = max(faded(o.longest, step), lost, min(o.stall, 2*MaxLoss))
 	if s.Sync > 0 { // it fades as the stalls of other nodes do, with which Judge compares it
@@ -119,7 +120,9 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 	}
 
 	if s.Excused {
-		o.paused, o.stalled, o.stall = 0, 0, 0
+		o.paused = 0
+		o.stalled = 0
+		o.stall = 0
 	}
 	b = Beat{Paused: rounded(o.paused), Stalled: rounded(o.stalled), Longest: o.longest.Truncate(MinStall), Usual: o.sync.Truncate(slowerSync)}
 	if DiskHangs(o.stall, s.Sync) {
@@ -133,7 +136,8 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 		if !connected { // the fault may be that of this node
 			l.down = 0
 		}
-		links[node], hurry = l, hurry || l.silence >= minSilence && !l.Silent
+		links[node] = l
+		hurry = hurry || l.silence >= minSilence && !l.Silent
 		if told := (Link{l.Silent, l.Broke, rounded(l.Lost)}); told != (Link{}) {
 			if b.Links == nil {
 				b.Links = make(map[uint64]Link)
@@ -150,10 +154,13 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 	if !s.Up || !s.Beats { // a node that stops or crashes closes its links before it is silent
 		return linkState{Silent: l.Silent && !s.Up, run: l.run, down: l.down + slept}
 	}
-	if l.broke -= slept; s.Run == l.run && l.down >= silentAfter {
+	l.broke -= slept
+	if s.Run == l.run && l.down >= silentAfter {
 		l.broke = brokeFor
 	}
-	l.Broke, l.run, l.down = l.broke > 0, s.Run, 0
+	l.Broke = l.broke > 0
+	l.run = s.Run
+	l.down = 0
 
 	before := l.silence
 	l.silence = min(s.Silence, before+slept)
@@ -194,7 +201,9 @@ func (o *Observer) Lateness() (mean time.Duration, p Pauses) {
 	for _, l := range o.late {
 		// The requests that arrive while the timer is late wait half of that time.
 		part := time.Duration(float64(l.late) * (l.slept + l.late/2).Minutes())
-		mean, most, p.Longest = mean+part, max(most, part), max(p.Longest, l.late)
+		mean += part
+		most = max(most, part)
+		p.Longest = max(p.Longest, l.late)
 		if l.late >= longPause {
 			p.Count++
 		}

@@ -45,27 +45,34 @@ type History struct {
 // Note adds the time since the last call. stored is from the catalog.
 func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 	if stored.Strikes > h.probation.Strikes { // this node may see that illness only later, for example if it was cut off itself
-		h.ill, h.healthy = true, 0
+		h.ill = true
+		h.healthy = 0
 	}
-	if h.verdict, h.unchanged = v, h.unchanged+step; stored != h.probation {
+	h.verdict = v
+	h.unchanged += step
+	if stored != h.probation {
 		h.probation, h.unchanged, h.relapsed = stored, 0, h.relapsed && !stored.Active()
 	}
 	switch {
 	case v.Sick() != "" || v.Broke:
 		h.relapsed = h.relapsed || !h.ill
-		h.ill, h.healthy, h.lastCause = true, 0, cmp.Or(v.Sick(), Silent)
+		h.ill = true
+		h.healthy = 0
+		h.lastCause = cmp.Or(v.Sick(), Silent)
 	case v.Works:
 		h.healthy += step
 		h.ill = h.ill && h.healthy < brokeFor // the reports about one outage do not all end together
 		if h.healthy >= firstTerm {
-			h.relapsed, h.lastCause = false, ""
+			h.relapsed = false
+			h.lastCause = ""
 		}
 	}
 }
 
 // Review returns the probation that the catalog should have.
 func (h *History) Review() Probation {
-	p, losing := h.probation, h.verdict.Loses != ""
+	p := h.probation
+	losing := h.verdict.Loses != ""
 	// A node that stutters relapses each second. That counts once in each term, so the term grows with the illness.
 	mayGrow := !p.Active() || p.Strikes < 2 || h.unchanged >= p.Term()
 	switch {

@@ -39,7 +39,8 @@ func hashed(text, separator string) string {
 		}
 		return c
 	}, text[:min(len(text), mostReadable)])
-	tokens, hash := strings.FieldsFunc(readable, func(c rune) bool { return c == '.' }), wire.IDOf(text)
+	tokens := strings.FieldsFunc(readable, func(c rune) bool { return c == '.' })
+	hash := wire.IDOf(text)
 	return strings.Join(tokens, ".") + separator + hex.EncodeToString(hash[:hashBytes])
 }
 

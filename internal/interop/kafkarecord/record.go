@@ -41,7 +41,8 @@ type Converter struct {
 // Append adds a record of a topic to a batch. Errors: those of wire.Builder.Append; *wire.MalformedError for a header that only Tidewire may set.
 func (c *Converter) Append(b *wire.Builder, topic string, r *Record) error {
 	subject := topic
-	c.headers, c.notes = c.headers[:0], c.notes[:0]
+	c.headers = c.headers[:0]
+	c.notes = c.notes[:0]
 	if r.Key != nil && len(r.Key) == 0 {
 		c.notes = append(c.notes, ","+wire.KafkaEmptyKey...)
 	}
@@ -106,7 +107,8 @@ func (c *Converter) takeHeaders(r *wire.Record, out *Record) {
 		}
 	}
 	if deleted >= 0 && len(r.Value) == 0 {
-		out.Value, c.headers = nil, append(c.headers[:deleted], c.headers[deleted+1:]...)
+		out.Value = nil
+		c.headers = append(c.headers[:deleted], c.headers[deleted+1:]...)
 	}
 }
 

@@ -45,7 +45,8 @@ func (s Settings) List() (list []string) {
 
 // Set checks a value and stores it.
 func (s Settings) Set(name, value string) error {
-	c, value := find(name), strings.TrimSpace(value)
+	c := find(name)
+	value = strings.TrimSpace(value)
 	switch {
 	case c == nil && strings.HasPrefix(name, "segment."): // accepted for compatibility, though Kafka does not have it
 		return nil
@@ -54,7 +55,8 @@ func (s Settings) Set(name, value string) error {
 	case !c.lenient && !c.valid(value):
 		return fmt.Errorf("%s is %.40q: use %s", name, value, c.expected())
 	}
-	if s[name] = strings.TrimSpace(strings.ToValidUTF8(value[:min(len(value), maxValue)], "?")); s[name] == "" {
+	s[name] = strings.TrimSpace(strings.ToValidUTF8(value[:min(len(value), maxValue)], "?"))
+	if s[name] == "" {
 		delete(s, name)
 	}
 	return nil

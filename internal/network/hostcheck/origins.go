@@ -10,7 +10,8 @@ import (
 // Origins parses a list of origins with commas between them. It returns them as a browser writes them in the header Origin.
 func Origins(list string) (origins []string, err error) {
 	for text := range strings.SplitSeq(list, ",") {
-		if text = strings.TrimSpace(text); text == "" {
+		text = strings.TrimSpace(text)
+		if text == "" {
 			continue
 		}
 		origin := strings.TrimSuffix(strings.ToLower(text), "/")

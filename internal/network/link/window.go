@@ -27,7 +27,8 @@ func (g *Gauge) Limits(bytes, window int64, roundTrip time.Duration) bool {
 	if roundTrip < Far || window >= MaxWindow {
 		return false
 	}
-	if g.bytes += bytes; g.bytes < window {
+	g.bytes += bytes
+	if g.bytes < window {
 		return false
 	}
 	took := time.Since(g.since)

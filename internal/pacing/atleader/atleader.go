@@ -68,7 +68,8 @@ func Await[S ~string](ctx context.Context, leader S, again func(error) bool, cur
 		}
 	})
 	defer func() {
-		if cancel(); !watch.Stop() {
+		cancel()
+		if !watch.Stop() {
 			<-watched
 		}
 	}()
@@ -83,7 +84,8 @@ func Await[S ~string](ctx context.Context, leader S, again func(error) bool, cur
 // answer is of use while it leads any of them, or may do so.
 func Successor[K comparable, S ~string](asked S, leaders map[K]S) (next S) {
 	for _, leader := range leaders {
-		if next = leader; leader == asked || leader == "" {
+		next = leader
+		if leader == asked || leader == "" {
 			break
 		}
 	}

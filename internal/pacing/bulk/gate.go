@@ -103,7 +103,8 @@ func (g *Gate) step(bytes int, urgent bool) (end func()) {
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.inFlight, g.lastStep = g.inFlight-bytes, time.Now()
+		g.inFlight -= bytes
+		g.lastStep = time.Now()
 		g.admitLocked()
 	}
 }
@@ -128,9 +129,11 @@ func (g *Gate) EndSmall(began time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	i := slices.Index(g.small, began)
-	g.small, g.lastSmall = slices.Delete(g.small, i, i+1), time.Now()
+	g.small = slices.Delete(g.small, i, i+1)
+	g.lastSmall = time.Now()
 	// Between two steps, bulk work still uses the processors and the network.
-	took, besideBulk := g.lastSmall.Sub(began), g.inFlight > 0 || began.Sub(g.lastStep) < quietAfter
+	took := g.lastSmall.Sub(began)
+	besideBulk := g.inFlight > 0 || began.Sub(g.lastStep) < quietAfter
 	switch {
 	case g.usual == 0:
 		g.usual = took
@@ -156,10 +159,13 @@ func (g *Gate) admitLocked() {
 	}
 	now := time.Now()
 	passed := min(now.Sub(g.counted), time.Hour)
-	if g.credit += passed * holdPercent / 100; g.holding {
+	g.credit += passed * holdPercent / 100
+	if g.holding {
 		g.credit -= passed
 	}
-	g.credit, g.counted, g.holding = min(g.credit, longestHold), now, false
+	g.credit = min(g.credit, longestHold)
+	g.counted = now
+	g.holding = false
 
 	for len(g.queue) > 0 {
 		s := g.queue[0]
@@ -176,7 +182,8 @@ func (g *Gate) admitLocked() {
 }
 
 func (g *Gate) beginLocked(s *step, now time.Time) {
-	g.inFlight, g.waited = g.inFlight+s.bytes, g.waited+now.Sub(s.arrived)
+	g.inFlight += s.bytes
+	g.waited += now.Sub(s.arrived)
 	close(s.admitted)
 }
 

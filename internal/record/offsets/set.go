@@ -55,7 +55,8 @@ func (s Set) Without(other Set) (rest Set) {
 	for _, r := range s {
 		for ; len(other) > 0 && other[0].Start < r.End; other = other[1:] {
 			rest.Append(Range{r.Start, other[0].Start})
-			if r.Start = max(r.Start, other[0].End); r.Start >= r.End { // it may reach into the next range too
+			r.Start = max(r.Start, other[0].End)
+			if r.Start >= r.End { // it may reach into the next range too
 				break
 			}
 		}
@@ -127,7 +128,8 @@ func (s *Set) UnmarshalText(text []byte) error {
 		if n <= 0 || m <= 0 || r.Start < all.End() || r.End <= r.Start || gap == 0 && len(all) > 0 {
 			return errRanges
 		}
-		all, b = append(all, r), b[n+m:]
+		all = append(all, r)
+		b = b[n+m:]
 	}
 	*s = all
 	return nil

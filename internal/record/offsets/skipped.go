@@ -12,7 +12,8 @@ const RecoveryStep = 1_000_000_000_000
 // LooksSkipped reports whether [start, end), which has no records, is the gap of a recovery, or what retention has left
 // of one. It is for copies, which know only the offsets of their source.
 func LooksSkipped(start, end uint64) bool {
-	whole, rest := end-min(start, end) >= RecoveryStep/2, start/RecoveryStep < end/RecoveryStep
+	whole := end-min(start, end) >= RecoveryStep/2
+	rest := start/RecoveryStep < end/RecoveryStep
 	return whole || rest
 }
 

@@ -31,7 +31,8 @@ type field struct {
 func (f *field) UnmarshalJSON(b []byte) error {
 	switch b[0] {
 	case 'n':
-		f.kind, b = absent, nil
+		f.kind = absent
+		b = nil
 	case '"':
 		if bytes.IndexByte(b, '\\') >= 0 {
 			var s string
@@ -39,7 +40,8 @@ func (f *field) UnmarshalJSON(b []byte) error {
 			*f = field{aString, []byte(s)}
 			return err
 		}
-		f.kind, b = aString, b[1:len(b)-1]
+		f.kind = aString
+		b = b[1 : len(b)-1]
 	case '{':
 		f.kind = anObject
 	case '[':

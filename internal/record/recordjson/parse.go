@@ -106,7 +106,11 @@ func Parse(line []byte, given, m *client.Message) error {
 	}
 	headers := m.Headers[:0]
 	*m = *given
-	m.Subject, m.Key, m.Value, m.Time, m.Headers = r.Subject, textOr(r.Key.text, r.KeyBase64), r.Value.text, at, headers
+	m.Subject = r.Subject
+	m.Key = textOr(r.Key.text, r.KeyBase64)
+	m.Value = r.Value.text
+	m.Time = at
+	m.Headers = headers
 	m.ID = cmp.Or(string(r.ID.text), given.ID)
 	switch r.Encoding {
 	case "", "utf8":
@@ -114,7 +118,8 @@ func Parse(line []byte, given, m *client.Message) error {
 		if r.Value.kind != aString {
 			return bad("its encoding is base64, but its value is %s", r.Value.kind)
 		}
-		if m.Value, err = base64.StdEncoding.AppendDecode([]byte{}, r.Value.text); err != nil {
+		m.Value, err = base64.StdEncoding.AppendDecode([]byte{}, r.Value.text)
+		if err != nil {
 			return bad("its value is not base64: %w", err)
 		}
 	default:

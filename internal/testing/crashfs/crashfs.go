@@ -112,7 +112,9 @@ func (f *FS) Steps() int {
 func (f *FS) Revive() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.stopped, f.StopAt, f.steps = false, 0, 0
+	f.stopped = false
+	f.StopAt = 0
+	f.steps = 0
 }
 
 // Image returns what a power cut at this moment may leave. Seed 0 loses everything that

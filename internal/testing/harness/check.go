@@ -278,7 +278,8 @@ func (j *Journal) identify(rec *wire.Record) (*Writer, uint64, error) {
 	if len(v) < 20 || binary.LittleEndian.Uint64(v) != splitmix64(j.seed) {
 		return nil, 0, fmt.Errorf("a value of %d bytes with subject %q does not begin with the journal's mark", len(v), rec.Subject)
 	}
-	number, sequence := binary.LittleEndian.Uint32(v[8:]), binary.LittleEndian.Uint64(v[12:])
+	number := binary.LittleEndian.Uint32(v[8:])
+	sequence := binary.LittleEndian.Uint64(v[12:])
 	writers := j.all()
 	if int(number) >= len(writers) {
 		return nil, 0, fmt.Errorf("it names producer %d, but there are %d", number, len(writers))

@@ -153,7 +153,8 @@ func (c *Cluster) leader(j *Journal, partition uint32) (leader *Server, err erro
 		p := top.Streams[0].Partitions[partition]
 		self := slices.ContainsFunc(top.Nodes, func(n wire.NodeInfo) bool { return n.ID == p.Leader && n.Bits&wire.NodeSelf != 0 })
 		if self && p.Epoch > epoch {
-			leader, epoch = s, p.Epoch
+			leader = s
+			epoch = p.Epoch
 		}
 	}
 	return leader, err

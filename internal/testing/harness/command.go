@@ -36,7 +36,8 @@ func (c Command) Run(t testing.TB) string {
 func (c Command) try(t testing.TB) (out, said string, err error) {
 	t.Helper()
 	if c.Dir == "" {
-		if c.Dir, err = Root(); err != nil {
+		c.Dir, err = Root()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -146,7 +146,8 @@ func (w *Fetcher) read(r *Reader, stream uint64, partition uint32, kind wire.Rea
 		return fmt.Errorf("%w of %s: a read of kind %d in partition %d was served up to high watermark %d, but offset %d was acknowledged before",
 			errWrong, w.address, kind, partition, h.HighWatermark, acked-1)
 	}
-	if w.reads[kind]++; w.reads[kind] == 1 && !slices.Contains(w.reads[:], 0) {
+	w.reads[kind]++
+	if w.reads[kind] == 1 && !slices.Contains(w.reads[:], 0) {
 		close(w.varied)
 	}
 	return nil

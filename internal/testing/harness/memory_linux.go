@@ -42,7 +42,8 @@ func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 		case f[1] == "": // version 2: only the root can have both processes and controllers for its children
 			c, err := os.ReadFile("/sys/fs/cgroup/cgroup.subtree_control")
 			if err == nil && strings.Contains(string(c), "memory") {
-				g.dir, g.v2 = "/sys/fs/cgroup", true
+				g.dir = "/sys/fs/cgroup"
+				g.v2 = true
 			}
 		}
 	}

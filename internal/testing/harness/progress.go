@@ -50,7 +50,8 @@ func (p *Progress) Repeat(name string, operation func(context.Context) error) {
 			began := time.Now()
 			err := operation(p.ctx)
 			p.mu.Lock()
-			if last.err = err; err == nil {
+			last.err = err
+			if err == nil {
 				last.began = began
 			}
 			p.mu.Unlock()

@@ -173,7 +173,8 @@ func (r *Reader) Each(stream uint64, partition uint32, from, to uint64, f func(o
 // batches follow one another without a gap, the checksums are right, and no record is above the high watermark. It returns the offset after
 // the last record.
 func (r *Reader) Fetch(ask wire.Fetch, to uint64, f func(offset uint64, rec *wire.Record) error) (h wire.RecordsHeader, at uint64, err error) {
-	partition, at := ask.Partition, ask.Start.Value
+	partition := ask.Partition
+	at = ask.Start.Value
 	r.corr++
 	frame, err := r.ask(ask.AppendTo(nil, r.corr), wire.OpRecords)
 	if err != nil {

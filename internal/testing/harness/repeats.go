@@ -43,7 +43,8 @@ func NewRepeats(byKey bool) *Repeats {
 func (r *Repeats) Came(rec client.Record) {
 	at := lane{partition: rec.Partition}
 	if r.byKey {
-		if at.key = string(rec.Key); at.key == "" {
+		at.key = string(rec.Key)
+		if at.key == "" {
 			return // records without a key have no order in a queue
 		}
 	}

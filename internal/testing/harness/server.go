@@ -95,7 +95,8 @@ func NewServer(t testing.TB, cfg Config) *Server {
 // Dir makes a directory that is removed after the test. With TIDEWIRE_KEEP=1 the directory of a failed test stays.
 func Dir(t testing.TB) string {
 	t.Helper()
-	keep, parent := os.Getenv("TIDEWIRE_KEEP") != "", ""
+	keep := os.Getenv("TIDEWIRE_KEEP") != ""
+	parent := ""
 	if keep {
 		parent = keepDir // Main removes the usual one
 	}

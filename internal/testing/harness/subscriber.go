@@ -44,7 +44,8 @@ func StartSubscriber(t testing.TB, j *Journal, address string, opts ...client.Su
 	}
 	o := &Subscriber{journal: j, client: c, done: make(chan struct{}), moved: make(chan struct{}, 1), seen: make([][]recordID, j.Partitions)}
 	t.Cleanup(o.Stop)
-	if o.sub, err = c.Subscribe(ctx, j.Stream+".>", append([]client.SubscribeOption{client.FromFirst()}, opts...)...); err != nil {
+	o.sub, err = c.Subscribe(ctx, j.Stream+".>", append([]client.SubscribeOption{client.FromFirst()}, opts...)...)
+	if err != nil {
 		close(o.done)
 		t.Fatalf("subscribe: %v", err)
 	}

@@ -215,5 +215,6 @@ func (s *frameScanner) done() {
 	if len(s.head) >= wire.HeaderBytes {
 		s.frame(wire.Op(s.head[4]), binary.LittleEndian.Uint32(s.head[6:]), s.head[wire.HeaderBytes:])
 	}
-	s.head, s.want = s.head[:0], 0
+	s.head = s.head[:0]
+	s.want = 0
 }

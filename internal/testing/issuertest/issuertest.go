@@ -104,7 +104,8 @@ func (is *Issuer) Withdraw() {
 }
 
 func (is *Issuer) setLocked(keys []jose.JSONWebKey) {
-	if is.keys = keys; is.KeysFile != "" {
+	is.keys = keys
+	if is.KeysFile != "" {
 		is.check(os.WriteFile(is.KeysFile+".new", is.publicLocked(), 0o600))
 		is.check(os.Rename(is.KeysFile+".new", is.KeysFile))
 	}

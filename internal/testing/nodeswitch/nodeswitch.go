@@ -138,7 +138,8 @@ func opening(c net.Conn) (first []byte, advertised string) {
 func (s *Switch) track(c io.Closer) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open[c] = true; s.closed {
+	s.open[c] = true
+	if s.closed {
 		_ = c.Close()
 	}
 	return func() {

@@ -58,14 +58,18 @@ type Status struct {
 
 // Decode returns what a gRPC error says. err may be nil, or any other error.
 func Decode(err error) *Status {
-	st, s := status.Convert(err), new(Status)
+	st := status.Convert(err)
+	s := new(Status)
 	var m map[string]string
 	for _, detail := range st.Details() {
 		switch d := detail.(type) {
 		case *errdetails.ErrorInfo:
-			s.Reason, s.Address, m = d.Reason, d.Metadata["address"], d.Metadata
+			s.Reason = d.Reason
+			s.Address = d.Metadata["address"]
+			m = d.Metadata
 		case *errdetails.RetryInfo:
-			s.Bits, s.RetryAfter = wire.ErrorRetriable, d.RetryDelay.AsDuration()
+			s.Bits = wire.ErrorRetriable
+			s.RetryAfter = d.RetryDelay.AsDuration()
 		case *errdetails.BadRequest:
 			for _, v := range d.FieldViolations {
 				s.Field = v.Field

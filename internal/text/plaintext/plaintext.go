@@ -52,7 +52,8 @@ func (t *reader) Read(p []byte) (int, error) {
 		}
 		if p[n-1] == '\r' && err == nil { // an LF may follow, so leave the CR for the next call
 			_ = t.src.UnreadByte() // cannot fail after a Read
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				if next, _ := t.src.Peek(2); len(next) == 2 && next[1] == '\n' { // the next Read returns any error
 					t.decided = true
 					_, _ = t.src.Discard(1)
@@ -63,7 +64,8 @@ func (t *reader) Read(p []byte) (int, error) {
 		}
 		if end := bytes.IndexByte(p[:n], '\n'); !t.decided && end >= 0 {
 			t.decided = true
-			if t.verbatim = end == 0 || p[end-1] != '\r'; t.verbatim {
+			t.verbatim = end == 0 || p[end-1] != '\r'
+			if t.verbatim {
 				return n, err
 			}
 		}
@@ -123,7 +125,8 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 		u.buf = u.buf[:0]
 		for len(u.buf) == 0 || u.r.Buffered() >= 4 { // 4 bytes hold any character, so next does not block
 			c, err := u.next()
-			if u.err = err; err != nil {
+			u.err = err
+			if err != nil {
 				break
 			}
 			u.buf = utf8.AppendRune(u.buf, c)
@@ -131,7 +134,8 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 		u.rest = u.buf
 	}
 	n := copy(p, u.rest)
-	if u.rest = u.rest[n:]; n == 0 && len(p) > 0 {
+	u.rest = u.rest[n:]
+	if n == 0 && len(p) > 0 {
 		return 0, u.err
 	}
 	return n, nil
@@ -148,7 +152,8 @@ func (u *utf16Reader) next() (rune, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
-	if c = utf16.DecodeRune(c, low); c == utf8.RuneError {
+	c = utf16.DecodeRune(c, low)
+	if c == utf8.RuneError {
 		return 0, fmt.Errorf("%w: at byte %d there is half a character", ErrUTF16, began)
 	}
 	return c, nil

@@ -19,7 +19,8 @@ func Count[N int | int64 | uint64 | uint32](n N) string {
 
 // Size gives bytes as a person says them: 1.5 MiB.
 func Size[N int | int64 | uint64](n N) string {
-	f, unit := float64(n), 0
+	f := float64(n)
+	unit := 0
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 	for f >= 1024 && unit < len(units)-1 {
 		f /= 1024

@@ -26,10 +26,12 @@ func PrintableLines(text []byte) []byte {
 		switch {
 		case c < ' ' || r == utf8.RuneError && size == 1:
 			out = append(out, text[done:i]...)
-			out, done = append(out, strings.Trim(strconv.Quote(string(text[i:i+1])), `"`)...), i+size
+			out = append(out, strings.Trim(strconv.Quote(string(text[i:i+1])), `"`)...)
+			done = i + size
 		case unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r):
 			out = append(out, text[done:i]...)
-			out, done = fmt.Appendf(out, `\u%04x`, r), i+size
+			out = fmt.Appendf(out, `\u%04x`, r)
+			done = i + size
 		}
 		i += size
 	}

@@ -26,13 +26,15 @@ func Distance(a, b string) int {
 
 // Nearest is the name that was perhaps meant: one that begins so, or differs in at most two letters.
 func Nearest(name string, names []string) string {
-	best, least := "", 3
+	best := ""
+	least := 3
 	for _, n := range names {
 		if name != "" && strings.HasPrefix(strings.ToLower(n), strings.ToLower(name)) {
 			return n
 		}
 		if d := Distance(name, n); d < least && d < len(n) {
-			best, least = n, d
+			best = n
+			least = d
 		}
 	}
 	return best

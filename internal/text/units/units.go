@@ -208,7 +208,8 @@ func ParseBytes(s string) (uint64, error) {
 	unit := strings.ToLower(text[len(number):])
 	number = strings.TrimSpace(number)
 	factor := uint64(1)
-	switch unit = strings.TrimSuffix(unit, "b"); unit {
+	unit = strings.TrimSuffix(unit, "b")
+	switch unit {
 	case "", "byte", "bytes":
 	default:
 		power := strings.IndexByte(powers, unit[0]) + 1
@@ -237,7 +238,8 @@ func ParseBytes(s string) (uint64, error) {
 		if factor == 1 && f < 1000 {
 			return 0, &ValueError{s, "is not a whole number of bytes", "write it without a fraction, or with a unit, such as 1.5GiB"}
 		}
-		if f *= float64(factor); f < 1 || f >= 1<<63 {
+		f *= float64(factor)
+		if f < 1 || f >= 1<<63 {
 			return 0, bad
 		}
 		return uint64(f), nil
@@ -303,10 +305,12 @@ func ParseDuration(s string) (time.Duration, error) {
 		if err != nil || units[name] == 0 {
 			return 0, unread(s, "is not a duration", durationTodo)
 		}
-		if sum += math.Round(n * float64(units[name])); sum >= math.MaxInt64 {
+		sum += math.Round(n * float64(units[name]))
+		if sum >= math.MaxInt64 {
 			return 0, &ValueError{Text: s, Why: "is too long"}
 		}
-		if rest = rest[len(m[0]):]; rest == "" {
+		rest = rest[len(m[0]):]
+		if rest == "" {
 			break
 		}
 	}

@@ -46,16 +46,19 @@ func (r *resolver) resolve(at *ast.Node) (size int) {
 		name := n.Name.GetToken().Value
 		delete(r.anchors, name)
 		size = r.resolve(&n.Value)
-		*at, r.anchors[name] = n.Value, anchored{n.Value, size}
+		*at = n.Value
+		r.anchors[name] = anchored{n.Value, size}
 	case *ast.AliasNode:
 		name := n.Value.GetToken().Value
 		to, ok := r.anchors[name]
-		if r.expanded += to.size; !ok {
+		r.expanded += to.size
+		if !ok {
 			r.refuse(n, "the alias *%.80s has no complete anchor &%.80[1]s before it in the same document", name)
 		} else if r.expanded > maxExpansion {
 			r.refuse(n, "its aliases expand to more than %d MiB: nest fewer of them, or split the file", maxExpansion>>20)
 		}
-		*at, size = to.value, to.size
+		*at = to.value
+		size = to.size
 	case *ast.MappingNode:
 		for _, pair := range n.Values {
 			size += r.pair(pair)

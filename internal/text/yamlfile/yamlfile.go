@@ -59,11 +59,13 @@ func Text(b []byte) ([]byte, *Mistake) {
 func Parse(b []byte) (documents []ast.Node, bad *Mistake) {
 	defer func() {
 		if p := recover(); p != nil { // a bug in the parser must not crash the program
-			documents, bad = nil, &Mistake{What: fmt.Sprintf("the YAML parser failed: %v", p)}
+			documents = nil
+			bad = &Mistake{What: fmt.Sprintf("the YAML parser failed: %v", p)}
 		}
 	}()
 	tokens := lexer.Tokenize(string(b))
-	if bad = checkDepth(tokens); bad != nil {
+	bad = checkDepth(tokens)
+	if bad != nil {
 		return nil, bad
 	}
 	for _, part := range split(tokens) {
@@ -89,7 +91,8 @@ func split(tokens token.Tokens) (parts []token.Tokens) {
 	start := 0
 	for i, t := range tokens {
 		if t.Type == token.DocumentHeaderType || i == len(tokens)-1 {
-			parts, start = append(parts, tokens[start:i+1:i+1]), i+1
+			parts = append(parts, tokens[start:i+1:i+1])
+			start = i + 1
 		}
 	}
 	return parts
