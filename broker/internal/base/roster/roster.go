@@ -113,8 +113,7 @@ type Answer struct {
 	Count   int    `json:"count"`   // of all selected clients
 
 	// The nodes whose clients are missing. Only the node that asks the others sets them.
-	Silent   []uint64 `json:"-"` // have not answered
-	Outdated []uint64 `json:"-"` // run a version without a roster
+	Silent []uint64 `json:"-"` // have not answered
 }
 
 // Answer answers a query for the node with this number.

@@ -72,7 +72,7 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 	switch {
 	case pilot.Mode == catalog.ModeOff, alone && (info.Decision == nil || info.Decision.Mode != pilot.Mode):
 	case info.Decision == nil || info.Decision.Mode != pilot.Mode:
-		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, does not answer, or runs an older version"
+		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, or does not answer"
 	default:
 		for _, step := range info.Decision.Steps {
 			if alone && step.Stream == 0 {

@@ -63,9 +63,6 @@ func (s *Server) GetClient(ctx context.Context, r *adminv1.GetClientRequest) (*a
 		return nil, err
 	case len(found.Silent) > 0:
 		return nil, &failure{explain.ClientsUnlisted, "CLIENTS_UNLISTED", codes.Unavailable, "", fmt.Sprintf("node %d does not answer", found.Silent[0])}
-	case len(found.Outdated) > 0:
-		return nil, &failure{explain.ClientsUnlisted, "CLIENTS_UNLISTED", codes.Unavailable, "",
-			fmt.Sprintf("node %d runs an older version, which cannot list its clients", found.Outdated[0])}
 	case len(found.Clients) == 0:
 		return nil, &failure{explain.UnknownClient, "UNKNOWN_CLIENT", codes.NotFound, "", fmt.Sprintf("client %s is not connected", r.ClientId)}
 	}
@@ -128,8 +125,8 @@ func clientsOf(a roster.Answer) (all []*adminv1.Client) {
 }
 
 func unlistedOf(a roster.Answer) (all []*adminv1.UnlistedNode) {
-	for _, node := range slices.Sorted(slices.Values(slices.Concat(a.Silent, a.Outdated))) {
-		all = append(all, &adminv1.UnlistedNode{Node: node, Outdated: slices.Contains(a.Outdated, node)})
+	for _, node := range slices.Sorted(slices.Values(a.Silent)) {
+		all = append(all, &adminv1.UnlistedNode{Node: node})
 	}
 	return all
 }

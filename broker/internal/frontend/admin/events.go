@@ -95,7 +95,7 @@ func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timel
 	}
 	if r.Consumer != "" {
 		scope := s.scopeOf(v, func(st *catalog.Stream) bool {
-			return v.catalog.Consumers != nil && v.catalog.Consumers.Reading(r.Consumer, st.ForConsumers()) != nil && v.seesConsumer(st, r.Consumer)
+			return v.catalog.Consumers.Reading(r.Consumer, st.ForConsumers()) != nil && v.seesConsumer(st, r.Consumer)
 		})
 		scope.Consumer = r.Consumer
 		scopes = append(scopes, scope)

@@ -93,9 +93,6 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 			l.Withheld[c.Stream] = true
 		}
 	}
-	l.NoRecovery = catalogState.AllRead(catalog.FormatKnownLosses) != nil
-	l.NoKafkaFormat = catalogState.AllRead(catalog.FormatKafka) != nil
-	l.NoJWTFormat = catalogState.AllRead(catalog.FormatIssuers) != nil
 	l.Others = l.info.Problems
 	l.Unanswered = !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)

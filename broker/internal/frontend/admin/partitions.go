@@ -86,9 +86,6 @@ func (s *Server) ListLosses(ctx context.Context, r *adminv1.ListLossesRequest) (
 	if err != nil {
 		return nil, err
 	}
-	if err := s.node.State().AllRead(catalog.FormatKnownLosses); err != nil { // an empty list would be wrong
-		return nil, err
-	}
 	out := new(adminv1.ListLossesResponse)
 	for i := range st.Partitions {
 		for _, l := range st.Partitions[i].Losses {

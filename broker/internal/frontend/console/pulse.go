@@ -20,7 +20,7 @@ type Pulse struct {
 	Streams  map[string]StreamCounts `json:"streams"` // those with a label in the metrics
 	Forecast *adminv1.Forecast       `json:"-"`       // nil: there is none yet
 
-	// Histograms has the buckets of the histograms in Values. A node of an older version sends none.
+	// Histograms has the buckets of the histograms in Values.
 	Histograms map[string]Histogram `json:"histograms,omitempty"`
 }
 

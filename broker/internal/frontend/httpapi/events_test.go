@@ -181,22 +181,20 @@ func TestResumeAfterRestore(t *testing.T) {
 	u.follow("orders", "Last-Event-ID", early).values("1", "2")
 }
 
-// An older node refuses an id with a time, so ids get one only when all nodes accept it.
-func TestEventIDFormatGate(t *testing.T) {
+// The id of an event has the times of its position, also before the first record.
+func TestEventIDHasTimes(t *testing.T) {
 	t.Parallel()
-	for format, colons := range map[int]int{catalog.FormatBackups - 1: 2, catalog.FormatBackups: 4} {
-		u := visit(t, StartNode(t, t.TempDir(), func(c *env.Config) { c.MaxFormat = format }))
-		s := u.follow("orders")
-		u.publish("orders", "0")
-		s.values("0")
-		for _, id := range []string{s.id, u.follow("orders").id} {
-			if got := strings.Count(id, ":"); got != colons {
-				t.Errorf("format %d: the id %s has %d colons, want %d", format, id, got, colons)
-			}
+	u := visit(t, StartNode(t, t.TempDir()))
+	s := u.follow("orders")
+	u.publish("orders", "0")
+	s.values("0")
+	for _, id := range []string{s.id, u.follow("orders").id} {
+		if got := strings.Count(id, ":"); got != 4 {
+			t.Errorf("the id %s has %d colons, want 4", id, got)
 		}
-		u.publish("orders", "1")
-		u.follow("orders", "Last-Event-ID", s.id).values("1")
 	}
+	u.publish("orders", "1")
+	u.follow("orders", "Last-Event-ID", s.id).values("1")
 }
 
 // rewound expects the events ready and gap. Their order depends on how long the check of the id takes.

@@ -14,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -47,9 +46,6 @@ func (lb *Loopback) DialAs(id auth.Identity, use Use) client.DialFunc {
 		}
 		if !lb.Clustered {
 			return nil, errors.New("this node is alone: it knows no node at " + address)
-		}
-		if err := lb.Catalog.State().Reads(address, catalog.FormatGateways); err != nil {
-			return nil, err
 		}
 		c := lb.peers.Claim(peer.ForClient)
 		c.Client = &id

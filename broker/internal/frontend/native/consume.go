@@ -14,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -38,9 +37,6 @@ type consumption struct {
 func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if q.Stream == 0 && s.features&wire.FeatureRejoin != 0 {
 		return s.declareWaiting(corr, q)
-	}
-	if err := s.server.Catalog.State().AllRead(catalog.FormatConsumers); err != nil {
-		return err
 	}
 	p, err := s.server.consumers.Consumable(q)
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
-	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 var (
@@ -18,13 +17,8 @@ var (
 	errEnded = errors.New("the connection has ended, or the node stops")
 )
 
-// maxPayload returns how many bytes a message of a client may have. A node of version 0.2.0 takes only the default.
-func (s *Server) maxPayload() int {
-	if most := s.node.MaxPayload(); most > protocol.MaxPayload && s.node.Catalog().AllRead(catalog.FormatLarge) == nil {
-		return most
-	}
-	return protocol.MaxPayload
-}
+// maxPayload returns how many bytes a message of a client may have.
+func (s *Server) maxPayload() int { return max(s.node.MaxPayload(), protocol.MaxPayload) }
 
 // serveLarge waits for the memory of a large message, and then reads and serves it. begun has its first bytes.
 func (c *conn) serveLarge(begun []byte) error {

@@ -49,7 +49,7 @@ func (c *conn) charge(f quota.Flow, o *protocol.Operation) error {
 func chargedBytes(o *protocol.Operation) int { return len(o.Subject) + len(o.Head) + len(o.Data) }
 
 // refund undoes the charge for messages that their stream does not store. If they were delivered to subscribers, they
-// still count for the publish rates. On a link, it tells the node of the client; an older node ignores that line.
+// still count for the publish rates. On a link, it tells the node of the client.
 func (c *conn) refund(messages, bytes int, delivered bool) {
 	if c.inside && len(c.paced.Meter.Load().Tabs()) > 0 {
 		c.say(fmt.Sprintf("REFUND %d %d %t\r\n", messages, bytes, delivered))

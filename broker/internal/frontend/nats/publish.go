@@ -148,12 +148,6 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			err = jsapi.ErrCutOff
 		}
 	}
-	var older error // a node does not know windows. As a leader, it has short ones only for its own clients
-	if p.ID != "" && t.config.Duplicates != jsapi.LongestWindow {
-		if older = c.capturing.catalog.AllRead(catalog.FormatIDWindow); t.config.Duplicates > jsapi.LongestWindow {
-			err = cmp.Or(err, older)
-		}
-	}
 	batched := batches.Has(p.Headers)
 	if batched && !t.config.AllowAtomic {
 		batched = false
@@ -164,7 +158,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		p.refuse(err)
 		return
 	}
-	looks := e.LooksBack() || t.config.RefusesNew() || batched || older != nil
+	looks := e.LooksBack() || t.config.RefusesNew() || batched
 	if looks || c.capturing.linked[t.stream.ID] {
 		switch passed, err := c.storeElsewhere(t, o); {
 		case passed:

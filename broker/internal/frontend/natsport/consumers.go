@@ -59,36 +59,6 @@ func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, i
 	return err == nil, err
 }
 
-// KeepConsumer implements nats.Log.
-func (l natsLog) KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error) {
-	if err := l.np.UseFormat(catalog.FormatConsumers); err != nil {
-		return 0, err
-	}
-	if err := consume.Of(l.p).Command(func(c *consumers.Commands) { c.Configure(name, from, &config) }); err != nil {
-		return 0, err
-	}
-	s, ok := consume.Of(l.p).Stored(name)
-	if !ok {
-		return 0, nats.ErrMoved
-	}
-	return s.ID, nil
-}
-
-// Finish implements nats.Log.
-func (l natsLog) Finish(name string, id, floor uint64, offsets []uint64) error {
-	if s, ok := consume.Of(l.p).Stored(name); !ok || s.ID != id {
-		return nats.ErrMoved
-	}
-	return consume.Of(l.p).Command(func(c *consumers.Commands) {
-		c.Done(id, consumers.Range{Start: 0, End: floor})
-		for _, offset := range offsets {
-			if offset >= floor {
-				c.Done(id, consumers.Range{Start: offset, End: offset + 1})
-			}
-		}
-	})
-}
-
 // ForgetConsumer implements nats.Log.
 func (l natsLog) ForgetConsumer(name string) error {
 	s, ok := consume.Of(l.p).Stored(name)

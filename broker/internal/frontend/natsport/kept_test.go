@@ -12,11 +12,14 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -172,32 +175,33 @@ func TestNATSConsumerForOperator(t *testing.T) {
 	}
 }
 
-// While a node is too old, durable consumers have their settings in the catalog, and what that node would ignore is refused.
-func TestNATSConsumersWithOldNode(t *testing.T) {
+// Stored data may have the settings of a consumer in the catalog. They move to the partition with the next update.
+func TestNATSConsumerWithSettingsInCatalog(t *testing.T) {
 	t.Parallel()
-	nodes := StartUpgradedCluster(t, 3, ServeNATS)
-	Announce(t, nodes, catalog.FormatConsumerNotes-1)
-	st, leader := orders(t, nodes...)
-	w, part := workerAt(t, leader), consume.Of(ReplicaOn(t, leader, st))
-	noted := func() bool { return leader.Catalog.State().Stream("orders").Notes["nats.consumer.billing"] != "" }
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	st, _ := orders(t, n)
+	w := workerAt(t, n)
+	part := consume.Of(ReplicaOn(t, n, st))
 	w.make("billing", `"durable_name":"billing",`+forDay)
-	w.make("reader", forDay)
-	w.answer(w.take("billing", "1.1.1"), "+ACK")
-	w.answer(w.take("billing", "1.2.2"), "-NAK 1h")
-	if info := w.try("paused", `"durable_name":"paused","pause_until":"2200-01-01T00:00:00Z"`); !strings.Contains(info.Error.Description, "upgrade") {
-		t.Errorf("a paused consumer: %+v", info.Error)
+	_, settings, _ := strings.Cut(part.Notes()["orders.billing"], " ")
+	config := jsapi.DecodeKept(settings).Config.Native()
+	config.Expire = 0
+	w.Ask("$JS.API.CONSUMER.DELETE.orders.billing", "", new(NatsInfo))
+	if err := part.Command(func(c *consumers.Commands) { c.Configure("orders.billing", 1, &config) }); err != nil {
+		t.Fatal(err)
 	}
-	states := part.States("")
-	if version := part.Snapshot()[0]; version != 1 || !noted() || len(states) != 1 || states[0].Config.Expire != 0 || !slices.Equal(states[0].Config.Filters, st.Subjects) {
-		t.Errorf("the state has version %d and the consumers %+v", version, states)
+	note := streamnotes.NATSConsumers.Of("billing")
+	if _, err := n.Engine.Note(t.Context(), "orders", note.Set(nil, settings)); err != nil {
+		t.Fatal(err)
 	}
 
-	Announce(t, nodes, 0)
-	leader.NATS.ConsumerChanged(st.ID, "orders.billing")
 	w.take("billing", "1.2.2")
 	w.make("billing", `"durable_name":"billing","description":"moved"`)
-	leader.NATS.ConsumerChanged(st.ID, "orders.billing")
-	if info := w.info("billing"); noted() || info.Config.Description != "moved" || info.Pending != 3 || w.names() != "billing reader" {
+	n.NATS.ConsumerChanged(st.ID, "orders.billing")
+	if left := note.In(n.Catalog.State().Stream("orders").Notes); left != "" {
+		t.Errorf("the catalog still has the note %s", left)
+	}
+	if info := w.info("billing"); info.Config.Description != "moved" || info.Pending != 3 || w.names() != "billing" {
 		t.Errorf("after an update, the consumer is %+v", info)
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
-	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -196,20 +195,6 @@ func TestLowMaxMsgSizeCountsOnlyClientBytes(t *testing.T) {
 	s := must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "s", MaxMsgSize: 4, MaxAge: 100 * time.Millisecond, SubjectDeleteMarkerTTL: time.Hour}))
 	must(js.Publish(ctx, "s", []byte("1234")))
 	Eventually(t, "the marker is stored", func() bool { return must(s.Info(ctx)).State.LastSeq == 2 })
-}
-
-func TestLargeMessagesNeedFormat(t *testing.T) {
-	t.Parallel()
-	n := StartNode(t, OldDir(t), maxPayload(8<<20))
-	nc, js := natsGo(t, n)
-	s := must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "s", MaxMsgSize: 32 << 20}))
-	if size, limit := s.CachedInfo().Config.MaxMsgSize, n.Catalog.State().Stream("s").RecordLimit; size != 32<<20 || limit != 0 || nc.MaxPayload() != protocol.MaxPayload {
-		t.Errorf("max_msg_size is %d, the limit %d, and max_payload %d", size, limit, nc.MaxPayload())
-	}
-	if err := n.Catalog.Upgrade(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	Eventually(t, "the client learns the new max_payload", func() bool { return nc.MaxPayload() == 8<<20 })
 }
 
 func TestLargeMessagesWaitForMemory(t *testing.T) {

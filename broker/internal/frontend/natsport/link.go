@@ -45,9 +45,6 @@ func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 		return nil, fmt.Errorf("node %d cannot be reached", node)
 	}
 	address := np.peers.AddressOfServer(m.Server())
-	if err := np.Catalog.State().Reads(address, catalog.FormatNATS); err != nil {
-		return nil, err
-	}
 	c, theirs, err := np.peers.Reach(ctx, address, peer.ForNATSRoute)
 	if err == nil && theirs.Node != node {
 		_ = c.Close()
@@ -75,9 +72,6 @@ func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (n
 	np := a.np
 	if !np.Clustered {
 		return nil, errors.New("this node is alone")
-	}
-	if err := np.Catalog.State().Reads(address, catalog.FormatNATS); err != nil {
-		return nil, err
 	}
 	c := np.peers.Claim(peer.ForNATS)
 	c.Client = new(issuers.Relayed(id))

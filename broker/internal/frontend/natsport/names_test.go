@@ -34,9 +34,3 @@ func TestNATSStreamNames(t *testing.T) {
 		t.Errorf("the consumer asks for an ack on %s", reply)
 	}
 }
-
-// A node of 0.2.0 would not find the stream.
-func TestNATSStreamNameWaitsForUpgrade(t *testing.T) {
-	h := holderAt(t, StartUpgradedCluster(t, 1, ServeNATS)[0])
-	h.has(h.try("$JS.API.STREAM.CREATE.shop:events", `{"name":"shop:events"}`), "tidewire cluster upgrade")
-}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
@@ -80,24 +79,6 @@ func TestNATSLimitForEachSubjectRefusals(t *testing.T) {
 	h.do("$JS.API.STREAM.UPDATE.s", fmt.Sprintf(sealed, 65))
 	h.has(h.try("$JS.API.STREAM.UPDATE.s", fmt.Sprintf(sealed, 1)), "sealed stream")
 	h.holds(65)
-}
-
-// A node of 0.2.0 would ignore the limit.
-func TestNATSLimitForEachSubjectWaitsForUpgrade(t *testing.T) {
-	n := StartUpgradedCluster(t, 1, ServeNATS)[0]
-	h := holderAt(t, n)
-	h.has(h.try("$JS.API.STREAM.CREATE.s", perSubject(65)), "tidewire cluster upgrade")
-	h.do("$JS.API.STREAM.CREATE.s", perSubject(-1))
-	h.has(h.try("$JS.API.STREAM.UPDATE.s", perSubject(5)), "tidewire cluster upgrade")
-	h.do("$JS.API.STREAM.CREATE.k", `{"name":"k","max_msgs_per_subject":1}`)
-	h.has(h.try("$JS.API.STREAM.UPDATE.k", `{"name":"k"}`), "tidewire cluster upgrade")
-
-	mirror := catalog.StreamSpec{Name: "m", Mirror: &catalog.Mirror{Source: "nats://old", Origin: "o"}}
-	if err := jsapi.Adopt(&mirror, `{"name":"m","max_msgs_per_subject":65}`); err != nil {
-		t.Fatal(err)
-	}
-	_, err := Operator(n).CreateStream(t.Context(), mirror, false)
-	h.has(fmt.Sprint(err), "tidewire cluster upgrade")
 }
 
 // Only the leader has compacted its log. The others must not bring back what it lacks, and none may compact afterwards.

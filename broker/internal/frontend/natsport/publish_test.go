@@ -16,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natsport"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
-	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // publishWithID publishes a message with an id, and describes the answer.
@@ -192,17 +191,4 @@ func TestNATSStopUnderLoad(t *testing.T) {
 	}
 	_, _ = worker.Close(), publisher.Close()
 	<-stopped
-}
-
-// A long window needs all nodes. While one is older, such a stream is refused.
-func TestNATSLongWindowWithOlderNode(t *testing.T) {
-	t.Parallel()
-	nodes := StartUpgradedCluster(t, 2, ServeNATS)
-	c := ConnectNATS(t, nodes[0], "", nil)
-	c.Expect("PONG")
-	Announce(t, nodes, catalog.FormatIDWindow-1)
-	var answer NatsError
-	if c.Ask("$JS.API.STREAM.CREATE.s", fmt.Sprintf(`{"name":"s","duplicate_window":%d}`, time.Hour), &answer); !strings.Contains(answer.Error.Description, "too old") {
-		t.Errorf("the answer is %+v", answer)
-	}
 }

@@ -276,27 +276,6 @@ func TestNATSRollupForAllReaders(t *testing.T) {
 	Eventually(t, "the older messages are removed", func() bool { return slices.Equal(FetchAll(t, n, st), []string{"sum"}) })
 }
 
-// While a node is too old, nothing is removed by its offset, and clients are told. Purges work as erasures.
-func TestNATSRemovalsWithOlderNode(t *testing.T) {
-	t.Parallel()
-	nodes := StartUpgradedCluster(t, 3, ServeNATS)
-	Announce(t, nodes, catalog.FormatRemovals-1)
-	st := holderAt(t, nodes[0]).create(nodes[0], `"num_replicas":3`)
-	h := holderAt(t, LeaderOf(t, nodes, st))
-	h.do("s.a", "x")
-	for _, request := range [][2]string{{"STREAM.MSG.DELETE.s", `{"seq":1}`}, {"STREAM.CREATE.q", `{"name":"q","retention":"workqueue"}`},
-		{"STREAM.CREATE.q", `{"name":"q","no_ack":true}`}} {
-		if refusal := h.try("$JS.API."+request[0], request[1]); !strings.Contains(refusal, "too old") {
-			t.Errorf("%s: %q", request[0], refusal)
-		}
-	}
-	h.do("$JS.API.STREAM.PURGE.s", `{"filter":"s.a"}`)
-	h.holds(0)
-	if nodes[0].Catalog.State().Uses(catalog.FormatRemovals) {
-		t.Error("the cluster uses the new format")
-	}
-}
-
 // A sealed stream loses no records, at any door.
 func TestSealedStreamKeepsRecords(t *testing.T) {
 	t.Parallel()

@@ -6,7 +6,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
-	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -14,18 +13,14 @@ import (
 // records that the reader would skip in an older copy of the stream.
 
 // ValidTime returns the valid_time of a reader in a stream, after it has passed the records stored up to a time. before
-// is the previous value, and nil at first. The result is nil while the cluster may have nodes that refuse an event id
-// with a time.
+// is the previous value, and nil at first.
 func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed time.Time) *timestamppb.Timestamp {
-	state := s.node.State()
 	ms := passed.UnixMilli()
 	var created int64
-	if st := state.Streams[stream]; st != nil {
+	if st := s.node.State().Streams[stream]; st != nil {
 		created = st.Created
 	}
 	switch was := before.AsTime().UnixMilli(); {
-	case before == nil && state.AllRead(catalog.FormatBackups) != nil:
-		return nil
 	case before == nil:
 		ms = max(ms, created, time.Now().UnixMilli())
 	case ms <= was, created > was: // if the stream was restored meanwhile, a later time would hide that in its other partitions

@@ -20,7 +20,6 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	s := placement.NodeStatus{Version: mg.Built, Now: mg.Config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
 	if mg.Certs != nil {
 		leaf, ca := mg.Certs.Leaf(), mg.Certs.CA()
-		s.CertEnds = min(leaf.NotAfter.UnixMilli(), ca.NotAfter.UnixMilli())
 		s.Certificates = []diagnose.Certificate{{Begins: leaf.NotBefore, Ends: leaf.NotAfter}, {Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true}}
 		s.Reached = mg.reachedQuotas()
 	}

@@ -2,7 +2,6 @@ package manage
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"strings"
@@ -36,15 +35,12 @@ func (a *adminNode) AskClients(ctx context.Context, q *roster.Query) (roster.Ans
 
 func joinClients(responses iter.Seq[peer.Response[roster.Answer]], limit int) (all roster.Answer) {
 	for r := range responses {
-		switch {
-		case errors.Is(r.Err, raft.ErrRefused):
-			all.Outdated = append(all.Outdated, r.Node)
-		case r.Err != nil:
+		if r.Err != nil {
 			all.Silent = append(all.Silent, r.Node)
-		default:
-			all.Clients = append(all.Clients, r.Reply.Clients...)
-			all.Count += r.Reply.Count
+			continue
 		}
+		all.Clients = append(all.Clients, r.Reply.Clients...)
+		all.Count += r.Reply.Count
 	}
 	slices.SortFunc(all.Clients, func(a, b roster.Info) int { return strings.Compare(a.ID, b.ID) })
 	all.Clients = all.Clients[:min(len(all.Clients), limit)]

@@ -100,7 +100,7 @@ type pulses struct {
 type pulseAnswer struct {
 	Pulse    console.Pulse `json:"pulse"`
 	Forecast []byte        `json:"forecast"` // adminv1.Forecast; empty: there is none yet
-	Whole    bool          `json:"whole"`    // its forecasts are of whole consumers; in 0.2.0 they are of the partitions that it leads
+	Whole    bool          `json:"whole"`    // always true: without it, a node of 0.3.0 drops the forecasts of consumers
 }
 
 // pulseTime is how long a node waits for the pulses of the others.
@@ -138,7 +138,7 @@ func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, er
 	return a, err
 }
 
-// Pulses implements console.Node. A node of an older version does not answer.
+// Pulses implements console.Node.
 func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []console.Pulse) {
 	mg := c.manager
 	ctx, cancel := context.WithTimeout(ctx, pulseTime)
@@ -150,9 +150,6 @@ func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []conso
 		if r.Err == nil && len(r.Reply.Forecast) > 0 {
 			p.Forecast = new(adminv1.Forecast)
 			r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast)
-			if !r.Reply.Whole {
-				p.Forecast.Consumers = nil
-			}
 		}
 		if r.Err != nil {
 			continue

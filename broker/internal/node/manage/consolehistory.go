@@ -151,7 +151,7 @@ func (c consoleNode) PastSums(ctx context.Context, of console.Series) []console.
 	return out
 }
 
-// askPast returns what the nodes remember of each step, the newest step first. A node of an older version does not answer.
+// askPast returns what the nodes remember of each step, the newest step first.
 func askPast[Point any](ctx context.Context, peers *peer.Peers, q peer.Question, request any) (steps [][]Point) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()

@@ -76,8 +76,6 @@ func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
 	n := outlook.Node{ID: id, Forecast: new(adminv1.Forecast), Lags: a.Lags}
 	reason := outlook.JustStarted
 	switch {
-	case errors.Is(err, raft.ErrRefused):
-		reason = "the node runs an older version"
 	case errors.Is(err, raft.ErrNoPeer):
 		reason = "the node is down"
 		n.Down = true

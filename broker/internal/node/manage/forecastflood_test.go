@@ -22,7 +22,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node/manage"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/text/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"

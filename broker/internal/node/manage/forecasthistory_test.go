@@ -82,9 +82,8 @@ func TestProvenRate(t *testing.T) {
 	}
 }
 
-// A node that does not know the question is old, and not down.
 func TestUnknownNodes(t *testing.T) {
-	for err, want := range map[error]string{raft.ErrRefused: "the node runs an older version, false", raft.ErrNoPeer: "the node is down, true",
+	for err, want := range map[error]string{raft.ErrNoPeer: "the node is down, true",
 		os.ErrDeadlineExceeded: "the node does not answer, false", nil: "the node has just started, false"} {
 		if n := outlookNode(1, outlookAnswer{}, err); fmt.Sprintf("%s, %v", n.Forecast.Stored.Reason, n.Down) != want || n.Report != nil {
 			t.Errorf("%v: %+v", err, n)

@@ -44,7 +44,7 @@ func (mg *Manager) forecastLags(s *diagnose.Snapshot) {
 	w.latest.Store(next)
 }
 
-// lagForecasts returns the forecasts of consumers that the nodes have reported. It ignores the partial ones of 0.2.0.
+// lagForecasts returns the forecasts of consumers that the nodes have reported.
 func lagForecasts(statuses map[uint64]placement.NodeStatus) (all catchup.Forecasts) {
 	for _, s := range statuses {
 		if f := new(adminv1.Forecast); s.Activity != nil && proto.Unmarshal(s.Activity.Lags, f) == nil {

@@ -39,9 +39,6 @@ func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsum
 	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
 		return nil, err
 	}
-	if err := s.node.State().AllRead(catalog.FormatBackups); err != nil {
-		return nil, err
-	}
 	out := new(adminv1.SaveConsumersResponse)
 	backups := &backupService{node: s.node}
 	var size atomic.Int64
@@ -76,9 +73,6 @@ func (s *mirrorService) problemOf(do func() error) string {
 // MirrorConsumers implements adminv1.MirrorServiceServer.
 func (s *mirrorService) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumersRequest) (*adminv1.MirrorConsumersResponse, error) {
 	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
-		return nil, err
-	}
-	if err := s.node.State().AllRead(catalog.FormatStandby); err != nil {
 		return nil, err
 	}
 	out := &adminv1.MirrorConsumersResponse{Partitions: make([]*adminv1.MirroredResult, len(r.Partitions))}

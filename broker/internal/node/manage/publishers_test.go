@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
-	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestPublishersOfAllProtocols(t *testing.T) {

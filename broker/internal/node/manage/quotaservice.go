@@ -11,7 +11,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -52,9 +51,6 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	now := m.Catalog.State().CurrentAccess()
 	seesAll := !r.Own && m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
 	out := &adminv1.ListQuotasResponse{Enforced: m.guard.ByRules()}
-	if err := m.Catalog.State().AllRead(catalog.FormatTeams); err != nil && seesAll {
-		out.Unsupported = err.Error()
-	}
 	var uses map[string]engine.Use
 	if r.Usage && len(now.Quotas) > 0 {
 		uses = m.engine.Uses(ctx)

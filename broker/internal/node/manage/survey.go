@@ -30,8 +30,6 @@ func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses ma
 	}
 	ports := mg.probePorts(ctx, members)
 	mustLead := placement.MustLead(state, replicas)
-	old := state.TooOldForMoves()
-	movesWait := len(old) > 0 && !state.Settled()
 	for i, m := range members {
 		facts := diagnose.NodeFacts{Port: ports[i]}
 		if status, answers := statuses[m.ID]; answers {
@@ -39,7 +37,6 @@ func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses ma
 		}
 		facts.GivenUp = m.GivenUp
 		facts.MustLead = mustLead[m.ID]
-		facts.DelaysMoves = movesWait && slices.Contains(old, m.ID)
 		if n := state.Nodes[m.ID]; n != nil {
 			facts.DialError = mg.peers.DialError(n.Server())
 			facts.Joined = time.UnixMilli(n.Joined)
@@ -76,9 +73,6 @@ func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 		Certificates: s.Certificates, Reached: s.Reached, Failures: s.Failures, Restarts: s.Restarts, Credentials: s.Credentials, Hosts: s.Hosts,
 		MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread,
 		DiskSpare: s.DiskSpare, Freeing: s.Freeing, CatalogUnheard: nodesOf(s.CatalogUnheard), Stored: make(map[uint64]int64, len(s.Replicas))}
-	if !s.HasAbout {
-		facts.Failures = diagnose.OfOldNode(s.Failures)
-	}
 	facts.Load = s.Load
 	facts.NoInodes = s.NoInodes
 	facts.KafkaGroups = s.KafkaGroups
@@ -94,32 +88,22 @@ func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 	for _, r := range s.Replicas {
 		facts.Stored[r.Group] = int64(r.Bytes)
 	}
-	if s.Certificates == nil && s.CertEnds != 0 { // an older version
-		facts.Certificates = []diagnose.Certificate{{Ends: time.UnixMilli(s.CertEnds)}}
-	}
 	for _, d := range s.Damaged {
 		facts.Damaged = append(facts.Damaged, diagnose.Damage{Stream: d.Stream, Partition: d.Partition, Start: d.Start, End: d.End, Repair: repairs[d.State]})
 	}
 	return facts
 }
 
-// muchLag is more records than are usually on their way while a replica keeps up. It counts if only older versions have replicas.
-const muchLag = 100_000
-
 func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, on placement.GroupReplicas) diagnose.Group {
 	furthest := furthestOf(on)
 	g := diagnose.Group{ID: p.Group, High: furthest.High, Bytes: furthest.Bytes + furthest.Moved, New: true, Skipped: p.Skipped(), Leader: mg.leaderOf(on)}
-	measured, elected := false, false
+	elected := false
 	for _, r := range on {
 		elected = elected || r.Term > 1 // a group begins in term 1
 		g.New = g.New && r.Term <= 2 && r.End == 0
 		if r.Earlier != nil {
 			g.Earlier = max(g.Earlier, *r.Earlier)
-			measured = true
 		}
-	}
-	if !measured {
-		g.Earlier = g.Skipped.Back(furthest.High, muchLag)
 	}
 	for _, id := range p.Nodes {
 		if r, open := on[id]; !state.GivenUp(id) {

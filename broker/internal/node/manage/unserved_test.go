@@ -53,8 +53,8 @@ func TestNewReplicasAvoidNodeThatIsDown(t *testing.T) {
 	n, down := nodes[0], nodes[2].Identity.Node
 	StopNode(t, nodes[2])
 	Eventually(t, "the node knows that the other one is down", func() bool { return len(n.Placer.NodesDown()) == 1 })
-	if st := CreateOn(t, n, catalog.StreamSpec{Name: "all", Partitions: 3}); st.Replicas != 3 || n.Catalog.State().Uses(9) {
-		t.Errorf("a stream for all nodes has %d replicas, and the catalog has format %d", st.Replicas, n.Catalog.State().Format)
+	if st := CreateOn(t, n, catalog.StreamSpec{Name: "all", Partitions: 3}); st.Replicas != 3 {
+		t.Errorf("a stream for all nodes has %d replicas", st.Replicas)
 	}
 	CreateOn(t, n, catalog.StreamSpec{Name: "grown", Replicas: 2})
 	grown, err := Operator(n).UpdateStream(t.Context(), "grown", catalog.StreamUpdate{Partitions: new(uint32(4))}, false)

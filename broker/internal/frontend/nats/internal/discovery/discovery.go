@@ -1,7 +1,7 @@
 // Package discovery collects the addresses that a server names to its clients in connect_urls.
 //
 // Each ping on a route carries the addresses of its sender: in Data the one for inside clients, and in Head the one for
-// outside clients. An empty field means that the sender has none. Older nodes ignore Head.
+// outside clients. An empty field means that the sender has none.
 package discovery
 
 import (

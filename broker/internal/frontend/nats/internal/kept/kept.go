@@ -1,7 +1,7 @@
 // Package kept stores the consumers of NATS clients in the partition of their stream.
 //
-// The Note of such a consumer is its NATS name, a space, and jsapi.Kept as JSON. While some node does not read notes, the JSON goes into a note of
-// the stream in the catalog, and the partition gets only the finished records. Such a consumer moves to the partition when its settings change.
+// The Note of such a consumer is its NATS name, a space, and jsapi.Kept as JSON. Stored data may also have consumers whose
+// JSON is a note of the stream in the catalog. That JSON moves to the partition when the settings change.
 package kept
 
 import (
@@ -17,19 +17,13 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/interop/importnames"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Log is the part of nats.Log that stores consumers. KeepConsumer and Finish write the form that all versions read.
+// Log is the part of nats.Log that stores consumers.
 type Log interface {
 	Stream() *catalog.Stream
 	ConsumerStore() external.ConsumerStore
-	// KeepConsumer has the cluster remember a consumer that begins at an offset. If there is one with this name, only its settings change.
-	KeepConsumer(name string, from uint64, config wire.ConsumerConfig) (id uint64, err error)
-	// Finish has the cluster remember that a consumer has finished with all records below floor, and with those at the offsets. Error: ErrMoved.
-	Finish(name string, id, floor uint64, offsets []uint64) error
 	// ForgetConsumer removes a consumer. It is no error if there is none.
 	ForgetConsumer(name string) error
 }
@@ -127,16 +121,10 @@ func (cs Consumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (
 	if closed != nil && c.Durable != "" {
 		return false, closed
 	}
-	err := cmp.Or(closed, cs.Engine.TakesNotes())
-	switch {
-	case err == nil:
-		return true, nil
-	case limits && c.Durable == "": // it lasts as long as its leader
+	if closed != nil && limits { // the consumer lasts as long as its leader
 		return false, nil
-	case limits && c.PauseUntil == nil && c.Rate == 0 && c.Sample == "" && c.Replay == "instant": // an older leader would ignore these
-		return true, nil
 	}
-	return false, err
+	return closed == nil, closed
 }
 
 // Keep stores the settings of a consumer, and returns its ID. If id is 0 and the partition has no such consumer, it begins at from.
@@ -147,14 +135,8 @@ func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 	}
 	name := k.Config.Name
 	config := k.Config.Native()
-	if cs.Engine.TakesNotes() != nil {
-		config.Expire = 0 // an older leader would remove the consumer while clients use it
-		if id, err = cs.Log.KeepConsumer(cs.Name(name), from, config); err != nil {
-			return 0, err
-		}
-		return id, cs.Change(streamnotes.NATSConsumers.Of(name).Set(nil, string(note)))
-	}
-	if id, err = cs.Engine.Keep(cs.Name(name), id, from, &config, name+" "+string(note)); err == nil {
+	id, err = cs.Engine.Keep(cs.Name(name), id, from, &config, name+" "+string(note))
+	if err == nil {
 		_ = cs.dropNote(name) // if it stays, the partition's note hides it
 	}
 	return id, err
@@ -169,17 +151,7 @@ func (cs Consumers) dropNote(name string) error {
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
 func (cs Consumers) Store(name string, id uint64, u *ledger.Update) error {
-	if cs.Engine.TakesNotes() == nil {
-		return cs.Engine.Store(cs.Name(name), id, &u.Progress)
-	}
-	if u.Lost.Count > 0 || u.Told > 0 {
-		lost := consumers.Range{Start: u.Lost.Start, End: u.Lost.End}
-		if err := cs.Engine.StoreLoss(cs.Name(name), id, lost, u.Lost.Count, u.Told); err != nil {
-			return err
-		}
-		u.Progress = external.Progress{Done: u.Done} // the loss must not count again
-	}
-	return cs.Log.Finish(cs.Name(name), id, u.Done[0].End, u.Finished)
+	return cs.Engine.Store(cs.Name(name), id, &u.Progress)
 }
 
 // Restart has a consumer get all records from an offset on again, and returns its new ID.

@@ -1,6 +1,6 @@
 // Package pings matches the pongs on a route with their pings.
 //
-// A ping also carries the version of its sender's ACLs and tokens, as a decimal number in SID. Older nodes ignore that.
+// A ping also carries the version of its sender's ACLs and tokens, as a decimal number in SID.
 package pings
 
 import (
