@@ -30,7 +30,10 @@ func TestContextEndsBeforeTheStreamFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			gone, leave := context.WithCancel(t.Context())
 			leave()
-			c := h2flow.Unmetered(memory.New(32 << 20).Transit.Open())
+			c, err := h2flow.NewMeter(pausing{}, memory.New(32<<20)).Begin("", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
 			late, stop := context.WithTimeout(h2flow.WithCall(t.Context(), c), time.Millisecond)
 			defer stop()
 			w := &watching{abandoned{ctx: gone}, late}

@@ -29,7 +29,6 @@ import (
 
 // Node is what a Gate needs of its node. Its methods are safe for concurrent use.
 type Node interface {
-	Sealed
 	// Identify makes id that of the holder of the token in the header, if there is one. id is what the connection says.
 	Identify(ctx context.Context, id *auth.Identity, header string) error
 	// Claimed returns the principal that a call proves, or "". needed says that the node serves only callers with a name.
@@ -39,15 +38,6 @@ type Node interface {
 	WireError(err error) *wire.Error // logs internal errors in full
 	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
 }
-
-// Sealed is in each interface that a public package needs of a node. No other module can implement such an interface,
-// so it can grow.
-type Sealed interface{ inside() }
-
-// Inside implements Sealed.
-type Inside struct{}
-
-func (Inside) inside() {}
 
 // Metrics counts calls. telemetry.Metrics implements it.
 type Metrics interface {

@@ -19,12 +19,15 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/internal/frontend/web"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/network/hostcheck"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Node is what the console needs of its node. Its methods are safe for concurrent use.
@@ -35,6 +38,20 @@ type Node interface {
 	Pulses(ctx context.Context, id *auth.Identity) []Pulse
 	// Refused notes a refusal in the audit log.
 	Refused(id *auth.Identity, action auth.Action, err error)
+	// Transit returns an empty account of the sender of a request.
+	Transit(c net.Conn, authorization []string) *memory.Account
+	// Readable returns filters for the parts of a stream that a client may read, within filter unless that is empty. It
+	// returns nil if the client may read all of that, or no part.
+	Readable(id *auth.Identity, stream, filter string) []string
+	// Others returns where the other nodes serve the console to the caller in ctx, ordered by node.
+	Others(ctx context.Context) []wire.NodeInfo
+
+	// These return one element for each HistoryStep, the newest first. They do not authorize.
+
+	// PastPulses returns the pulses of the nodes that remember each step, without streams and forecasts.
+	PastPulses(ctx context.Context) [][]Pulse
+	// PastSums returns the sum of a series over all nodes.
+	PastSums(ctx context.Context, of Series) []Sum
 }
 
 // Settings say how the node serves the console.
@@ -52,15 +69,16 @@ type Settings struct {
 
 // Console implements web.Console.
 type Console struct {
-	node  fullNode
-	admin *admin.Server
-	log   *logapi.Service
-	calls map[string]call
+	node    Node
+	admin   *admin.Server
+	log     *logapi.Service
+	records *records.Service
+	calls   map[string]call
 }
 
-// NewInside makes the console of a node of package broker. Other programs call New.
-func NewInside(node fullNode, api *admin.Server, log *logapi.Service) *Console {
-	c := &Console{node: node, admin: api, log: log}
+// New makes a console.
+func New(node Node, api *admin.Server, log *logapi.Service, rs *records.Service) *Console {
+	c := &Console{node: node, admin: api, log: log, records: rs}
 	c.calls = c.allCalls()
 	return c
 }

@@ -11,16 +11,6 @@ import (
 // HistoryStep is the time between two points of a history.
 const HistoryStep = 10 * time.Second
 
-// Historian is a Node that knows the recent past of its cluster. With any other Node, the charts begin empty.
-//
-// Both methods return one element for each HistoryStep, the newest first. They do not authorize.
-type Historian interface {
-	// PastPulses returns the pulses of the nodes that remember each step, without streams and forecasts.
-	PastPulses(ctx context.Context) [][]Pulse
-	// PastSums returns the sum of a series over all nodes.
-	PastSums(ctx context.Context, of Series) []Sum
-}
-
 // Series names the records a second that were published to some streams. With a consumer, it names the records that the consumer had left there.
 type Series struct {
 	Streams  []uint64 `json:"streams"` // ids

@@ -15,7 +15,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
-	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/internal/auth"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -46,16 +45,15 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 	if !c.node.Settings().Writable {
 		return func(ctx context.Context, _ any) (any, error) { return nil, c.refuseWrite(ctx, auth.Publish, "") }, nil
 	}
-	records := logapi.Records(c.log)
 	body := httprules.Body{Conn: conn, Writer: w, Request: r, Size: r.ContentLength - jsonBytes, Held: held}
 	caller := func() (*auth.Identity, error) {
 		return admin.Identify(r.Context(), c.admin, conn, []string{r.Header.Get("Authorization")})
 	}
-	limit := records.RecordLimit(r.Context(), caller, m.Subject, body.Size)
+	limit := c.records.RecordLimit(r.Context(), caller, m.Subject, body.Size)
 	m.Value, err = body.Value(limit)
 	if errors.Is(err, httprules.ErrOverLimit) {
 		return func(ctx context.Context, _ any) (any, error) {
-			return nil, records.CheckSize(ctx, m.Subject, limit, max(int(body.Size), limit.Bytes()+1))
+			return nil, c.records.CheckSize(ctx, m.Subject, limit, max(int(body.Size), limit.Bytes()+1))
 		}, nil
 	}
 	return c.calls[uploadCall].handle, err
@@ -80,7 +78,6 @@ func (c *Console) checkUpload(ctx context.Context, r *plannedUpload) (struct{}, 
 	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
 		return struct{}{}, err
 	}
-	records := logapi.Records(c.log)
 	caller := func() (*auth.Identity, error) { return calls.Caller(ctx), nil }
-	return struct{}{}, records.CheckSize(ctx, r.Subject, records.RecordLimit(ctx, caller, r.Subject, int64(r.ValueBytes)), r.ValueBytes)
+	return struct{}{}, c.records.CheckSize(ctx, r.Subject, c.records.RecordLimit(ctx, caller, r.Subject, int64(r.ValueBytes)), r.ValueBytes)
 }

@@ -72,14 +72,6 @@ func WithCall(ctx context.Context, c *Call) context.Context {
 	return context.WithValue(ctx, callKey{}, c)
 }
 
-// Unmetered returns a call that does not come over HTTP/2. The caller calls Sent for each answer, and closes transit.
-func Unmetered(transit *memory.Account) *Call {
-	return &Call{transit: transit, TakesLarge: func(context.Context, int) error { return nil }}
-}
-
-// Sent releases the memory of an answer of an unmetered call.
-func (c *Call) Sent(answer proto.Message) { c.transit.Add(-int64(prefixBytes + proto.Size(answer))) }
-
 // CallOf returns the call from its context; nil if it is one of the console.
 func CallOf(ctx context.Context) *Call {
 	c, _ := ctx.Value(callKey{}).(*Call)
@@ -223,7 +215,7 @@ func (c *Call) Streams(ctx context.Context, answer any) error {
 		c.transit.Add(size)
 		return nil
 	}
-	if size >= memory.LargeBytes && c.window.meter != nil {
+	if size >= memory.LargeBytes {
 		if err := c.transit.AwaitLarge(ctx, int(size)); err != nil {
 			return err
 		}

@@ -59,7 +59,7 @@ func (c *Call) receiveLarge(ctx context.Context, r announced) error {
 // watchLarge closes the connection if the client keeps others from the memory for large messages: it hardly advances with
 // a request, or with the answers that wait for it. gRPC has no other way to drop a message that it has begun.
 func (c *Call) watchLarge() {
-	if c.window.meter == nil || c.watched.Swap(true) {
+	if c.watched.Swap(true) {
 		return
 	}
 	arrived, announced := c.window.progress()

@@ -20,7 +20,6 @@ import (
 
 // Node is all that the service needs of its node. Its methods are safe for concurrent use.
 type Node interface {
-	calls.Sealed
 	Replicas() Replicas
 	Sees(id *auth.Identity) func(*catalog.Stream) bool
 	// Outside reports whether a connection with this local address is that of an outside client.
@@ -54,9 +53,6 @@ type unary interface {
 func New(node Node, rs *records.Service) *Service {
 	return &Service{unary: rs, node: node, records: rs, watch: watch{node: node}, searches: make(chan struct{}, mostSearches)}
 }
-
-// Records returns the service that s calls. It is not a method, because package broker/logapi exports those of Service.
-func Records(s *Service) *records.Service { return s.records }
 
 // ProduceStream implements logv1.LogServiceServer.
 func (s *Service) ProduceStream(stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse]) error {

@@ -39,7 +39,6 @@ func (mg *Manager) confirmCatalog(ctx context.Context) error {
 
 // adminNode is the node as the admin API sees it.
 type adminNode struct {
-	calls.Inside
 	manager *Manager
 	began   time.Time
 }

@@ -27,7 +27,6 @@ import (
 
 // consoleNode is the node as the console sees it (console.Node).
 type consoleNode struct {
-	calls.Inside
 	manager *Manager
 }
 
@@ -78,9 +77,6 @@ func (c consoleNode) Others(ctx context.Context) []wire.NodeInfo {
 	}
 	return others
 }
-
-// Memory implements memory.Node.
-func (c consoleNode) Memory() *memory.Memory { return c.manager.Memory }
 
 // Refused implements console.Node.
 func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {

@@ -133,12 +133,12 @@ func (mg *Manager) answerPastSums(_ context.Context, of console.Series) (map[int
 	return out, nil
 }
 
-// PastPulses implements console.Historian.
+// PastPulses implements console.Node.
 func (c consoleNode) PastPulses(ctx context.Context) [][]console.Pulse {
 	return askPast[console.Pulse](ctx, c.manager.peers, peer.AskPastPulse, nil)
 }
 
-// PastSums implements console.Historian.
+// PastSums implements console.Node.
 func (c consoleNode) PastSums(ctx context.Context, of console.Series) []console.Sum {
 	steps := askPast[console.Sum](ctx, c.manager.peers, peer.AskPastSums, of)
 	out := make([]console.Sum, len(steps))

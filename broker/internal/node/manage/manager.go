@@ -87,7 +87,7 @@ func (mg *Manager) StartHTTP() {
 	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
 		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.recorder.Settings(),
 		Past: past{mg}})
-	mg.web = web.New(mg.webConfig(httpapi.New(mg.Env, mg.gate, rs)))
+	mg.web = web.New(mg.webConfig(rs, httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
 		mg.serving.Go(func() {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/console"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httpapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/port"
+	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/internal/frontend/web"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -68,7 +69,7 @@ func (mg *Manager) measureMirrors() map[string]int64 {
 }
 
 // webConfig is what the node serves over HTTP.
-func (mg *Manager) webConfig(door *httpapi.Door) web.Config {
+func (mg *Manager) webConfig(rs *records.Service, door *httpapi.Door) web.Config {
 	cfg := mg.Config()
 	c := web.Config{
 		Version: struct {
@@ -80,7 +81,7 @@ func (mg *Manager) webConfig(door *httpapi.Door) web.Config {
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
 		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
-		Console: console.NewInside(consoleNode{manager: mg}, mg.Admin, mg.LogAPI),
+		Console: console.New(consoleNode{manager: mg}, mg.Admin, mg.LogAPI, rs),
 		API:     door,
 		SignIn:  mg.signIn,
 		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.natsPage, NATS: mg.natsPage,
