@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node/manage"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/text/units"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -102,7 +103,7 @@ func TestOneForecast(t *testing.T) {
 	t.Parallel()
 	for _, learned := range []bool{false, true} {
 		n := (&smallDisks{size: 1 << 40}).start(t, 1)[0]
-		st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+		st := CreateOn(t, n, catalog.StreamSpec{Name: "orders"})
 		ReplicaOn(t, n, st)
 		usual, now := fillingIn(n, 5*24*time.Hour), halfHour()
 		if learned {
@@ -135,7 +136,7 @@ func TestForecastOfASharedDisk(t *testing.T) {
 	const rate = 1 << 30
 	h := &smallDisks{size: 630 * rate}
 	n := h.start(t, 1)[0]
-	ReplicaOn(t, n, CreateOn(t, n, cluster.StreamSpec{Name: "orders"}))
+	ReplicaOn(t, n, CreateOn(t, n, catalog.StreamSpec{Name: "orders"}))
 	f, left := drive(n, halfHour()), time.Duration(0)
 	for range 6 {
 		free := h.size - h.other.Add(5*rate)
@@ -152,17 +153,17 @@ func TestForecastOfASharedDisk(t *testing.T) {
 func TestSizeAdviceWorks(t *testing.T) {
 	for _, x := range []struct {
 		kind, flag, field string
-		tiering           *cluster.Tiering
+		tiering           *catalog.Tiering
 	}{
 		{"disk-filling", "--max-bytes", "retention.max_bytes", nil},
 		{"disk-full", "--max-bytes", "retention.max_bytes", nil},
-		{"disk-full", "--tier-bytes", "tiering", &cluster.Tiering{Bytes: 1 << 30}},
+		{"disk-full", "--tier-bytes", "tiering", &catalog.Tiering{Bytes: 1 << 30}},
 	} {
 		t.Run(x.kind+x.flag, func(t *testing.T) {
 			t.Parallel()
 			h := &smallDisks{size: 12 << 20}
 			nodes := h.start(t, 3)
-			CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Partitions: 2, Tiering: x.tiering})
+			CreateOn(t, nodes[0], catalog.StreamSpec{Name: "orders", Partitions: 2, Tiering: x.tiering})
 			flood(t, nodes[0], 7<<20)
 			var all []*forecaster
 			for _, n := range nodes {

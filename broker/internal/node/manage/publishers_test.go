@@ -12,12 +12,13 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 func TestPublishersOfAllProtocols(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) { c.KafkaEnabled = true })
-	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
+	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
 	ProduceTo(t, LogClient(t, n), "orders", "a")
 	Publish(t, n, st, Values("orders", 1, "%d")...)
 	Browse(t, n).Do("POST", "/v1/publish/orders", "{}")
