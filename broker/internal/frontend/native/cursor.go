@@ -88,9 +88,9 @@ type cursor struct {
 }
 
 // nextFrame describes the frame that ends where the reader is.
-func (c *cursor) nextFrame() frames.Frame {
+func (c *cursor) nextFrame() frames.RecordsFrame {
 	s := c.session
-	f := frames.Frame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
+	f := frames.RecordsFrame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
 		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
 	if fetched, ok := c.sink.(*fetch); ok {
 		f.Check = fetched.check
@@ -104,7 +104,7 @@ func (c *cursor) nextFrame() frames.Frame {
 }
 
 // build appends the frame to dst, and notes what it has.
-func (c *cursor) build(dst []byte, f frames.Frame, chunk replica.Chunk, high uint64) ([]byte, error) {
+func (c *cursor) build(dst []byte, f frames.RecordsFrame, chunk replica.Chunk, high uint64) ([]byte, error) {
 	dst, err := f.Build(dst, chunk, high)
 	c.frameEnd = f.End
 	c.batches = f.Batches

@@ -18,9 +18,9 @@ import (
 type fetch struct {
 	request
 	cursor     *cursor
-	filter     string        // that the client gave; empty: it reads all subjects of the stream
-	check      *frames.Check // only without a filter
-	tombstones bool          // wire.Fetch.Tombstones
+	filter     string            // that the client gave; empty: it reads all subjects of the stream
+	check      *frames.ReadCheck // only without a filter
+	tombstones bool              // wire.Fetch.Tombstones
 	maxBytes   int
 	pageLeft   int64     // bytes until the page is full; 0: the answer is one frame
 	pageEnd    time.Time // the page ends after this time; zero before its first frame
@@ -89,11 +89,11 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 }
 
 // newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
-func (s *session) newReadCheck(allowed *catalog.Stream) *frames.Check {
+func (s *session) newReadCheck(allowed *catalog.Stream) *frames.ReadCheck {
 	if s.caller.ReadsAll() {
 		return nil
 	}
-	return &frames.Check{Guard: s.server.guard, Who: s.identity, Allowed: allowed}
+	return &frames.ReadCheck{Guard: s.server.guard, Who: s.identity, Allowed: allowed}
 }
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.

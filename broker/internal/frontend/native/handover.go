@@ -25,7 +25,7 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 	if c.OutboundBuffered() != 0 {
 		return nil, errors.New("the node has already written to it")
 	}
-	nc, err := detach.Duplicate(c)
+	nc, err := detach.DuplicateSocket(c)
 	if err != nil {
 		srv.port.CountUnserved(c.RemoteAddr(), err)
 		return nil, err

@@ -132,7 +132,7 @@ func (s *session) step(b []byte) (n int, err error) {
 	if s.missing > 0 {
 		return s.receive(b)
 	}
-	if frames.Size(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
+	if frames.FrameSize(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
 		if n, err := s.beginUpload(b); n > 0 || err != nil {
 			return n, err
 		}
@@ -144,7 +144,7 @@ func (s *session) step(b []byte) (n int, err error) {
 	f, n, err := wire.Decode(b, limit)
 	if err != nil {
 		if errors.Is(err, wire.ErrShort) {
-			s.need = frames.Size(b)
+			s.need = frames.FrameSize(b)
 		}
 		return 0, err
 	}

@@ -11,7 +11,7 @@ const (
 )
 
 // readers runs cursors that have to read the disk. Each cursor stands in the queue at most once.
-type readers = workers.Pool[job]
+type readers = workers.WorkerPool[job]
 
 // job is one thing to do off the loops: move a cursor, or close a reader that holds a segment.
 type job struct {
@@ -20,7 +20,9 @@ type job struct {
 }
 
 // newReaders starts n readers with a low priority, because reading old records must not delay publishes.
-func (srv *Server) newReaders(n int) *readers { return workers.Start(n, srv.LowerPriority, job.run) }
+func (srv *Server) newReaders(n int) *readers {
+	return workers.StartWorkers(n, srv.LowerPriority, job.run)
+}
 
 func (j job) run() {
 	if j.close != nil {

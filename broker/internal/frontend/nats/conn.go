@@ -54,7 +54,7 @@ type conn struct {
 
 	publishing
 	metering
-	news discovery.News
+	news discovery.ClientNews
 
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
@@ -94,7 +94,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c.transit = s.memory.Transit.Open()
 	c.spare = s.memory.Transit.Open()
 	c.usual = smallBuffer
-	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.Batch) { c.refund(b.Charged, b.ChargedBytes, false) }
+	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.AtomicBatch) { c.refund(b.Charged, b.ChargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })

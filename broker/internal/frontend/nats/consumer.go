@@ -33,7 +33,7 @@ type consumer struct {
 	stopped chan struct{} // closed when it has ended
 	state   *memory.Account
 	transit *memory.Account // ahead and reader
-	inbox   *inbox.Inbox
+	mailbox *inbox.Mailbox
 
 	// Only the goroutine uses these fields.
 	config     *jsapi.ConsumerConfig
@@ -67,7 +67,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
 	k.state = s.server.memory.State.Open().For(unowned)
 	k.transit = s.server.memory.Transit.Open()
-	k.inbox = inbox.New()
+	k.mailbox = inbox.NewMailbox()
 	if known.Maker != nil {
 		k.ownAccounts(known.Maker.Name)
 	}
@@ -99,7 +99,7 @@ func signal(c chan struct{}) {
 }
 
 // wake has the consumer look for new records.
-func (k *consumer) wake() { k.inbox.Signal() }
+func (k *consumer) wake() { k.mailbox.Signal() }
 
 // run does the consumer's work until it ends.
 func (k *consumer) run() {
@@ -111,7 +111,7 @@ func (k *consumer) run() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for !k.over {
-		k.inbox.Run()
+		k.mailbox.Run()
 		if k.over {
 			return
 		}
@@ -121,7 +121,7 @@ func (k *consumer) run() {
 		k.noteUse()
 		timer.Reset(max(time.Until(next), 0))
 		select {
-		case <-k.inbox.Wake:
+		case <-k.mailbox.Wake:
 		case <-timer.C:
 		case <-k.stream.server.ctx.Done():
 			return
@@ -132,7 +132,7 @@ func (k *consumer) run() {
 // stop releases everything, and tells the clients that wait.
 func (k *consumer) stop() {
 	k.over = true
-	k.inbox.End()
+	k.mailbox.End()
 	if !k.removed.Load() {
 		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
 	}

@@ -34,7 +34,7 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	}
 	var info *jsapi.ConsumerInfo
 	nodes := k.stream.server.replicasOf(k.stream.log.Stream())
-	ok := k.inbox.Ask(func() {
+	ok := k.mailbox.Ask(func() {
 		err = k.stream.held.LookFrom(k.needs(k.config), nil)
 		k.forget()
 		info = jsapi.NewConsumerInfo(k.stream.name, k.shown.Load(), *nodes, time.Now())
@@ -140,7 +140,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	opened.making.Unlock()
 	for _, k := range all {
 		if k.id.Load() != 0 && (name == "" || importnames.ConsumerName(opened.log.Stream().Name, k.name) == name) {
-			k.inbox.Do(func() { k.over = true })
+			k.mailbox.Do(func() { k.over = true })
 			<-k.stopped
 		}
 	}
@@ -150,7 +150,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 // purged tells the consumers that run of a purge, which the index knows.
 func (s *stream) purged(filter string) {
 	for _, k := range s.allRunning() {
-		k.inbox.Do(func() { k.ledger.Purged(filter) })
+		k.mailbox.Do(func() { k.ledger.Purged(filter) })
 	}
 }
 
@@ -264,7 +264,7 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.after = func() { k.inbox.Do(func() { k.push.early = false }) }
+	q.after = func() { k.mailbox.Do(func() { k.push.early = false }) }
 	return k.describe()
 }
 
@@ -339,7 +339,7 @@ func (q *call) changed(k *consumer, what string, err error) error {
 // change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
 func (k *consumer) change(f func() error) error {
 	err := k.stream.held.ConsumersChange(streamrules.End)
-	if err == nil && !k.inbox.Ask(func() {
+	if err == nil && !k.mailbox.Ask(func() {
 		if err = ErrMoved; !k.over {
 			err = f()
 		}
@@ -514,13 +514,13 @@ func (k *consumer) remove() error {
 		return k.errEnded()
 	}
 	if k.id.Load() != 0 {
-		k.inbox.Ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
+		k.mailbox.Ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
 		if err := s.kept().Forget(k.name); err != nil {
 			return err
 		}
 	}
 	k.removed.Store(true)
-	k.inbox.Do(func() { k.over = true })
+	k.mailbox.Do(func() { k.over = true })
 	<-k.stopped // a request after this one finds no consumer
 	return s.held.ConsumersChange(streamrules.End)
 }

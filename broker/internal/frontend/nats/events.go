@@ -59,7 +59,7 @@ func (k *consumer) storeAdvisory() {
 				return
 			}
 		}
-		k.inbox.Do(func() {
+		k.mailbox.Do(func() {
 			k.advisories = k.advisories[1:]
 			if len(k.advisories) > 0 && !k.over {
 				k.storeAdvisory()

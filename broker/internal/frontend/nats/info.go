@@ -25,8 +25,8 @@ func (c *conn) pong() {
 }
 
 // addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.
-func (s *Server) addresses(leaving bool) discovery.Lists {
-	var peers []*discovery.Peer
+func (s *Server) addresses(leaving bool) discovery.AddressLists {
+	var peers []*discovery.PeerAddresses
 	for _, c := range s.mesh.all() {
 		peers = append(peers, &c.route.peer)
 	}

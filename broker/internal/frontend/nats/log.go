@@ -19,8 +19,8 @@ var ErrLost = streamrules.ErrLost
 // Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
 type Log interface {
 	messages.Log
-	kept.Log
-	tails.Log
+	kept.KeptLog
+	tails.TailLog
 	// Rules lends what the node knows of the records that the stream holds.
 	Rules() *streamrules.Stream
 	// CatchUp waits for a moment until Stream has all changes that were acknowledged before the call.

@@ -19,7 +19,7 @@ import (
 
 // Node is what the server needs of its node. Its methods are safe for concurrent use.
 type Node interface {
-	discovery.Node
+	discovery.AnnouncingNode
 	// Shared returns what the server shares with the other front ends. The server calls it once.
 	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
 	// Limits returns the limits that hold at present.

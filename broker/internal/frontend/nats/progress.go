@@ -16,8 +16,8 @@ import (
 var ErrMoved = external.ErrMoved
 
 // keptIn returns the stored consumers of a stream.
-func (s *Server) keptIn(log Log) kept.Consumers {
-	cs := kept.Consumers{Log: log, Engine: log.ConsumerStore()}
+func (s *Server) keptIn(log Log) kept.KeptConsumers {
+	cs := kept.KeptConsumers{Log: log, Engine: log.ConsumerStore()}
 	cs.Change = func(notes catalog.Notes) error {
 		ctx, cancel := s.bounded()
 		defer cancel()
@@ -27,7 +27,7 @@ func (s *Server) keptIn(log Log) kept.Consumers {
 	return cs
 }
 
-func (s *stream) kept() kept.Consumers { return s.server.keptIn(s.log) }
+func (s *stream) kept() kept.KeptConsumers { return s.server.keptIn(s.log) }
 
 // keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
 const keepInterval = 200 * time.Millisecond

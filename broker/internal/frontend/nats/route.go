@@ -16,12 +16,12 @@ import (
 // route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
 // checks their rights, and counts their messages.
 type route struct {
-	ended    chan struct{}        // closed when the route has ended
-	accounts subscribers.Accounts // only the reading goroutine uses it
+	ended    chan struct{}             // closed when the route has ended
+	accounts subscribers.RouteAccounts // only the reading goroutine uses it
 
-	peer      discovery.Peer
-	sent, got subscribers.Table // mesh.mu guards sent; only the reading goroutine uses got
-	pings     pings.Sent
+	peer      discovery.PeerAddresses
+	sent, got subscribers.IdentityTable // mesh.mu guards sent; only the reading goroutine uses got
+	pings     pings.SentPings
 }
 
 const (
@@ -33,7 +33,7 @@ const (
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
-	c.route = &route{ended: make(chan struct{}), accounts: make(subscribers.Accounts)}
+	c.route = &route{ended: make(chan struct{}), accounts: make(subscribers.RouteAccounts)}
 	c.open = true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
@@ -49,7 +49,7 @@ func (c *conn) routed(o *protocol.Operation) {
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
 		c.route.peer.Heard(o)
-		c.server.node.HeardVersion(pings.VersionIn(o))
+		c.server.node.HeardVersion(pings.PingVersion(o))
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
 		c.route.pings.Pong()

@@ -50,14 +50,14 @@ type Server struct {
 	backlogs          sync.Map        // *backlog, by the id of the stream
 	resuming          *memory.Account // stored consumers that wait for their start
 
-	self  discovery.Self
+	self  discovery.OwnAddresses
 	quiet context.Context // ends after ctx, when the consumers have told their clients
 	hush  context.CancelFunc
 	alive context.Context // ends with Disconnect
 	die   context.CancelFunc
 
 	mesh       mesh
-	tails      *tails.Set
+	tails      *tails.TailSet
 	publishers *inside.Pool
 	queueing   sync.WaitGroup // the goroutines of conn.serveQueue, which end with publishers
 
@@ -75,13 +75,13 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
 	s.largeIn = large.NewPool(&s.memory.LargeTransit)
 	s.largeOut = large.NewPool(&s.memory.LargeOut)
-	s.tails = tails.New(tails.Server{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
-		Log: func(stream uint64, partition uint32) (tails.Log, error) { return node.Log(stream, partition) }})
+	s.tails = tails.NewTailSet(tails.TailServer{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
+		Log: func(stream uint64, partition uint32) (tails.TailLog, error) { return node.Log(stream, partition) }})
 	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers = node.Publishers()
 	s.mesh.init(s)
-	s.self = discovery.Of(node)
+	s.self = discovery.AddressesOf(node)
 	s.quiet, s.hush = context.WithCancel(context.Background())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
@@ -281,7 +281,7 @@ func (s *Server) watch() {
 				if c.news.Update(lists, payload) {
 					c.say(c.info(s.node.Secure(), c.news.Addresses, false))
 				}
-				c.batches.Forget(now.Add(-batches.Patience))
+				c.batches.Forget(now.Add(-batches.BatchPatience))
 				c.look(now, &limits)
 				c.recheck()
 				c.releaseIdlePublisher()

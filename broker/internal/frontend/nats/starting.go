@@ -40,7 +40,7 @@ func (k *consumer) cover(from uint64) bool {
 		k.covering = true
 		k.stream.server.done.Go(func() {
 			err := held.Cover(from)
-			k.inbox.Do(func() { k.covering = false; k.backOff(err) })
+			k.mailbox.Do(func() { k.covering = false; k.backOff(err) })
 		})
 	}
 	return false
@@ -49,13 +49,13 @@ func (k *consumer) cover(from uint64) bool {
 // coverFor extends the index to what the consumer needs with these settings. Only the caller waits for that.
 func (k *consumer) coverFor(c *jsapi.ConsumerConfig) error {
 	from := uint64(streamrules.End) // if the consumer has ended
-	k.inbox.Ask(func() { from = k.needs(c) })
+	k.mailbox.Ask(func() { from = k.needs(c) })
 	return k.stream.held.Cover(from)
 }
 
 // coverReset extends the index to the sequence of a reset; 0: to the ack floor.
 func (k *consumer) coverReset(to uint64) error {
-	if to == 0 && !k.inbox.Ask(func() { to = messages.Sequence(k.ledger.Floor()) }) {
+	if to == 0 && !k.mailbox.Ask(func() { to = messages.Sequence(k.ledger.Floor()) }) {
 		return k.errEnded()
 	}
 	return k.stream.held.Cover(to - 1)

@@ -31,8 +31,8 @@ type Port struct {
 	done     env.Tasks
 }
 
-// New returns the Port of a node. It starts nothing.
-func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port,
+// NewPort returns the Port of a node. It starts nothing.
+func NewPort(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port,
 	loopback *inside.Loopback) *Port {
 	np := &Port{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, loopback: loopback}
 	ps.Offer(peer.ForNATS, np.natsClient)

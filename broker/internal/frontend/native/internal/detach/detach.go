@@ -8,8 +8,8 @@ import (
 	"github.com/panjf2000/gnet/v2"
 )
 
-// Duplicate returns a second handle of the socket of c.
-func Duplicate(c gnet.Conn) (net.Conn, error) {
+// DuplicateSocket returns a second handle of the socket of c.
+func DuplicateSocket(c gnet.Conn) (net.Conn, error) {
 	if d, ok := c.(interface{ Detach() net.Conn }); ok { // a simulated socket has no descriptor
 		return d.Detach(), nil
 	}

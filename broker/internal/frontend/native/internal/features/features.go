@@ -3,16 +3,16 @@ package features
 
 import "github.com/tidewire/tidewire/proto/wire"
 
-// Served has the features that a node accepts in HELLO.
-const Served = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
+// ServedFeatures has the features that a node accepts in HELLO.
+const ServedFeatures = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 	wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 	wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 	wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
 	wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge |
 	wire.FeaturePages | wire.FeatureRenew | wire.FeatureBuckets
 
-// needed has the feature for each version of an op's body, from version 1 on.
-var needed = [...][]wire.Features{
+// neededFeatures has the feature for each version of an op's body, from version 1 on.
+var neededFeatures = [...][]wire.Features{
 	wire.OpMetadata: {wire.FeatureWatch},
 	wire.OpCreate:   {wire.FeatureLatest},
 	wire.OpPublish:  {wire.FeatureConditions, wire.FeatureKeys},
@@ -23,7 +23,7 @@ var needed = [...][]wire.Features{
 	wire.OpConsumed: {wire.FeatureConsumers},
 }
 
-// Allow reports whether a client with these features may send a frame whose Version is above 0.
-func Allow(has wire.Features, f wire.Frame) bool {
-	return int(f.Op) < len(needed) && int(f.Version) <= len(needed[f.Op]) && has&needed[f.Op][f.Version-1] != 0
+// FeaturesAllow reports whether a client with these features may send a frame whose Version is above 0.
+func FeaturesAllow(has wire.Features, f wire.Frame) bool {
+	return int(f.Op) < len(neededFeatures) && int(f.Version) <= len(neededFeatures[f.Op]) && has&neededFeatures[f.Op][f.Version-1] != 0
 }

@@ -8,18 +8,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Check authorizes the records that a FETCH without a filter has found. Such a request needs the right to read the subjects of the stream,
+// ReadCheck authorizes the records that a FETCH without a filter has found. Such a request needs the right to read the subjects of the stream,
 // as this node knows them. But a replica can get records with a new subject before its node learns of that subject from the catalog.
 //
-// A nil Check allows all records. Any goroutine may use a Check.
-type Check struct {
+// A nil ReadCheck allows all records. Any goroutine may use a ReadCheck.
+type ReadCheck struct {
 	Guard   *access.Guard
 	Who     auth.Identity
 	Allowed *catalog.Stream // the client may read its subjects
 }
 
 // Batches returns an error if the client may not read a record of the batches. It opens only those with several subjects.
-func (r *Check) Batches(rest []byte) error {
+func (r *ReadCheck) Batches(rest []byte) error {
 	for r != nil && len(rest) > 0 {
 		b, err := wire.ParseBatch(rest)
 		if err == nil {
@@ -33,7 +33,7 @@ func (r *Check) Batches(rest []byte) error {
 	return nil
 }
 
-func (r *Check) batch(b *wire.Batch) error {
+func (r *ReadCheck) batch(b *wire.Batch) error {
 	if !b.Mixed() {
 		return r.subject(b.Subject)
 	}
@@ -45,7 +45,7 @@ func (r *Check) batch(b *wire.Batch) error {
 	return err
 }
 
-func (r *Check) subject(subject []byte) error {
+func (r *ReadCheck) subject(subject []byte) error {
 	if env.Matches(r.Allowed.Subjects, subject) || env.Matches(r.Allowed.Former, subject) {
 		return nil
 	}

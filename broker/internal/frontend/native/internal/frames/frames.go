@@ -14,13 +14,13 @@ import (
 // cursor is, so that it does not resume far behind.
 const announceEvery = 1 << 16
 
-// Frame describes the next frame of a cursor.
-type Frame struct {
+// RecordsFrame describes the next frame of a cursor.
+type RecordsFrame struct {
 	Part       *replica.Partition
 	Corr       uint32
 	Filter     string                    // of the subjects that the client may see; empty: all
 	Allows     func(subject []byte) bool // as in wire.Selector
-	Check      *Check
+	Check      *ReadCheck
 	Next       uint64 // first offset not yet sent or filtered out
 	Announced  uint64 // the next offset that the last RECORDS told the client
 	FrameLimit int
@@ -34,11 +34,11 @@ type Frame struct {
 }
 
 // selects reports whether the client gets only some subjects.
-func (f *Frame) selects() bool { return f.Filter != "" || f.Allows != nil }
+func (f *RecordsFrame) selects() bool { return f.Filter != "" || f.Allows != nil }
 
 // CutNeeded reports whether a batch of the chunk has to be opened to find the records that the client may see. That is work for a reader
 // goroutine.
-func (f *Frame) CutNeeded(chunk replica.Chunk) bool {
+func (f *RecordsFrame) CutNeeded(chunk replica.Chunk) bool {
 	if most, _ := f.piece(chunk); most > 0 {
 		return true
 	}
@@ -59,7 +59,7 @@ func (f *Frame) CutNeeded(chunk replica.Chunk) bool {
 
 // Build appends to dst a RECORDS frame with the wanted records of the chunk, or nothing if none are wanted. Filtering can make batches
 // larger, so the frame may exceed the client's limit. It may also be too large for a quota. Then the next frame takes the rest, which begins at f.End.
-func (f *Frame) Build(dst []byte, chunk replica.Chunk, high uint64) ([]byte, error) {
+func (f *RecordsFrame) Build(dst []byte, chunk replica.Chunk, high uint64) ([]byte, error) {
 	if f.Check != nil {
 		for run := range chunk.Runs {
 			if err := f.Check.Batches(run.Batches); err != nil {
@@ -85,7 +85,7 @@ func (f *Frame) Build(dst []byte, chunk replica.Chunk, high uint64) ([]byte, err
 }
 
 // ahead returns the batches of the chunk that the cursor has not passed, each with the offset after it.
-func (f *Frame) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
+func (f *RecordsFrame) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
 	return func(yield func(wire.Batch, uint64) bool) {
 		for run := range chunk.Runs {
 			for end, rest := run.Base, run.Batches; len(rest) > 0; {
@@ -104,7 +104,7 @@ func (f *Frame) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
 }
 
 // piece returns how many records of the next batch the client gets at once, and the end of that batch. most is 0 if it gets the whole batch.
-func (f *Frame) piece(chunk replica.Chunk) (most int, end uint64) {
+func (f *RecordsFrame) piece(chunk replica.Chunk) (most int, end uint64) {
 	if !f.Pieces || f.Meter.Rates(quota.Read) == (wire.Rates{}) {
 		return 0, 0
 	}
@@ -122,7 +122,7 @@ func (f *Frame) piece(chunk replica.Chunk) (most int, end uint64) {
 }
 
 // batchEnd returns the last end of a batch that is not above offset, but at least that of the next batch.
-func (f *Frame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
+func (f *RecordsFrame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
 	for _, end := range f.ahead(chunk) {
 		if last > 0 && end > offset {
 			break
@@ -133,7 +133,7 @@ func (f *Frame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
 }
 
 // assemble appends the frame up to f.End. end is where it had to stop, or f.End.
-func (f *Frame) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int) (out []byte, end uint64, err error) {
+func (f *RecordsFrame) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int) (out []byte, end uint64, err error) {
 	begin := len(dst)
 	beginRecords := wire.BeginRecords
 	if f.More {

@@ -2,8 +2,8 @@ package frames
 
 import "encoding/binary"
 
-// Size is how many bytes the frame that begins in b needs, as far as b tells.
-func Size(b []byte) int {
+// FrameSize is how many bytes the frame that begins in b needs, as far as b tells.
+func FrameSize(b []byte) int {
 	if len(b) < 4 {
 		return 4 // enough to refuse a length
 	}

@@ -9,40 +9,40 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 )
 
-// pieceBytes is how much one write takes.
-const pieceBytes = 256 << 10
+// trickleBytes is how much one write takes.
+const trickleBytes = 256 << 10
 
-// Queue is output that waits, oldest first. The zero value is empty. It is not safe for concurrent use.
-type Queue struct {
-	parts []part
+// TrickleQueue is output that waits, oldest first. The zero value is empty. It is not safe for concurrent use.
+type TrickleQueue struct {
+	parts []tricklePart
 	bytes int
 	large int // of bytes, those that have a reservation
 }
 
-type part struct {
+type tricklePart struct {
 	rest   []byte
 	memory *memory.Reservation // nil: small frames, in a buffer of the queue
 }
 
 // Len returns how many bytes wait.
-func (q *Queue) Len() int { return q.bytes }
+func (q *TrickleQueue) Len() int { return q.bytes }
 
 // Large returns how many of them came from Keep.
-func (q *Queue) Large() int { return q.large }
+func (q *TrickleQueue) Large() int { return q.large }
 
 // Keep takes over b and the reservation that counts it.
-func (q *Queue) Keep(b []byte, r *memory.Reservation) {
-	q.parts = append(q.parts, part{b, r})
+func (q *TrickleQueue) Keep(b []byte, r *memory.Reservation) {
+	q.parts = append(q.parts, tricklePart{b, r})
 	q.bytes, q.large = q.bytes+len(b), q.large+len(b)
 }
 
 // Append copies b.
-func (q *Queue) Append(b []byte) {
+func (q *TrickleQueue) Append(b []byte) {
 	if len(b) == 0 {
 		return
 	}
 	if n := len(q.parts); n == 0 || q.parts[n-1].memory != nil {
-		q.parts = append(q.parts, part{})
+		q.parts = append(q.parts, tricklePart{})
 	}
 	last := &q.parts[len(q.parts)-1]
 	last.rest = append(last.rest, b...)
@@ -50,9 +50,9 @@ func (q *Queue) Append(b []byte) {
 }
 
 // WritePiece writes the next piece, and returns the result of the write. The write may call Clear.
-func (q *Queue) WritePiece(w io.Writer) (int, error) {
+func (q *TrickleQueue) WritePiece(w io.Writer) (int, error) {
 	p := &q.parts[0]
-	piece := p.rest[:min(len(p.rest), pieceBytes)]
+	piece := p.rest[:min(len(p.rest), trickleBytes)]
 	p.rest = p.rest[len(piece):]
 	q.bytes -= len(piece)
 	if p.memory != nil {
@@ -66,9 +66,9 @@ func (q *Queue) WritePiece(w io.Writer) (int, error) {
 }
 
 // Clear drops all output.
-func (q *Queue) Clear() {
+func (q *TrickleQueue) Clear() {
 	for _, p := range q.parts {
 		p.memory.Release()
 	}
-	*q = Queue{}
+	*q = TrickleQueue{}
 }

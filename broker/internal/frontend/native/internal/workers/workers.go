@@ -3,8 +3,8 @@ package workers
 
 import "sync"
 
-// Pool runs jobs in the order of their arrival. The caller bounds how many wait.
-type Pool[Job any] struct {
+// WorkerPool runs jobs in the order of their arrival. The caller bounds how many wait.
+type WorkerPool[Job any] struct {
 	mu    sync.Mutex // guards queue and close
 	more  sync.Cond
 	queue []Job
@@ -12,9 +12,9 @@ type Pool[Job any] struct {
 	wg    sync.WaitGroup
 }
 
-// Start starts n goroutines. Each calls begin once, and then run for its jobs.
-func Start[Job any](n int, begin func(), run func(Job)) *Pool[Job] {
-	p := &Pool[Job]{}
+// StartWorkers starts n goroutines. Each calls begin once, and then run for its jobs.
+func StartWorkers[Job any](n int, begin func(), run func(Job)) *WorkerPool[Job] {
+	p := &WorkerPool[Job]{}
 	p.more.L = &p.mu
 	for range n {
 		p.wg.Go(func() {
@@ -28,14 +28,14 @@ func Start[Job any](n int, begin func(), run func(Job)) *Pool[Job] {
 }
 
 // Submit queues a job. It never blocks.
-func (p *Pool[Job]) Submit(j Job) {
+func (p *WorkerPool[Job]) Submit(j Job) {
 	p.mu.Lock()
 	p.queue = append(p.queue, j)
 	p.mu.Unlock()
 	p.more.Signal()
 }
 
-func (p *Pool[Job]) next() (j Job, ok bool) {
+func (p *WorkerPool[Job]) next() (j Job, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.queue) == 0 && !p.close {
@@ -53,7 +53,7 @@ func (p *Pool[Job]) next() (j Job, ok bool) {
 }
 
 // Stop ends the goroutines once the queue is empty.
-func (p *Pool[Job]) Stop() {
+func (p *WorkerPool[Job]) Stop() {
 	p.mu.Lock()
 	p.close = true
 	p.mu.Unlock()

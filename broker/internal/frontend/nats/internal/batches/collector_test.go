@@ -13,12 +13,12 @@ import (
 
 // Batches without a commit hold a bounded amount of memory, and only for a while.
 func TestAbandonedBatches(t *testing.T) {
-	c := Collector{Memory: memory.New(1 << 30).Transit.Open(), Dropped: func(*Batch) {}}
+	c := BatchCollector{Memory: memory.New(1 << 30).Transit.Open(), Dropped: func(*AtomicBatch) {}}
 	began := time.Unix(1e9, 0)
 	add := func(id, sequence, size int, after time.Duration, more ...client.Header) (number int) {
 		t.Helper()
 		m := client.Message{Subject: "a", Value: make([]byte, size), Headers: append(more,
-			client.Header{Name: idHeader, Value: []byte(strconv.Itoa(id))}, client.Header{Name: sequenceHeader, Value: []byte(strconv.Itoa(sequence))})}
+			client.Header{Name: batchIDHeader, Value: []byte(strconv.Itoa(id))}, client.Header{Name: batchSequenceHeader, Value: []byte(strconv.Itoa(sequence))})}
 		_, err := c.Add(1, m, 0, jsapi.Expectations{}, nil, began.Add(after))
 		if e, refused := errors.AsType[*jsapi.Error](err); refused {
 			return e.Number
@@ -27,12 +27,12 @@ func TestAbandonedBatches(t *testing.T) {
 		}
 		return 0
 	}
-	for id := range mostOpen {
+	for id := range mostOpenBatches {
 		if got := add(id, 1, 10, 0); got != 0 {
 			t.Fatalf("batch %d gets error %d", id, got)
 		}
 	}
-	if got := add(mostOpen, 1, 10, 0); got != 10210 {
+	if got := add(mostOpenBatches, 1, 10, 0); got != 10210 {
 		t.Errorf("one more batch gets error %d", got)
 	}
 	for sequence := 2; sequence < 20; sequence++ {
@@ -45,7 +45,7 @@ func TestAbandonedBatches(t *testing.T) {
 	if got := add(1, 2, 10, time.Second); got != 10176 {
 		t.Errorf("a batch that is forgotten gets error %d", got)
 	}
-	if got := add(0, 20, 10, time.Second, client.Header{Name: commitHeader, Value: []byte("1")}); got != 10199 {
+	if got := add(0, 20, 10, time.Second, client.Header{Name: batchCommitHeader, Value: []byte("1")}); got != 10199 {
 		t.Errorf("the commit of a batch of 9 MiB gets error %d", got)
 	}
 	if held := c.Memory.Held(); held != 0 {

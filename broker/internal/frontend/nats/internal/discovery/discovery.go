@@ -16,51 +16,51 @@ import (
 type Side int
 
 const (
-	inside Side = iota
-	outside
+	insideClients Side = iota
+	outsideClients
 	sides
 )
 
-// Node is the part of nats.Node that knows the addresses of the node.
-type Node interface {
+// AnnouncingNode is the part of nats.Node that knows the addresses of the node.
+type AnnouncingNode interface {
 	// Announced returns the name of the cluster, and the addresses for inside and outside clients. Each may be empty.
 	Announced() (cluster, inside, outside string)
 	// Outside reports whether a connection with this local address is that of an outside client.
 	Outside(local net.Addr) bool
 }
 
-// Self is what a node announces. If it has no address for a side, it tells those clients of no other node either.
-type Self struct {
+// OwnAddresses is what a node announces. If it has no address for a side, it tells those clients of no other node either.
+type OwnAddresses struct {
 	Cluster string
 	address [sides]string
-	node    Node
+	node    AnnouncingNode
 }
 
-// Of asks a node what it announces.
-func Of(node Node) (s Self) {
+// AddressesOf asks a node what it announces.
+func AddressesOf(node AnnouncingNode) (s OwnAddresses) {
 	s.node = node
-	s.Cluster, s.address[inside], s.address[outside] = node.Announced()
+	s.Cluster, s.address[insideClients], s.address[outsideClients] = node.Announced()
 	return s
 }
 
 // SideOf returns the side of a client's connection.
-func (s *Self) SideOf(c net.Conn) Side {
+func (s *OwnAddresses) SideOf(c net.Conn) Side {
 	if s.node.Outside(c.LocalAddr()) {
-		return outside
+		return outsideClients
 	}
-	return inside
+	return insideClients
 }
 
 // Ping returns a ping for another node.
-func (s *Self) Ping() *protocol.Operation {
-	return &protocol.Operation{Verb: protocol.VerbPing, Data: []byte(s.address[inside]), Head: []byte(s.address[outside])}
+func (s *OwnAddresses) Ping() *protocol.Operation {
+	return &protocol.Operation{Verb: protocol.VerbPing, Data: []byte(s.address[insideClients]), Head: []byte(s.address[outsideClients])}
 }
 
-// Lists has the addresses for each Side.
-type Lists [sides][]string
+// AddressLists has the addresses for each Side.
+type AddressLists [sides][]string
 
 // Lists returns the addresses of the peers in order, and then those of this node unless it is leaving.
-func (s *Self) Lists(peers []*Peer, leaving bool) (lists Lists) {
+func (s *OwnAddresses) Lists(peers []*PeerAddresses, leaving bool) (lists AddressLists) {
 	for side, own := range s.address {
 		if own == "" {
 			continue
@@ -80,12 +80,12 @@ func (s *Self) Lists(peers []*Peer, leaving bool) (lists Lists) {
 	return lists
 }
 
-// Peer is what another node has announced on one route. It is safe for concurrent use.
-type Peer struct{ address [sides]atomic.Pointer[string] }
+// PeerAddresses is what another node has announced on one route. It is safe for concurrent use.
+type PeerAddresses struct{ address [sides]atomic.Pointer[string] }
 
 // Heard notes the addresses in a ping.
-func (p *Peer) Heard(ping *protocol.Operation) {
-	for side, address := range [sides][]byte{inside: ping.Data, outside: ping.Head} {
+func (p *PeerAddresses) Heard(ping *protocol.Operation) {
+	for side, address := range [sides][]byte{insideClients: ping.Data, outsideClients: ping.Head} {
 		if len(address) > 0 {
 			p.address[side].Store(new(string(address)))
 		}

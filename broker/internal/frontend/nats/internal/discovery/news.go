@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// News is what a client knows of the cluster. Once Wanted is set, only the goroutine that calls Update uses Addresses and Payload.
-type News struct {
+// ClientNews is what a client knows of the cluster. Once Wanted is set, only the goroutine that calls Update uses Addresses and Payload.
+type ClientNews struct {
 	Side      Side
 	Wanted    atomic.Bool // the client has finished connecting, and understands a later INFO
 	Addresses []string    // of its last INFO
@@ -16,14 +16,14 @@ type News struct {
 }
 
 // FirstPong notes a PONG to the client, and reports whether it is the first. Only the goroutine that reads the connection calls it.
-func (n *News) FirstPong() bool {
+func (n *ClientNews) FirstPong() bool {
 	first := !n.ponged
 	n.ponged = true
 	return first
 }
 
 // Update notes the present state, and reports whether the client needs another INFO for it.
-func (n *News) Update(lists Lists, payload int) bool {
+func (n *ClientNews) Update(lists AddressLists, payload int) bool {
 	if !n.Wanted.Load() || slices.Equal(n.Addresses, lists[n.Side]) && n.Payload == payload {
 		return false
 	}

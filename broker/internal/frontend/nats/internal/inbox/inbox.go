@@ -3,8 +3,8 @@ package inbox
 
 import "sync"
 
-// Inbox holds the functions that wait. Its methods are safe for concurrent use; only the goroutine calls Run and End.
-type Inbox struct {
+// Mailbox holds the functions that wait. Its methods are safe for concurrent use; only the goroutine calls Run and End.
+type Mailbox struct {
 	// Wake gets a value when the goroutine has something to do.
 	Wake chan struct{}
 
@@ -13,11 +13,11 @@ type Inbox struct {
 	ended bool
 }
 
-// New returns an empty inbox.
-func New() *Inbox { return &Inbox{Wake: make(chan struct{}, 1)} }
+// NewMailbox returns an empty inbox.
+func NewMailbox() *Mailbox { return &Mailbox{Wake: make(chan struct{}, 1)} }
 
 // Signal wakes the goroutine. It does not wait.
-func (b *Inbox) Signal() {
+func (b *Mailbox) Signal() {
 	select {
 	case b.Wake <- struct{}{}:
 	default:
@@ -25,7 +25,7 @@ func (b *Inbox) Signal() {
 }
 
 // Do has the goroutine call f. It returns false after End. It does not wait.
-func (b *Inbox) Do(f func()) bool {
+func (b *Mailbox) Do(f func()) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ended {
@@ -37,7 +37,7 @@ func (b *Inbox) Do(f func()) bool {
 }
 
 // Ask does what Do does, and waits until f has returned.
-func (b *Inbox) Ask(f func()) bool {
+func (b *Mailbox) Ask(f func()) bool {
 	done := make(chan struct{})
 	if !b.Do(func() { f(); close(done) }) {
 		return false
@@ -47,12 +47,12 @@ func (b *Inbox) Ask(f func()) bool {
 }
 
 // Run calls the functions that wait, in order.
-func (b *Inbox) Run() { b.run(false) }
+func (b *Mailbox) Run() { b.run(false) }
 
 // End takes no further functions, and calls those that wait.
-func (b *Inbox) End() { b.run(true) }
+func (b *Mailbox) End() { b.run(true) }
 
-func (b *Inbox) run(last bool) {
+func (b *Mailbox) run(last bool) {
 	b.mu.Lock()
 	work := b.work
 	b.work = nil

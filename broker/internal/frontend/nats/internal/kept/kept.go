@@ -20,33 +20,33 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
-// Log is the part of nats.Log that stores consumers.
-type Log interface {
+// KeptLog is the part of nats.Log that stores consumers.
+type KeptLog interface {
 	Stream() *catalog.Stream
 	ConsumerStore() external.ConsumerStore
 	// ForgetConsumer removes a consumer. It is no error if there is none.
 	ForgetConsumer(name string) error
 }
 
-// Consumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
-type Consumers struct {
-	Log    Log
+// KeptConsumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
+type KeptConsumers struct {
+	Log    KeptLog
 	Engine external.ConsumerStore
 	Change func(catalog.Notes) error // changes notes of the stream
 }
 
 // Name returns the name of a consumer in the partition.
-func (cs Consumers) Name(name string) string {
+func (cs KeptConsumers) Name(name string) string {
 	return importnames.ConsumerName(cs.Log.Stream().Name, name)
 }
 
 // Claim keeps other doors from making, changing or removing the consumer with this name, until release.
-func (cs Consumers) Claim(name string) (release func()) {
+func (cs KeptConsumers) Claim(name string) (release func()) {
 	return cs.Engine.Claim(cs.Name(name))
 }
 
 // State returns what the partition has under the name of a consumer, or nil.
-func (cs Consumers) State(name string) *external.Kept {
+func (cs KeptConsumers) State(name string) *external.Kept {
 	k, ok := cs.Engine.Kept(cs.Name(name))
 	if !ok {
 		return nil
@@ -55,7 +55,7 @@ func (cs Consumers) State(name string) *external.Kept {
 }
 
 // Settings returns the settings of a consumer with this state. It returns nil if no NATS client has made the consumer.
-func (cs Consumers) Settings(name string, state *external.Kept) *jsapi.Kept {
+func (cs KeptConsumers) Settings(name string, state *external.Kept) *jsapi.Kept {
 	if state == nil {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (cs Consumers) Settings(name string, state *external.Kept) *jsapi.Kept {
 }
 
 // all returns the JSON of each consumer.
-func (cs Consumers) all() map[string]string {
+func (cs KeptConsumers) all() map[string]string {
 	all := make(map[string]string)
 	notes := cs.Engine.Notes()
 	for name, note := range streamnotes.NATSConsumers.All(cs.Log.Stream().Notes) {
@@ -81,10 +81,10 @@ func (cs Consumers) all() map[string]string {
 }
 
 // Names returns the names of the consumers, in no order.
-func (cs Consumers) Names() []string { return slices.Collect(maps.Keys(cs.all())) }
+func (cs KeptConsumers) Names() []string { return slices.Collect(maps.Keys(cs.all())) }
 
 // Unasked returns the consumers that have something to do although nobody asks them for records: they push, end by themselves, or are paused.
-func (cs Consumers) Unasked() (names []string) {
+func (cs KeptConsumers) Unasked() (names []string) {
 	for name, note := range cs.all() {
 		if slices.ContainsFunc([]string{`"deliver_subject"`, `"inactive_threshold"`, `"pause_until"`}, func(field string) bool { return strings.Contains(note, field) }) {
 			names = append(names, name)
@@ -94,7 +94,7 @@ func (cs Consumers) Unasked() (names []string) {
 }
 
 // fit returns an error if a work queue cannot have a consumer beside its others.
-func (cs Consumers) fit(c *jsapi.ConsumerConfig) error {
+func (cs KeptConsumers) fit(c *jsapi.ConsumerConfig) error {
 	all := cs.all()
 	var others []*jsapi.ConsumerConfig
 	for name, note := range all {
@@ -107,7 +107,7 @@ func (cs Consumers) fit(c *jsapi.ConsumerConfig) error {
 
 // Keeps reports whether the cluster has to remember a consumer with these settings. It returns an error if it has to and cannot, or if the
 // stream cannot have the consumer.
-func (cs Consumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (bool, error) {
+func (cs KeptConsumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (bool, error) {
 	if stream.Retention == "workqueue" {
 		if err := cs.fit(c); err != nil {
 			return false, err
@@ -128,7 +128,7 @@ func (cs Consumers) Keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (
 }
 
 // Keep stores the settings of a consumer, and returns its ID. If id is 0 and the partition has no such consumer, it begins at from.
-func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
+func (cs KeptConsumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 	note, err := json.Marshal(k)
 	if err != nil {
 		return 0, err
@@ -142,7 +142,7 @@ func (cs Consumers) Keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 	return id, err
 }
 
-func (cs Consumers) dropNote(name string) error {
+func (cs KeptConsumers) dropNote(name string) error {
 	if streamnotes.NATSConsumers.Of(name).In(cs.Log.Stream().Notes) == "" {
 		return nil
 	}
@@ -150,22 +150,22 @@ func (cs Consumers) dropNote(name string) error {
 }
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
-func (cs Consumers) Store(name string, id uint64, u *ledger.Update) error {
+func (cs KeptConsumers) Store(name string, id uint64, u *ledger.Update) error {
 	return cs.Engine.Store(cs.Name(name), id, &u.Progress)
 }
 
 // Restart has a consumer get all records from an offset on again, and returns its new ID.
-func (cs Consumers) Restart(name string, id, offset uint64) (uint64, error) {
+func (cs KeptConsumers) Restart(name string, id, offset uint64) (uint64, error) {
 	return cs.Engine.Restart(cs.Name(name), id, offset)
 }
 
 // Watch has operators see the use of a consumer, until stop.
-func (cs Consumers) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
+func (cs KeptConsumers) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
 	return cs.Engine.Watch(cs.Name(name), use)
 }
 
 // Forget removes a consumer. It is no error if there is none.
-func (cs Consumers) Forget(name string) error {
+func (cs KeptConsumers) Forget(name string) error {
 	if err := cs.Log.ForgetConsumer(cs.Name(name)); err != nil { // first: without its note, it would pass for a native queue
 		return err
 	}

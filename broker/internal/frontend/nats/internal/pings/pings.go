@@ -11,15 +11,15 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// Sent has the pings that a node has sent on one route. It is safe for concurrent use.
-type Sent struct {
+// SentPings has the pings that a node has sent on one route. It is safe for concurrent use.
+type SentPings struct {
 	mu      sync.Mutex      // guards pongs and the order of the pings; held while send runs
 	pongs   []chan struct{} // one for each ping without an answer, oldest first
 	version atomic.Uint64   // the highest in a ping
 }
 
 // Send adds a version to a ping and passes it to send. The channel is closed when the pong arrives.
-func (s *Sent) Send(ping *protocol.Operation, version uint64, send func(*protocol.Operation)) <-chan struct{} {
+func (s *SentPings) Send(ping *protocol.Operation, version uint64, send func(*protocol.Operation)) <-chan struct{} {
 	pong := make(chan struct{})
 	ping.SID = strconv.AppendUint(nil, version, 10)
 	s.mu.Lock()
@@ -31,10 +31,10 @@ func (s *Sent) Send(ping *protocol.Operation, version uint64, send func(*protoco
 }
 
 // Told reports whether a ping with at least this version has been sent.
-func (s *Sent) Told(version uint64) bool { return s.version.Load() >= version }
+func (s *SentPings) Told(version uint64) bool { return s.version.Load() >= version }
 
 // Pong notes the answer to the oldest ping.
-func (s *Sent) Pong() {
+func (s *SentPings) Pong() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.pongs) > 0 {
@@ -43,8 +43,8 @@ func (s *Sent) Pong() {
 	}
 }
 
-// VersionIn returns the version in a ping, or 0 if it has none.
-func VersionIn(ping *protocol.Operation) uint64 {
+// PingVersion returns the version in a ping, or 0 if it has none.
+func PingVersion(ping *protocol.Operation) uint64 {
 	version, _ := strconv.ParseUint(string(ping.SID), 10, 63)
 	return version
 }

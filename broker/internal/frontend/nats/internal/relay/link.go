@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// Link is safe for concurrent use. S is a subscription of the client.
-type Link[S comparable] struct {
+// Relay is safe for concurrent use. S is a subscription of the client.
+type Relay[S comparable] struct {
 	Socket net.Conn
 
 	patience time.Duration
@@ -23,33 +23,33 @@ type Link[S comparable] struct {
 
 	mu      sync.Mutex // guards the fields below
 	unsent  []byte
-	mirrors map[S]*mirror[S]
-	bySID   map[string]*mirror[S]
+	mirrors map[S]*mirroredSub[S]
+	bySID   map[string]*mirroredSub[S]
 	sids    uint64 // the last one
 }
 
-// mirror is a subscription of the client that the other node has too, because answers come on it.
-type mirror[S any] struct {
+// mirroredSub is a subscription of the client that the other node has too, because answers come on it.
+type mirroredSub[S any] struct {
 	of     S
 	name   string // its sid on the link
 	pulled string // the reply subject of the last request for records; empty: there was none
 }
 
-// New returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
-func New[S comparable](socket net.Conn, noResponders bool, hops int, patience time.Duration) *Link[S] {
-	return &Link[S]{Socket: socket, patience: patience, mirrors: make(map[S]*mirror[S]), bySID: make(map[string]*mirror[S]),
+// NewRelay returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
+func NewRelay[S comparable](socket net.Conn, noResponders bool, hops int, patience time.Duration) *Relay[S] {
+	return &Relay[S]{Socket: socket, patience: patience, mirrors: make(map[S]*mirroredSub[S]), bySID: make(map[string]*mirroredSub[S]),
 		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops)}
 }
 
 // Mirror has the next Flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
 // records, or empty.
-func (l *Link[S]) Mirror(s S, filter, queue, pulled string) {
+func (l *Relay[S]) Mirror(s S, filter, queue, pulled string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.mirrors[s]
 	if m == nil {
 		l.sids++
-		m = &mirror[S]{of: s, name: strconv.FormatUint(l.sids, 36)}
+		m = &mirroredSub[S]{of: s, name: strconv.FormatUint(l.sids, 36)}
 		l.mirrors[s], l.bySID[m.name] = m, m
 		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.name)
 	}
@@ -59,7 +59,7 @@ func (l *Link[S]) Mirror(s S, filter, queue, pulled string) {
 }
 
 // Publish adds a copy of a message to what the next Flush sends.
-func (l *Link[S]) Publish(o *protocol.Operation) {
+func (l *Relay[S]) Publish(o *protocol.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	size := len(o.Head) + len(o.Data)
@@ -68,14 +68,14 @@ func (l *Link[S]) Publish(o *protocol.Operation) {
 }
 
 // Pong has the next Flush answer a PING.
-func (l *Link[S]) Pong() {
+func (l *Relay[S]) Pong() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unsent = append(l.unsent, "PONG\r\n"...)
 }
 
 // Forget has the next Flush end the mirror of a subscription, if there is one.
-func (l *Link[S]) Forget(s S) {
+func (l *Relay[S]) Forget(s S) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.mirrors[s]; m != nil {
@@ -86,7 +86,7 @@ func (l *Link[S]) Forget(s S) {
 }
 
 // Find returns the subscription that has a sid on the link.
-func (l *Link[S]) Find(sid []byte) (s S, found bool) {
+func (l *Relay[S]) Find(sid []byte) (s S, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.bySID[string(sid)]; m != nil {
@@ -96,7 +96,7 @@ func (l *Link[S]) Find(sid []byte) (s S, found bool) {
 }
 
 // Pulls returns the reply subject of the last request for records, for each subscription that has had one.
-func (l *Link[S]) Pulls() map[S]string {
+func (l *Relay[S]) Pulls() map[S]string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := make(map[S]string)
@@ -109,7 +109,7 @@ func (l *Link[S]) Pulls() map[S]string {
 }
 
 // Flush sends what waits. If that fails, the link ends.
-func (l *Link[S]) Flush() {
+func (l *Relay[S]) Flush() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	l.mu.Lock()
@@ -126,7 +126,7 @@ func (l *Link[S]) Flush() {
 }
 
 // Finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
-func (l *Link[S]) Finish() {
+func (l *Relay[S]) Finish() {
 	_ = l.Socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
 	if half, ok := l.Socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
 		_ = l.Socket.Close()

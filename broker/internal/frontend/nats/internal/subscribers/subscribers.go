@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	asBefore = "="
-	// mostNames is how many names a Table has. It then begins again, at the same identity on both ends.
-	mostNames = 256
+	sameGroups = "="
+	// mostRouteNames is how many names a IdentityTable has. It then begins again, at the same identity on both ends.
+	mostRouteNames = 256
 )
 
-// Table is one end of one direction of a route. It has to see all identities in the order of the route. The zero value
+// IdentityTable is one end of one direction of a route. It has to see all identities in the order of the route. The zero value
 // is ready. It is not safe for concurrent use.
-type Table struct{ groups map[string]string }
+type IdentityTable struct{ groups map[string]string }
 
 // Encode returns the bytes of the next identity.
-func (t *Table) Encode(id auth.Identity) []byte {
+func (t *IdentityTable) Encode(id auth.Identity) []byte {
 	if id.WithGroups != "" && t.groups[id.Name] == id.WithGroups {
-		id.WithGroups = asBefore
+		id.WithGroups = sameGroups
 	} else {
 		t.remember(&id)
 	}
@@ -32,11 +32,11 @@ func (t *Table) Encode(id auth.Identity) []byte {
 }
 
 // Decode returns the next identity. ok is false if b has none.
-func (t *Table) Decode(b []byte) (id auth.Identity, ok bool) {
+func (t *IdentityTable) Decode(b []byte) (id auth.Identity, ok bool) {
 	if len(b) == 0 || json.Unmarshal(b, &id) != nil {
 		return id, false
 	}
-	if id.WithGroups == asBefore {
+	if id.WithGroups == sameGroups {
 		id.WithGroups = t.groups[id.Name]
 	} else {
 		t.remember(&id)
@@ -44,11 +44,11 @@ func (t *Table) Decode(b []byte) (id auth.Identity, ok bool) {
 	return id, true
 }
 
-func (t *Table) remember(id *auth.Identity) {
+func (t *IdentityTable) remember(id *auth.Identity) {
 	if id.WithGroups == "" {
 		return
 	}
-	if t.groups == nil || len(t.groups) >= mostNames {
+	if t.groups == nil || len(t.groups) >= mostRouteNames {
 		t.groups = make(map[string]string)
 	}
 	t.groups[id.Name] = id.WithGroups

@@ -9,9 +9,9 @@ import (
 )
 
 func TestGroupsTravelOnce(t *testing.T) {
-	var sender, receiver Table
-	for i := range 5 * mostNames {
-		name := fmt.Sprint("corp:", i%(2*mostNames))
+	var sender, receiver IdentityTable
+	for i := range 5 * mostRouteNames {
+		name := fmt.Sprint("corp:", i%(2*mostRouteNames))
 		for _, groups := range []string{name + ",corp:group:" + strings.Repeat("x", 1000+i%3), ""} {
 			for again := range 2 {
 				id := auth.Identity{Name: name, Method: auth.MethodOIDC, WithGroups: groups}

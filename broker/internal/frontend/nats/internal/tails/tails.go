@@ -21,17 +21,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Log is this node's replica of a partition.
-type Log interface {
+// TailLog is this node's replica of a partition.
+type TailLog interface {
 	streamrules.Log
 	// Follow has wake called when there are new records. wake must not block.
 	Follow(wake func()) (stop func())
 }
 
-// Server is what the tails need of the NATS server.
-type Server struct {
+// TailServer is what the tails need of the NATS server.
+type TailServer struct {
 	Catalog func() *catalog.State
-	Log     func(stream uint64, partition uint32) (Log, error)
+	Log     func(stream uint64, partition uint32) (TailLog, error)
 	Pass    func(*Tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
 	Pause   time.Duration                                              // after a read in which Pass was far ahead of a subscriber
 	Large   *large.Pool
@@ -39,32 +39,32 @@ type Server struct {
 	Logger  *zap.Logger
 }
 
-// Set has the tails of one node. Its methods are safe for concurrent use.
-type Set struct {
-	server Server
+// TailSet has the tails of one node. Its methods are safe for concurrent use.
+type TailSet struct {
+	server TailServer
 	mu     sync.Mutex                 // guards the fields below
-	subs   map[*Subscription]struct{} // those that may match the subjects of streams
-	open   map[partition]*Tail
-	known  map[partition]replica // those of this node; empty without subs
+	subs   map[*TailFollower]struct{} // those that may match the subjects of streams
+	open   map[partitionKey]*Tail
+	known  map[partitionKey]knownReplica // those of this node; empty without subs
 	ended  bool
 }
 
-// New returns a set without subscriptions.
-func New(s Server) *Set {
-	return &Set{server: s, subs: make(map[*Subscription]struct{}), open: make(map[partition]*Tail), known: make(map[partition]replica)}
+// NewTailSet returns a set without subscriptions.
+func NewTailSet(s TailServer) *TailSet {
+	return &TailSet{server: s, subs: make(map[*TailFollower]struct{}), open: make(map[partitionKey]*Tail), known: make(map[partitionKey]knownReplica)}
 }
 
-// Subscription is the part of a subscription that follows tails. The zero value follows none.
-type Subscription struct {
+// TailFollower is the part of a subscription that follows tails. The zero value follows none.
+type TailFollower struct {
 	filter string
 	state  *memory.Account
-	begins atomic.Pointer[[]begin] // replaced as a whole
+	begins atomic.Pointer[[]tailStart] // replaced as a whole
 }
 
 const followBytes = 64 // for each partition whose new records a subscription gets
 
 // Wants reports whether the subscription is older than a record of a tail.
-func (s *Subscription) Wants(from *Tail, offset uint64) bool {
+func (s *TailFollower) Wants(from *Tail, offset uint64) bool {
 	if all := s.begins.Load(); all != nil {
 		for _, b := range *all {
 			if b.Tail == from {
@@ -75,35 +75,35 @@ func (s *Subscription) Wants(from *Tail, offset uint64) bool {
 	return true
 }
 
-// partition names a partition of a stream.
-type partition struct {
+// partitionKey names a partition of a stream.
+type partitionKey struct {
 	stream uint64
 	number uint32
 }
 
-// replica is a partition of this node, and the revision of its stream at the last look.
-type replica struct {
-	log      Log
+// knownReplica is a partition of this node, and the revision of its stream at the last look.
+type knownReplica struct {
+	log      TailLog
 	revision uint64
 }
 
 // Tail follows one partition, from its end on.
 type Tail struct {
-	log     Log
+	log     TailLog
 	reader  streamrules.Reader
 	wake    chan struct{}
 	stop    chan struct{}
-	members map[*Subscription]struct{}
+	members map[*TailFollower]struct{}
 }
 
-// begin says from which offset on a subscription gets the records of a tail.
-type begin struct {
+// tailStart says from which offset on a subscription gets the records of a tail.
+type tailStart struct {
 	*Tail
 	offset uint64
 }
 
 // Add prepares for a subscription, which the router does not know yet.
-func (t *Set) Add(s *Subscription, filter string, state *memory.Account) {
+func (t *TailSet) Add(s *TailFollower, filter string, state *memory.Account) {
 	s.filter = filter
 	s.state = state
 	t.mu.Lock()
@@ -116,7 +116,7 @@ func (t *Set) Add(s *Subscription, filter string, state *memory.Account) {
 }
 
 // Remove forgets a subscription.
-func (t *Set) Remove(s *Subscription) {
+func (t *TailSet) Remove(s *TailFollower) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, known := t.subs[s]; !known {
@@ -137,7 +137,7 @@ func (t *Set) Remove(s *Subscription) {
 }
 
 // Changed looks for streams that have appeared or changed.
-func (t *Set) Changed() {
+func (t *TailSet) Changed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.subs) > 0 {
@@ -146,7 +146,7 @@ func (t *Set) Changed() {
 }
 
 // lookLocked brings known up to date, and has the subscriptions follow the partitions that are new or have other subjects.
-func (t *Set) lookLocked() {
+func (t *TailSet) lookLocked() {
 	for key, r := range t.known {
 		if !r.log.Gone() {
 			continue
@@ -159,7 +159,7 @@ func (t *Set) lookLocked() {
 	}
 	for _, st := range t.server.Catalog().Living() {
 		for i := range st.Partitions {
-			key := partition{st.ID, uint32(i)}
+			key := partitionKey{st.ID, uint32(i)}
 			r, known := t.known[key]
 			if !known {
 				var err error
@@ -169,7 +169,7 @@ func (t *Set) lookLocked() {
 				}
 			}
 			if revision := r.log.Stream().Revision; !known || revision != r.revision {
-				t.known[key] = replica{r.log, revision}
+				t.known[key] = knownReplica{r.log, revision}
 				for s := range t.subs {
 					t.followLocked(key, r.log, s, !known)
 				}
@@ -179,7 +179,7 @@ func (t *Set) lookLocked() {
 }
 
 // followLocked has a subscription get the new records of a partition, if they can match. older says that the subscription is older than the replica.
-func (t *Set) followLocked(key partition, log Log, s *Subscription, older bool) {
+func (t *TailSet) followLocked(key partitionKey, log TailLog, s *TailFollower, older bool) {
 	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
 	}
@@ -190,18 +190,18 @@ func (t *Set) followLocked(key partition, log Log, s *Subscription, older bool) 
 	one := t.open[key]
 	first := one == nil
 	if first {
-		one = &Tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*Subscription]struct{})}
+		one = &Tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*TailFollower]struct{})}
 		t.open[key] = one
 	}
 	if _, member := one.members[s]; member {
 		return
 	}
 	one.members[s] = struct{}{}
-	all := []begin{{one, from}}
+	all := []tailStart{{one, from}}
 	if old := s.begins.Load(); old != nil {
 		all = append(all, *old...)
 	}
-	all = slices.DeleteFunc(all, func(b begin) bool { return b.log.Gone() })
+	all = slices.DeleteFunc(all, func(b tailStart) bool { return b.log.Gone() })
 	s.state.Add(followBytes * int64(len(all)-s.follows()))
 	s.begins.Store(&all)
 	if first {
@@ -210,7 +210,7 @@ func (t *Set) followLocked(key partition, log Log, s *Subscription, older bool) 
 }
 
 // follows returns from how many partitions the subscription gets new records.
-func (s *Subscription) follows() int {
+func (s *TailFollower) follows() int {
 	if all := s.begins.Load(); all != nil {
 		return len(*all)
 	}
@@ -218,7 +218,7 @@ func (s *Subscription) follows() int {
 }
 
 // Close stops all tails.
-func (t *Set) Close() {
+func (t *TailSet) Close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = true
@@ -229,7 +229,7 @@ func (t *Set) Close() {
 }
 
 // run passes on records until stop is closed.
-func (t *Tail) run(s Server) {
+func (t *Tail) run(s TailServer) {
 	defer t.reader.Close()
 	turn := large.Turn{Pool: s.Large, Wake: func() {
 		select {
