@@ -45,7 +45,7 @@ const (
 	forGossip Purpose = "gossip" // one exchange of Serf's state, or one ping
 	ForClient Purpose = "client" // what a client of a gateway and this node say, until it ends; see frontend/inside
 
-	ForNATS      Purpose = "nats"       // as ForClient, for a client of NATS; see frontend/natsport
+	ForNATS      Purpose = "nats"       // as ForClient, for a client of NATS; see frontend/nats
 	ForNATSRoute Purpose = "nats-route" // subscriptions and messages of all clients of NATS, until it ends
 )
 

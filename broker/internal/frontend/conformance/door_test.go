@@ -163,7 +163,7 @@ func TestEveryDoorHasEveryOperation(t *testing.T) {
 // A node has no door that the table does not know: each protocol that it serves has a package that encodes it.
 func TestEveryPackageIsKnown(t *testing.T) {
 	known := map[string]door{ // nil: the package has no protocol of its own
-		"native": nativeDoor, "nats": natsDoor, "natsport": natsDoor, "kafka": kafkaDoor, "httpapi": httpDoor, "web": httpDoor,
+		"native": nativeDoor, "nats": natsDoor, "kafka": kafkaDoor, "httpapi": httpDoor, "web": httpDoor,
 		"admin": grpcDoor, "logapi": grpcDoor, "console": consoleDoor,
 		"calls": nil, "clienterror": nil, "conformance": nil, "h2flow": nil, "httprules": nil, "inside": nil, "port": nil, "records": nil,
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/frames"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -88,9 +87,9 @@ type cursor struct {
 }
 
 // nextFrame describes the frame that ends where the reader is.
-func (c *cursor) nextFrame() frames.RecordsFrame {
+func (c *cursor) nextFrame() RecordsFrame {
 	s := c.session
-	f := frames.RecordsFrame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
+	f := RecordsFrame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
 		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
 	if fetched, ok := c.sink.(*fetch); ok {
 		f.Check = fetched.check
@@ -104,7 +103,7 @@ func (c *cursor) nextFrame() frames.RecordsFrame {
 }
 
 // build appends the frame to dst, and notes what it has.
-func (c *cursor) build(dst []byte, f frames.RecordsFrame, chunk replica.Chunk, high uint64) ([]byte, error) {
+func (c *cursor) build(dst []byte, f RecordsFrame, chunk replica.Chunk, high uint64) ([]byte, error) {
 	dst, err := f.Build(dst, chunk, high)
 	c.frameEnd = f.End
 	c.batches = f.Batches

@@ -7,7 +7,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
-	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/frames"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -18,9 +17,9 @@ import (
 type fetch struct {
 	request
 	cursor     *cursor
-	filter     string            // that the client gave; empty: it reads all subjects of the stream
-	check      *frames.ReadCheck // only without a filter
-	tombstones bool              // wire.Fetch.Tombstones
+	filter     string     // that the client gave; empty: it reads all subjects of the stream
+	check      *ReadCheck // only without a filter
+	tombstones bool       // wire.Fetch.Tombstones
 	maxBytes   int
 	pageLeft   int64     // bytes until the page is full; 0: the answer is one frame
 	pageEnd    time.Time // the page ends after this time; zero before its first frame
@@ -89,11 +88,11 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 }
 
 // newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
-func (s *session) newReadCheck(allowed *catalog.Stream) *frames.ReadCheck {
+func (s *session) newReadCheck(allowed *catalog.Stream) *ReadCheck {
 	if s.caller.ReadsAll() {
 		return nil
 	}
-	return &frames.ReadCheck{Guard: s.server.guard, Who: s.identity, Allowed: allowed}
+	return &ReadCheck{Guard: s.server.guard, Who: s.identity, Allowed: allowed}
 }
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"sync/atomic"
 
 	"github.com/panjf2000/gnet/v2"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/failures"
-	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/detach"
 	"github.com/tidewire/tidewire/broker/internal/frontend/port"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/peer/sniff"
@@ -25,7 +25,7 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 	if c.OutboundBuffered() != 0 {
 		return nil, errors.New("the node has already written to it")
 	}
-	nc, err := detach.DuplicateSocket(c)
+	nc, err := DuplicateSocket(c)
 	if err != nil {
 		srv.port.CountUnserved(c.RemoteAddr(), err)
 		return nil, err
@@ -87,4 +87,18 @@ func (s *session) peer(h *wire.Hello) error {
 	srv.peers.Accept(c, bytes.Clone(h.Credentials))
 	s.hangUp() // closes only gnet's descriptor
 	return nil
+}
+
+// DuplicateSocket returns a second handle of the socket of c.
+func DuplicateSocket(c gnet.Conn) (net.Conn, error) {
+	if d, ok := c.(interface{ Detach() net.Conn }); ok { // a simulated socket has no descriptor
+		return d.Detach(), nil
+	}
+	fd, err := c.Dup()
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), "detached")
+	defer f.Close()
+	return net.FileConn(f) // has a duplicate of its own, which joins Go's poller
 }

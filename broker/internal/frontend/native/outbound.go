@@ -6,17 +6,16 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/base/sys"
-	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/trickle"
 )
 
 // outbound is what a session knows of the bytes that go to its client.
 type outbound struct {
-	out       []byte               // not yet given to gnet
-	queue     trickle.TrickleQueue // output before out that gnet gets later, because it has a large frame
-	touched   bool                 // the session stands in loop.touched: flush will be called
-	final     int                  // bytes of out up to the end of the error that ends the connection
-	accounted int64                // bytes of this session in Env.Outbound
-	fast      bool                 // the client takes what is sent, so the kernel may buffer more for it
+	out       []byte       // not yet given to gnet
+	queue     TrickleQueue // output before out that gnet gets later, because it has a large frame
+	touched   bool         // the session stands in loop.touched: flush will be called
+	final     int          // bytes of out up to the end of the error that ends the connection
+	accounted int64        // bytes of this session in Env.Outbound
+	fast      bool         // the client takes what is sent, so the kernel may buffer more for it
 }
 
 // output is the session's output, to append to.

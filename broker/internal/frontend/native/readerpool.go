@@ -1,7 +1,6 @@
 package native
 
 import (
-	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/workers"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
@@ -11,7 +10,7 @@ const (
 )
 
 // readers runs cursors that have to read the disk. Each cursor stands in the queue at most once.
-type readers = workers.WorkerPool[job]
+type readers = WorkerPool[job]
 
 // job is one thing to do off the loops: move a cursor, or close a reader that holds a segment.
 type job struct {
@@ -21,7 +20,7 @@ type job struct {
 
 // newReaders starts n readers with a low priority, because reading old records must not delay publishes.
 func (srv *Server) newReaders(n int) *readers {
-	return workers.StartWorkers(n, srv.LowerPriority, job.run)
+	return StartWorkers(n, srv.LowerPriority, job.run)
 }
 
 func (j job) run() {

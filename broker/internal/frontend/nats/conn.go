@@ -16,8 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/auth"
@@ -54,7 +52,7 @@ type conn struct {
 
 	publishing
 	metering
-	news discovery.ClientNews
+	news ClientNews
 
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
@@ -94,7 +92,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c.transit = s.memory.Transit.Open()
 	c.spare = s.memory.Transit.Open()
 	c.usual = smallBuffer
-	c.batches.Memory, c.batches.Dropped = c.transit, func(b *batches.AtomicBatch) { c.refund(b.Charged, b.ChargedBytes, false) }
+	c.batches.Memory, c.batches.Dropped = c.transit, func(b *AtomicBatch) { c.refund(b.Charged, b.ChargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })

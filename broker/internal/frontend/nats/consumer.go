@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/inbox"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
@@ -33,7 +32,7 @@ type consumer struct {
 	stopped chan struct{} // closed when it has ended
 	state   *memory.Account
 	transit *memory.Account // ahead and reader
-	mailbox *inbox.Mailbox
+	mailbox *Mailbox
 
 	// Only the goroutine uses these fields.
 	config     *jsapi.ConsumerConfig
@@ -67,7 +66,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
 	k.state = s.server.memory.State.Open().For(unowned)
 	k.transit = s.server.memory.Transit.Open()
-	k.mailbox = inbox.NewMailbox()
+	k.mailbox = NewMailbox()
 	if known.Maker != nil {
 		k.ownAccounts(known.Maker.Name)
 	}

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
@@ -20,13 +19,13 @@ type message struct {
 	charged        bool        // it has come over a link, so the other node has charged the client's quotas
 
 	// These fields limit who gets the message.
-	only    *conn       // nobody else does
-	without *conn       // this client does not
-	group   string      // only a member of this group does
-	routed  bool        // it comes from another node: only clients of this node do, and without group only plain subscribers
-	passed  bool        // another node has sent it for a member of group that has left
-	from    *tails.Tail // it is a new record of a stream: only subscriptions that are older do
-	offset  uint64      // of that record
+	only    *conn  // nobody else does
+	without *conn  // this client does not
+	group   string // only a member of this group does
+	routed  bool   // it comes from another node: only clients of this node do, and without group only plain subscribers
+	passed  bool   // another node has sent it for a member of group that has left
+	from    *Tail  // it is a new record of a stream: only subscriptions that are older do
+	offset  uint64 // of that record
 
 	// deliver sets these.
 	taker *conn // has got it last
@@ -55,7 +54,7 @@ func (s *subscription) wants(m *message) bool {
 }
 
 // passNew gives a new record of a stream to its subscribers. It reports whether much waits for one of them.
-func (r *router) passNew(from *tails.Tail, rec *Record, hold *large.Hold) (ahead bool) {
+func (r *router) passNew(from *Tail, rec *Record, hold *large.Hold) (ahead bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
 	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
 		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value

@@ -6,7 +6,6 @@ import (
 	"net/url"
 	"strconv"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
@@ -25,8 +24,8 @@ func (c *conn) pong() {
 }
 
 // addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.
-func (s *Server) addresses(leaving bool) discovery.AddressLists {
-	var peers []*discovery.PeerAddresses
+func (s *Server) addresses(leaving bool) AddressLists {
+	var peers []*PeerAddresses
 	for _, c := range s.mesh.all() {
 		peers = append(peers, &c.route.peer)
 	}

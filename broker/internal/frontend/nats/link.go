@@ -12,14 +12,13 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/relay"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
 // link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
 // same client: the client's rights hold there, and a client that reads slowly slows down its consumers, and nobody else.
-type link = relay.Relay[*subscription]
+type link = Relay[*subscription]
 
 // links are the links of a connection.
 type links struct {
@@ -97,7 +96,7 @@ func (c *conn) link(address string) (*link, error) {
 		c.state.Add(-linkBytes)
 		return nil, err
 	}
-	l = relay.NewRelay[*subscription](socket, c.options.NoResponders, c.options.Hops+1, requestTime)
+	l = NewRelay[*subscription](socket, c.options.NoResponders, c.options.Hops+1, requestTime)
 	c.linking.Lock()
 	if c.to == nil {
 		c.to = make(map[string]*link)

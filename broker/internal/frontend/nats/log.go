@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
@@ -19,8 +17,8 @@ var ErrLost = streamrules.ErrLost
 // Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
 type Log interface {
 	messages.Log
-	kept.KeptLog
-	tails.TailLog
+	KeptLog
+	TailLog
 	// Rules lends what the node knows of the records that the stream holds.
 	Rules() *streamrules.Stream
 	// CatchUp waits for a moment until Stream has all changes that were acknowledged before the call.

@@ -1,71 +1,101 @@
-package nats
+package nats_test
 
 import (
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// subscribeLong makes subscriptions with many tokens, and returns how many were refused.
-func (c *talker) subscribeLong(count int) (refused int) {
-	for i := range count {
-		c.say(fmt.Sprintf("SUB a%d%s %d\r\nPING\r\n", i, strings.Repeat(".x", 1000), i))
-		for line := c.line(); line != "PONG"; line = c.line() {
-			if !strings.HasPrefix(line, "-ERR 'maximum subscriptions exceeded") || !strings.Contains(line, "memory.limit") {
-				c.t.Fatalf("got %q", line)
-			}
-			refused++
-		}
+func smallNode(c *env.Config) { c.MemoryLimit = 128 << 20 }
+
+func holderAs(t *testing.T, ca *TestCA, n *node.Node, name string) holder {
+	c := ConnectNATS(t, n, "", NatsTLS(t, ca.Client(name)))
+	c.Expect("PONG")
+	return holder{c, t}
+}
+
+// occupy has a client hold so many 16ths of the node's memory for state.
+func occupy(t *testing.T, n *node.Node, name string, parts int64) {
+	a := n.Memory.State.Open().For(name)
+	a.Add(n.Memory.State.Limit() / 16 * parts)
+	t.Cleanup(a.Close)
+}
+
+func TestConsumersOfOneClientLeaveRoom(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	n := StartSecure(t, ca, ServeNATS, smallNode)
+	AddRules(t, n, Allow("greedy", auth.RightRead, "s.>"))
+	modest, greedy := holderAs(t, ca, n, "admin"), holderAs(t, ca, n, "greedy")
+	modest.create(n, `"num_replicas":1`)
+	create := func(h holder, name string) string {
+		return h.try("$JS.API.CONSUMER.CREATE.s."+name,
+			`{"stream_name":"s","config":{"name":"`+name+`","ack_policy":"explicit","inactive_threshold":3600000000000}}`)
 	}
-	return refused
-}
-
-func heapBytes() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
-// The subscriptions of one client take no more than they count, and leave room for those of another client.
-func TestSubscriptionsCount(t *testing.T) {
-	s := serve(t, &fakeNode{memory: 128 << 20})
-	greedy, modest := talk(t, s), talk(t, s)
-	greedy.say("CONNECT {\"verbose\":false}\r\n")
-	before := heapBytes()
-	refused := greedy.subscribeLong(100)
-	if has, counted := heapBytes()-before, s.memory.State.Used(); refused == 0 || has > counted || counted > s.memory.State.Limit() {
-		t.Errorf("%d were refused; the others have %d bytes, and count %d", refused, has, counted)
+	occupy(t, n, "greedy", 11)
+	refusal := ""
+	for i := 0; refusal == ""; i++ {
+		refusal = create(greedy, fmt.Sprint("c", i))
 	}
-	modest.say("CONNECT {\"verbose\":false}\r\nSUB a" + strings.Repeat(".b", 100) + " 1\r\nPING\r\n")
-	modest.expect("PONG")
-	greedy.say("UNSUB 0\r\nSUB b" + strings.Repeat(".x", 1000) + " 0\r\nPING\r\n")
-	greedy.expect("PONG")
-}
-
-// Subscriptions count on every node. So the clients of all nodes together cannot make one node keep more than its budget.
-func TestSubscriptionsCountOnOtherNodes(t *testing.T) {
-	_, all := startMesh(t)
-	c := talk(t, all[0])
-	c.say("CONNECT {\"verbose\":false}\r\n")
-	c.subscribeLong(3)
-	for i, s := range all {
-		if got, want := s.memory.State.Used(), int64(3*1000*levelBytes); got < want {
-			t.Errorf("node %d counts %d bytes, want at least %d", i+1, got, want)
-		}
+	if other := create(modest, "modest"); other != "" || !strings.Contains(refusal, "memory.limit") {
+		t.Fatalf("the greedy client gets %q, and the other one %q", refusal, other)
+	}
+	modest.do("s.a", "1")
+	modest.do("s.a", "2")
+	for name, h := range map[string]holder{"c0": greedy, "modest": modest} { // both deliver before the first ack
+		h.Say("PUB $JS.API.CONSUMER.MSG.NEXT.s." + name + " " + h.Inbox + " 1\r\n2\r\n")
+		h.Message()
+		h.Message()
 	}
 }
 
-// A message counts from the moment that it waits, also if it is the only one.
-func TestFirstMessageCounts(t *testing.T) {
-	n := &fakeNode{most: 8 << 20}
-	c := newConn(serve(t, n), nil, auth.Identity{})
-	c.message("1", &message{subject: []byte("a"), data: make([]byte, protocol.MaxPayload)})
-	if got := n.unsent.Swap(0); got < protocol.MaxPayload {
-		t.Errorf("%d bytes count", got)
+func TestSubscriptionsOfOneClientLeaveRoom(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	nodes := StartSecureCluster(t, ca, 3, ServeNATS, smallNode)
+	for _, n := range nodes {
+		Eventually(t, "the nodes have their routes", func() bool { return n.NATS.Server().Routes() == 2 })
 	}
+	subscribe := func(h holder, sid int) bool {
+		h.Say(fmt.Sprintf("SUB %s%s s%d\r\nPING\r\n", h.Inbox, strings.Repeat(".x", 1000), sid))
+		return h.Line() == "PONG"
+	}
+	occupy(t, nodes[1], "greedy", 3)
+	greedy := holderAs(t, ca, nodes[0], "greedy")
+	for sid := 0; subscribe(greedy, sid); sid++ {
+	}
+	if subscribe(holderAs(t, ca, nodes[1], "greedy"), 0) {
+		t.Error("a client gets more than its share through another node")
+	}
+	if !subscribe(holderAs(t, ca, nodes[1], "modest"), 0) {
+		t.Error("another client gets nothing")
+	}
+}
+
+func TestIdlePublishersKeepNoClient(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	n := StartSecure(t, ca, ServeNATS, smallNode)
+	admin := holderAs(t, ca, n, "admin")
+	admin.create(n, `"num_replicas":1`)
+	occupy(t, n, "other", 8) // the pool ends idle clients at once
+	before := n.Memory.State.Used()
+	var all []holder
+	for i := range 20 {
+		name := fmt.Sprint("sensor", i)
+		AddRules(t, n, Allow(Role(name), auth.RightPublish, "s.>"))
+		all = append(all, holderAs(t, ca, n, name))
+		all[i].do("s.a", "")
+	}
+	Eventually(t, "most clients end", func() bool {
+		admin.do("s.a", "")
+		return n.Memory.State.Used()-before < 10*memory.ClientBytes
+	})
+	all[0].do("s.a", "")
 }

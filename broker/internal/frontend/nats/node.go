@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -19,7 +18,7 @@ import (
 
 // Node is what the server needs of its node. Its methods are safe for concurrent use.
 type Node interface {
-	discovery.AnnouncingNode
+	AnnouncingNode
 	// Shared returns what the server shares with the other front ends. The server calls it once.
 	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
 	// Limits returns the limits that hold at present.

@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/kept"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/internal/catalog"
 )
@@ -16,8 +15,8 @@ import (
 var ErrMoved = external.ErrMoved
 
 // keptIn returns the stored consumers of a stream.
-func (s *Server) keptIn(log Log) kept.KeptConsumers {
-	cs := kept.KeptConsumers{Log: log, Engine: log.ConsumerStore()}
+func (s *Server) keptIn(log Log) KeptConsumers {
+	cs := KeptConsumers{Log: log, Engine: log.ConsumerStore()}
 	cs.Change = func(notes catalog.Notes) error {
 		ctx, cancel := s.bounded()
 		defer cancel()
@@ -27,7 +26,7 @@ func (s *Server) keptIn(log Log) kept.KeptConsumers {
 	return cs
 }
 
-func (s *stream) kept() kept.KeptConsumers { return s.server.keptIn(s.log) }
+func (s *stream) kept() KeptConsumers { return s.server.keptIn(s.log) }
 
 // keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
 const keepInterval = 200 * time.Millisecond

@@ -14,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
@@ -32,7 +31,7 @@ type publishing struct {
 	naming    sync.Mutex     // guards publishes
 	publishes *inside.Client // nil while the connection does not need it
 	queues    queues
-	batches   batches.BatchCollector
+	batches   BatchCollector
 	upload    large.Upload
 	from      shared.Publisher
 	storing   context.Context // that of the server, with from
@@ -118,13 +117,13 @@ type publication struct {
 	delivered bool   // it counts for the publish rates even if it is not stored
 	charged   int    // bytes
 	publisher *inside.Client
-	stream    *stream              // nil: the node does not look at the stream for this message
-	batch     *batches.AtomicBatch // the message commits it, and stands for all its messages; nil: it is alone
-	admitted  []func()             // end the count of each message in the room of the stream
-	size      int64                // with so many bytes it counts in conn.transit and in the backlog
-	repeated  bool                 // the native client has once taken it for one of a deleted stream
-	kept      bool                 // Message has bytes of its own
-	hold      *large.Hold          // of a large message, whose bytes stay valid; it covers the copy in the native client
+	stream    *stream      // nil: the node does not look at the stream for this message
+	batch     *AtomicBatch // the message commits it, and stands for all its messages; nil: it is alone
+	admitted  []func()     // end the count of each message in the room of the stream
+	size      int64        // with so many bytes it counts in conn.transit and in the backlog
+	repeated  bool         // the native client has once taken it for one of a deleted stream
+	kept      bool         // Message has bytes of its own
+	hold      *large.Hold  // of a large message, whose bytes stay valid; it covers the copy in the native client
 }
 
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
@@ -148,7 +147,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			err = jsapi.ErrCutOff
 		}
 	}
-	batched := batches.InBatch(p.Headers)
+	batched := InBatch(p.Headers)
 	if batched && !t.config.AllowAtomic {
 		batched = false
 		err = jsapi.Refuse(400, 10174, "atomic publish is disabled")

@@ -6,9 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/pings"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/subscribers"
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/auth"
 )
@@ -16,12 +14,12 @@ import (
 // route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
 // checks their rights, and counts their messages.
 type route struct {
-	ended    chan struct{}             // closed when the route has ended
-	accounts subscribers.RouteAccounts // only the reading goroutine uses it
+	ended    chan struct{} // closed when the route has ended
+	accounts RouteAccounts // only the reading goroutine uses it
 
-	peer      discovery.PeerAddresses
-	sent, got subscribers.IdentityTable // mesh.mu guards sent; only the reading goroutine uses got
-	pings     pings.SentPings
+	peer      PeerAddresses
+	sent, got IdentityTable // mesh.mu guards sent; only the reading goroutine uses got
+	pings     SentPings
 }
 
 const (
@@ -33,7 +31,7 @@ const (
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
-	c.route = &route{ended: make(chan struct{}), accounts: make(subscribers.RouteAccounts)}
+	c.route = &route{ended: make(chan struct{}), accounts: make(RouteAccounts)}
 	c.open = true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
@@ -49,7 +47,7 @@ func (c *conn) routed(o *protocol.Operation) {
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
 		c.route.peer.Heard(o)
-		c.server.node.HeardVersion(pings.PingVersion(o))
+		c.server.node.HeardVersion(PingVersion(o))
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
 		c.route.pings.Pong()
@@ -101,4 +99,22 @@ func (c *conn) lookAtRoute(now time.Time) {
 		return
 	}
 	c.ping()
+}
+
+// RouteAccounts has the memory of the subscriptions on one route, by the name of their client.
+type RouteAccounts map[string]*memory.Account
+
+// Take counts bytes for a client of the other node, so that it has one share for all nodes. A negative number gives
+// bytes back.
+func (all RouteAccounts) Take(from *memory.Budget, owner string, bytes int64) error {
+	a := all[owner]
+	if a == nil {
+		a = from.OpenForPeer().For(owner)
+		all[owner] = a
+	}
+	err := a.Take(bytes)
+	if a.Held() == 0 {
+		delete(all, owner)
+	}
+	return err
 }

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/filters"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
@@ -23,7 +22,7 @@ type subscription struct {
 	queue   string // name of its group; empty: none
 	max     atomic.Int64
 	got     atomic.Int64 // messages that were delivered
-	tails   tails.TailFollower
+	tails   TailFollower
 	noted   atomic.Pointer[[]byte] // "STREAM.CONSUMER." of the consumer that the roster has last been told of
 	rights  Rights                 // of the client of another node, guarded by conn.deciding; nil: that node alone decides
 	owner   string                 // on a route: the name of the client

@@ -19,11 +19,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/batches"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/discovery"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/tails"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -50,14 +47,14 @@ type Server struct {
 	backlogs          sync.Map        // *backlog, by the id of the stream
 	resuming          *memory.Account // stored consumers that wait for their start
 
-	self  discovery.OwnAddresses
+	self  OwnAddresses
 	quiet context.Context // ends after ctx, when the consumers have told their clients
 	hush  context.CancelFunc
 	alive context.Context // ends with Disconnect
 	die   context.CancelFunc
 
 	mesh       mesh
-	tails      *tails.TailSet
+	tails      *TailSet
 	publishers *inside.Pool
 	queueing   sync.WaitGroup // the goroutines of conn.serveQueue, which end with publishers
 
@@ -75,13 +72,13 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
 	s.largeIn = large.NewPool(&s.memory.LargeTransit)
 	s.largeOut = large.NewPool(&s.memory.LargeOut)
-	s.tails = tails.NewTailSet(tails.TailServer{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
-		Log: func(stream uint64, partition uint32) (tails.TailLog, error) { return node.Log(stream, partition) }})
+	s.tails = NewTailSet(TailServer{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
+		Log: func(stream uint64, partition uint32) (TailLog, error) { return node.Log(stream, partition) }})
 	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
 	s.publishers = node.Publishers()
 	s.mesh.init(s)
-	s.self = discovery.AddressesOf(node)
+	s.self = AddressesOf(node)
 	s.quiet, s.hush = context.WithCancel(context.Background())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
@@ -281,7 +278,7 @@ func (s *Server) watch() {
 				if c.news.Update(lists, payload) {
 					c.say(c.info(s.node.Secure(), c.news.Addresses, false))
 				}
-				c.batches.Forget(now.Add(-batches.BatchPatience))
+				c.batches.Forget(now.Add(-BatchPatience))
 				c.look(now, &limits)
 				c.recheck()
 				c.releaseIdlePublisher()

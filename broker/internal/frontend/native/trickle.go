@@ -1,0 +1,75 @@
+package native
+
+import (
+	"io"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+)
+
+// This file keeps the output of a connection from a large frame on, and gives it to the socket in pieces. gnet
+// would copy all that the socket does not take at once, into memory that no budget counts.
+
+// trickleBytes is how much one write takes.
+const trickleBytes = 256 << 10
+
+// TrickleQueue is output that waits, oldest first. The zero value is empty. It is not safe for concurrent use.
+type TrickleQueue struct {
+	parts []tricklePart
+	bytes int
+	large int // of bytes, those that have a reservation
+}
+
+type tricklePart struct {
+	rest   []byte
+	memory *memory.Reservation // nil: small frames, in a buffer of the queue
+}
+
+// Len returns how many bytes wait.
+func (q *TrickleQueue) Len() int { return q.bytes }
+
+// Large returns how many of them came from Keep.
+func (q *TrickleQueue) Large() int { return q.large }
+
+// Keep takes over b and the reservation that counts it.
+func (q *TrickleQueue) Keep(b []byte, r *memory.Reservation) {
+	q.parts = append(q.parts, tricklePart{b, r})
+	q.bytes, q.large = q.bytes+len(b), q.large+len(b)
+}
+
+// Append copies b.
+func (q *TrickleQueue) Append(b []byte) {
+	if len(b) == 0 {
+		return
+	}
+	if n := len(q.parts); n == 0 || q.parts[n-1].memory != nil {
+		q.parts = append(q.parts, tricklePart{})
+	}
+	last := &q.parts[len(q.parts)-1]
+	last.rest = append(last.rest, b...)
+	q.bytes += len(b)
+}
+
+// WritePiece writes the next piece, and returns the result of the write. The write may call Clear.
+func (q *TrickleQueue) WritePiece(w io.Writer) (int, error) {
+	p := &q.parts[0]
+	piece := p.rest[:min(len(p.rest), trickleBytes)]
+	p.rest = p.rest[len(piece):]
+	q.bytes -= len(piece)
+	if p.memory != nil {
+		q.large -= len(piece)
+	}
+	if len(p.rest) == 0 {
+		defer p.memory.Release()
+		q.parts = slices.Delete(q.parts, 0, 1)
+	}
+	return w.Write(piece)
+}
+
+// Clear drops all output.
+func (q *TrickleQueue) Clear() {
+	for _, p := range q.parts {
+		p.memory.Release()
+	}
+	*q = TrickleQueue{}
+}

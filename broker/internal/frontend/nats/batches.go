@@ -1,0 +1,243 @@
+package nats
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// This file collects the messages of atomic batches until their commit. It stores nothing: a stream gets a whole batch, or none of it.
+//
+// Each message of a batch has the headers Nats-AtomicBatch-Id and Nats-AtomicBatch-Sequence, from 1 on. The last one has Nats-AtomicBatch-Commit too: with the
+// value "1" it belongs to the batch, and with "eob" it only ends it.
+
+const (
+	batchIDHeader       = "Nats-Batch-Id"
+	batchSequenceHeader = "Nats-Batch-Sequence"
+	batchCommitHeader   = protocol.BatchCommit
+)
+
+const (
+	// mostBatchMessages is how many messages a batch has at most.
+	mostBatchMessages = 1000
+	// mostOpenBatches is how many batches of one connection may wait for their commit.
+	mostOpenBatches = 50
+	// longestBatchID is how many bytes the id of a batch has at most.
+	longestBatchID = 64
+	// BatchPatience is how long a batch waits for its next message.
+	BatchPatience = 10 * time.Second
+	// batchMessageBytes and batchHeaderBytes are about how much memory a message and a header need beside their bytes.
+	batchMessageBytes, batchHeaderBytes = 384, 48
+)
+
+var (
+	// ErrBatchDuplicate refuses a batch with an id that is stored already, or that two of its messages have.
+	ErrBatchDuplicate = jsapi.Refuse(400, 10201, "atomic publish batch contains duplicate message id")
+	// ErrBatchBytes refuses a batch that one entry of the log cannot hold.
+	ErrBatchBytes = jsapi.Refuse(400, 10199, "atomic publish batch is too large: Tidewire stores at most 1 MiB at once")
+
+	errBatchIncomplete = jsapi.Refuse(400, 10176, "atomic publish batch is incomplete")
+	errBatchTooLong    = jsapi.Refuse(400, 10199, "atomic publish batch is too large: %d", mostBatchMessages)
+	errBatchPlace      = jsapi.Refuse(400, 10164, "wrong last sequence")
+)
+
+// BatchCollector has the open batches of one connection. Its methods are safe for concurrent use.
+type BatchCollector struct {
+	// Memory counts the messages.
+	Memory *memory.Account
+	// Dropped is called for each batch that ends without a commit.
+	Dropped func(*AtomicBatch)
+
+	mu   sync.Mutex
+	open map[batchKey]*AtomicBatch
+}
+
+type batchKey struct {
+	stream uint64
+	id     string
+}
+
+// AtomicBatch has the messages of one batch, with bytes of their own.
+type AtomicBatch struct {
+	ID       string
+	Messages []client.Message
+	Expected []jsapi.Expectations // of the messages that expect something
+	Held     int64                // bytes in BatchCollector.Memory; after the commit, the caller gives them back
+
+	Charged, ChargedBytes int // what the client has paid for the messages before the commit
+
+	bytes    int
+	subjects map[string]bool
+	ids      map[string]bool
+	refusal  error // why the commit will fail
+	heard    time.Time
+}
+
+// InBatch reports whether a message with these headers belongs to a batch.
+func InBatch(headers []client.Header) bool {
+	id, _ := protocol.HeaderOf(headers, batchIDHeader)
+	return id != ""
+}
+
+// Add takes a message for a stream, and copies it. It returns the batch if the message commits it, and nil if more are to come. refusal says why
+// the stream would refuse the message by itself. Publishers seldom wait for an answer before the commit, so the commit gets that error.
+//
+// After an error, the batch is forgotten. Errors: *jsapi.Error; *memory.FullError; refusal.
+func (c *BatchCollector) Add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error, now time.Time) (*AtomicBatch, error) {
+	id, _ := protocol.HeaderOf(m.Headers, batchIDHeader)
+	number, _ := protocol.HeaderOf(m.Headers, batchSequenceHeader)
+	commit, commits := protocol.HeaderOf(m.Headers, batchCommitHeader)
+	sequence, err := strconv.ParseUint(number, 10, 64)
+	switch {
+	case len(id) > longestBatchID:
+		return nil, jsapi.Refuse(400, 10179, "atomic publish batch ID is invalid")
+	case err != nil:
+		return nil, jsapi.Refuse(400, 10175, "atomic publish sequence is missing")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := batchKey{stream, id}
+	b := c.open[k]
+	delete(c.open, k)
+	if b == nil {
+		b = &AtomicBatch{ID: id, subjects: make(map[string]bool), ids: make(map[string]bool)}
+	}
+	count := sequence
+	if commit == "eob" && count > 0 {
+		count--
+	}
+	switch {
+	case commits && commit != "1" && commit != "eob":
+		err = jsapi.Refuse(400, 10200, "atomic publish batch commit is invalid")
+	case count > mostBatchMessages:
+		err = errBatchTooLong
+	case sequence != uint64(len(b.Messages)+1) || count == 0:
+		err = errBatchIncomplete
+	case len(c.open) >= mostOpenBatches:
+		err = jsapi.Refuse(429, 10210, "atomic publish too many inflight")
+	case commit == "eob":
+		last := &b.Messages[len(b.Messages)-1]
+		last.Headers = append(last.Headers, client.Header{Name: batchCommitHeader, Value: []byte("1")})
+	default:
+		err = b.add(c.Memory, m, e, refusal)
+	}
+	if err == nil && commits {
+		err = b.refusal
+	}
+	switch {
+	case err != nil:
+		c.drop(b)
+		return nil, err
+	case commits:
+		return b, nil
+	case c.open == nil:
+		c.open = make(map[batchKey]*AtomicBatch)
+	}
+	c.open[k] = b
+	b.heard = now
+	b.Charged, b.ChargedBytes = b.Charged+1, b.ChargedBytes+chargedBytes
+	return nil, nil
+}
+
+func (c *BatchCollector) drop(b *AtomicBatch) {
+	c.Memory.Add(-b.Held)
+	c.Dropped(b)
+}
+
+// add appends a copy of a message. If the commit will fail, it only counts the message.
+func (b *AtomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Expectations, refusal error) error {
+	size := len(m.Subject) + len(m.Value)
+	for _, h := range m.Headers {
+		size += len(h.Name) + len(h.Value)
+	}
+	b.bytes += size
+	if b.refusal == nil {
+		b.refusal = refusal
+		if refusal == nil {
+			b.refusal = b.check(&m, e)
+		}
+	}
+	if b.refusal != nil {
+		m = client.Message{}
+		e = jsapi.Expectations{}
+		size = 0
+	}
+	held := int64(batchMessageBytes + 2*size + batchHeaderBytes*len(m.Headers)) // the native client makes another copy
+	if err := budgets.Take(held); err != nil {
+		return err
+	}
+	b.Held += held
+	m.Value = bytes.Clone(m.Value)
+	m.Headers = slices.Clone(m.Headers)
+	for i := range m.Headers {
+		m.Headers[i].Value = bytes.Clone(m.Headers[i].Value)
+	}
+	b.Messages = append(b.Messages, m)
+	b.subjects[m.Subject] = true
+	b.ids[m.ID] = m.ID != ""
+	if e.Last != nil || e.SubjectLast != nil {
+		b.Expected = append(b.Expected, e)
+	}
+	return nil
+}
+
+// check returns an error if a message cannot follow those that the batch has. All expectations are about the stream before the batch.
+func (b *AtomicBatch) check(m *client.Message, e jsapi.Expectations) error {
+	rollup, _ := protocol.HeaderOf(m.Headers, streamrules.RollupHeader)
+	switch first := len(b.Messages) == 0; {
+	case b.bytes > wire.MaxBatch:
+		return ErrBatchBytes
+	case e.LastID != nil:
+		return jsapi.Refuse(400, 10177, "atomic publish unsupported header used: %s", protocol.ExpectedLastID)
+	case b.ids[m.ID]:
+		return ErrBatchDuplicate
+	case e.Last != nil && !first, e.SubjectLast != nil && b.subjects[e.Subject]:
+		return errBatchPlace
+	case rollup == "all" && !first, rollup == "sub" && b.subjects[m.Subject]:
+		return jsapi.Refuse(500, 10111, "batch rollup %s invalid", rollup)
+	}
+	return nil
+}
+
+// Forget drops the batches that have got no message after a time.
+func (c *BatchCollector) Forget(before time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for k, b := range c.open {
+		if !b.heard.After(before) {
+			delete(c.open, k)
+			c.drop(b)
+		}
+	}
+}
+
+// Outcome returns what the publisher learns of a batch: the offset of its last message, or why it is not stored. ack and err are the result of
+// client.PublishAll.
+func (b *AtomicBatch) Outcome(ack client.Ack, err error) (client.Ack, error) {
+	switch {
+	case errors.Is(err, client.ErrTooLarge):
+		return client.Ack{}, ErrBatchBytes
+	case ack.Duplicate:
+		return client.Ack{}, ErrBatchDuplicate
+	}
+	ack.Offset += uint64(len(b.Messages) - 1)
+	return ack, err
+}
+
+// AppendAck appends the fields that the answer to a commit has in addition.
+func (b *AtomicBatch) AppendAck(to []byte) []byte {
+	id, _ := json.Marshal(b.ID)
+	return fmt.Appendf(to, `,"batch":%s,"count":%d`, id, len(b.Messages))
+}

@@ -1,0 +1,56 @@
+package nats
+
+import (
+	"encoding/json"
+
+	"github.com/tidewire/tidewire/internal/auth"
+)
+
+// This file encodes the identities that go with the subscriptions on a route, as JSON. It also counts their memory.
+//
+// The groups of a JWT can have 32 KiB, and a client can have 65,536 subscriptions. So a route carries the groups once,
+// and both of its ends remember them by the client's name. Later identities have "=" in their place.
+
+const (
+	sameGroups = "="
+	// mostRouteNames is how many names a IdentityTable has. It then begins again, at the same identity on both ends.
+	mostRouteNames = 256
+)
+
+// IdentityTable is one end of one direction of a route. It has to see all identities in the order of the route. The zero value
+// is ready. It is not safe for concurrent use.
+type IdentityTable struct{ groups map[string]string }
+
+// Encode returns the bytes of the next identity.
+func (t *IdentityTable) Encode(id auth.Identity) []byte {
+	if id.WithGroups != "" && t.groups[id.Name] == id.WithGroups {
+		id.WithGroups = sameGroups
+	} else {
+		t.remember(&id)
+	}
+	b, _ := json.Marshal(id) // its fields always encode
+	return b
+}
+
+// Decode returns the next identity. ok is false if b has none.
+func (t *IdentityTable) Decode(b []byte) (id auth.Identity, ok bool) {
+	if len(b) == 0 || json.Unmarshal(b, &id) != nil {
+		return id, false
+	}
+	if id.WithGroups == sameGroups {
+		id.WithGroups = t.groups[id.Name]
+	} else {
+		t.remember(&id)
+	}
+	return id, true
+}
+
+func (t *IdentityTable) remember(id *auth.Identity) {
+	if id.WithGroups == "" {
+		return
+	}
+	if t.groups == nil || len(t.groups) >= mostRouteNames {
+		t.groups = make(map[string]string)
+	}
+	t.groups[id.Name] = id.WithGroups
+}

@@ -1,0 +1,135 @@
+package nats
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+)
+
+// This file has the sending side of a link: the connection over which a node passes the requests of one client on to
+// the leader of a stream.
+
+// Relay is safe for concurrent use. S is a subscription of the client.
+type Relay[S comparable] struct {
+	Socket net.Conn
+
+	patience time.Duration
+	writing  sync.Mutex // held during a write; taken before mu
+
+	mu      sync.Mutex // guards the fields below
+	unsent  []byte
+	mirrors map[S]*mirroredSub[S]
+	bySID   map[string]*mirroredSub[S]
+	sids    uint64 // the last one
+}
+
+// mirroredSub is a subscription of the client that the other node has too, because answers come on it.
+type mirroredSub[S any] struct {
+	of     S
+	name   string // its sid on the link
+	pulled string // the reply subject of the last request for records; empty: there was none
+}
+
+// NewRelay returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
+func NewRelay[S comparable](socket net.Conn, noResponders bool, hops int, patience time.Duration) *Relay[S] {
+	return &Relay[S]{Socket: socket, patience: patience, mirrors: make(map[S]*mirroredSub[S]), bySID: make(map[string]*mirroredSub[S]),
+		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops)}
+}
+
+// Mirror has the next Flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
+// records, or empty.
+func (l *Relay[S]) Mirror(s S, filter, queue, pulled string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.mirrors[s]
+	if m == nil {
+		l.sids++
+		m = &mirroredSub[S]{of: s, name: strconv.FormatUint(l.sids, 36)}
+		l.mirrors[s], l.bySID[m.name] = m, m
+		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.name)
+	}
+	if pulled != "" {
+		m.pulled = pulled
+	}
+}
+
+// Publish adds a copy of a message to what the next Flush sends.
+func (l *Relay[S]) Publish(o *protocol.Operation) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	size := len(o.Head) + len(o.Data)
+	l.unsent = slices.Grow(fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.Subject, o.Reply, len(o.Head), size), size+len("\r\n"))
+	l.unsent = append(append(append(l.unsent, o.Head...), o.Data...), "\r\n"...)
+}
+
+// Pong has the next Flush answer a PING.
+func (l *Relay[S]) Pong() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unsent = append(l.unsent, "PONG\r\n"...)
+}
+
+// Forget has the next Flush end the mirror of a subscription, if there is one.
+func (l *Relay[S]) Forget(s S) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if m := l.mirrors[s]; m != nil {
+		delete(l.mirrors, s)
+		delete(l.bySID, m.name)
+		l.unsent = fmt.Appendf(l.unsent, "UNSUB %s\r\n", m.name)
+	}
+}
+
+// Find returns the subscription that has a sid on the link.
+func (l *Relay[S]) Find(sid []byte) (s S, found bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if m := l.bySID[string(sid)]; m != nil {
+		return m.of, true
+	}
+	return s, false
+}
+
+// Pulls returns the reply subject of the last request for records, for each subscription that has had one.
+func (l *Relay[S]) Pulls() map[S]string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := make(map[S]string)
+	for s, m := range l.mirrors {
+		if m.pulled != "" {
+			all[s] = m.pulled
+		}
+	}
+	return all
+}
+
+// Flush sends what waits. If that fails, the link ends.
+func (l *Relay[S]) Flush() {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	l.mu.Lock()
+	b := l.unsent
+	l.unsent = nil
+	l.mu.Unlock()
+	for part := range slices.Chunk(b, 1<<20) {
+		_ = l.Socket.SetWriteDeadline(time.Now().Add(l.patience))
+		if _, err := l.Socket.Write(part); err != nil {
+			_ = l.Socket.Close()
+			return
+		}
+	}
+}
+
+// Finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
+func (l *Relay[S]) Finish() {
+	_ = l.Socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
+	if half, ok := l.Socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
+		_ = l.Socket.Close()
+	}
+}

@@ -1,0 +1,287 @@
+package nats
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// This file passes on the new records of streams to the clients that subscribe to their subjects. A record comes from the log, so nobody sees one that may
+// still be lost, and those of native clients come too.
+//
+// Every replica follows its log, but passes on only the records that it has received itself, as the leader. So exactly one node passes on a record,
+// to the subscribers of all nodes, also while the leadership moves. If that node dies before, they miss the record.
+
+// TailLog is this node's replica of a partition.
+type TailLog interface {
+	streamrules.Log
+	// Follow has wake called when there are new records. wake must not block.
+	Follow(wake func()) (stop func())
+}
+
+// TailServer is what the tails need of the NATS server.
+type TailServer struct {
+	Catalog func() *catalog.State
+	Log     func(stream uint64, partition uint32) (TailLog, error)
+	Pass    func(*Tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
+	Pause   time.Duration                                              // after a read in which Pass was far ahead of a subscriber
+	Large   *large.Pool
+	Done    *sync.WaitGroup
+	Logger  *zap.Logger
+}
+
+// TailSet has the tails of one node. Its methods are safe for concurrent use.
+type TailSet struct {
+	server TailServer
+	mu     sync.Mutex                 // guards the fields below
+	subs   map[*TailFollower]struct{} // those that may match the subjects of streams
+	open   map[partitionKey]*Tail
+	known  map[partitionKey]knownReplica // those of this node; empty without subs
+	ended  bool
+}
+
+// NewTailSet returns a set without subscriptions.
+func NewTailSet(s TailServer) *TailSet {
+	return &TailSet{server: s, subs: make(map[*TailFollower]struct{}), open: make(map[partitionKey]*Tail), known: make(map[partitionKey]knownReplica)}
+}
+
+// TailFollower is the part of a subscription that follows tails. The zero value follows none.
+type TailFollower struct {
+	filter string
+	state  *memory.Account
+	begins atomic.Pointer[[]tailStart] // replaced as a whole
+}
+
+const followBytes = 64 // for each partition whose new records a subscription gets
+
+// Wants reports whether the subscription is older than a record of a tail.
+func (s *TailFollower) Wants(from *Tail, offset uint64) bool {
+	if all := s.begins.Load(); all != nil {
+		for _, b := range *all {
+			if b.Tail == from {
+				return offset >= b.offset
+			}
+		}
+	}
+	return true
+}
+
+// partitionKey names a partition of a stream.
+type partitionKey struct {
+	stream uint64
+	number uint32
+}
+
+// knownReplica is a partition of this node, and the revision of its stream at the last look.
+type knownReplica struct {
+	log      TailLog
+	revision uint64
+}
+
+// Tail follows one partition, from its end on.
+type Tail struct {
+	log     TailLog
+	reader  streamrules.Reader
+	wake    chan struct{}
+	stop    chan struct{}
+	members map[*TailFollower]struct{}
+}
+
+// tailStart says from which offset on a subscription gets the records of a tail.
+type tailStart struct {
+	*Tail
+	offset uint64
+}
+
+// Add prepares for a subscription, which the router does not know yet.
+func (t *TailSet) Add(s *TailFollower, filter string, state *memory.Account) {
+	s.filter = filter
+	s.state = state
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lookLocked()
+	t.subs[s] = struct{}{}
+	for key, r := range t.known {
+		t.followLocked(key, r.log, s, false)
+	}
+}
+
+// Remove forgets a subscription.
+func (t *TailSet) Remove(s *TailFollower) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if _, known := t.subs[s]; !known {
+		return
+	}
+	s.state.Add(-followBytes * int64(s.follows()))
+	delete(t.subs, s)
+	if len(t.subs) == 0 {
+		clear(t.known)
+	}
+	for key, one := range t.open {
+		delete(one.members, s)
+		if len(one.members) == 0 {
+			close(one.stop)
+			delete(t.open, key)
+		}
+	}
+}
+
+// Changed looks for streams that have appeared or changed.
+func (t *TailSet) Changed() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.subs) > 0 {
+		t.lookLocked()
+	}
+}
+
+// lookLocked brings known up to date, and has the subscriptions follow the partitions that are new or have other subjects.
+func (t *TailSet) lookLocked() {
+	for key, r := range t.known {
+		if !r.log.Gone() {
+			continue
+		}
+		delete(t.known, key)
+		if one := t.open[key]; one != nil {
+			close(one.stop)
+			delete(t.open, key)
+		}
+	}
+	for _, st := range t.server.Catalog().Living() {
+		for i := range st.Partitions {
+			key := partitionKey{st.ID, uint32(i)}
+			r, known := t.known[key]
+			if !known {
+				var err error
+				r.log, err = t.server.Log(key.stream, key.number)
+				if err != nil { // this node has no replica, or not yet
+					continue
+				}
+			}
+			if revision := r.log.Stream().Revision; !known || revision != r.revision {
+				t.known[key] = knownReplica{r.log, revision}
+				for s := range t.subs {
+					t.followLocked(key, r.log, s, !known)
+				}
+			}
+		}
+	}
+}
+
+// followLocked has a subscription get the new records of a partition, if they can match. older says that the subscription is older than the replica.
+func (t *TailSet) followLocked(key partitionKey, log TailLog, s *TailFollower, older bool) {
+	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
+		return
+	}
+	start, from, _ := log.Bounds()
+	if older && log.Leads() { // it may have taken records already
+		from = start
+	}
+	one := t.open[key]
+	first := one == nil
+	if first {
+		one = &Tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*TailFollower]struct{})}
+		t.open[key] = one
+	}
+	if _, member := one.members[s]; member {
+		return
+	}
+	one.members[s] = struct{}{}
+	all := []tailStart{{one, from}}
+	if old := s.begins.Load(); old != nil {
+		all = append(all, *old...)
+	}
+	all = slices.DeleteFunc(all, func(b tailStart) bool { return b.log.Gone() })
+	s.state.Add(followBytes * int64(len(all)-s.follows()))
+	s.begins.Store(&all)
+	if first {
+		t.server.Done.Go(func() { one.run(t.server) })
+	}
+}
+
+// follows returns from how many partitions the subscription gets new records.
+func (s *TailFollower) follows() int {
+	if all := s.begins.Load(); all != nil {
+		return len(*all)
+	}
+	return 0
+}
+
+// Close stops all tails.
+func (t *TailSet) Close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ended = true
+	for key, one := range t.open {
+		close(one.stop)
+		delete(t.open, key)
+	}
+}
+
+// run passes on records until stop is closed.
+func (t *Tail) run(s TailServer) {
+	defer t.reader.Close()
+	turn := large.Turn{Pool: s.Large, Wake: func() {
+		select {
+		case t.wake <- struct{}{}:
+		default:
+		}
+	}}
+	defer turn.Close()
+	defer t.log.Follow(turn.Wake)()
+	for {
+		_, end, _ := t.log.Bounds()
+		ahead := false
+		next := uint64(0)
+		hold, err := turn.Read(func(hold *large.Hold) (err error) {
+			t.reader.Allow(hold.Entry())
+			next, err = t.reader.Next(func(r *streamrules.Record) { ahead = s.Pass(t, r, hold) || ahead })
+			return err
+		})
+		if hold != nil {
+			t.reader.Leave() // it has the entry
+			hold.Resize(hold.Entry())
+			hold.Release()
+		}
+		if ahead {
+			time.Sleep(s.Pause)
+		}
+		retry := (<-chan time.Time)(nil)
+		switch {
+		case err != nil && t.log.Gone():
+			return
+		case errors.Is(err, large.ErrWaits):
+		case errors.Is(err, streamrules.ErrLost): // the node has logged it, and plain subscribers cannot be told
+			continue
+		case err != nil:
+			s.Logger.Warn("new records of a stream cannot be read for subscribers; the node tries again", zap.String("stream", t.log.Stream().Name), zap.Error(err))
+			retry = time.After(time.Second)
+		case next < end:
+			select {
+			case <-t.stop:
+				return
+			default:
+			}
+			continue
+		}
+		turn.Rest()
+		t.reader.Leave() // an erasure waits for every reader of the file
+		select {
+		case <-t.wake:
+		case <-retry:
+		case <-t.stop:
+			return
+		}
+	}
+}
