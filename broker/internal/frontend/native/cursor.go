@@ -87,27 +87,27 @@ type cursor struct {
 }
 
 // nextFrame describes the frame that ends where the reader is.
-func (c *cursor) nextFrame() RecordsFrame {
+func (c *cursor) nextFrame() recordsFrame {
 	s := c.session
-	f := RecordsFrame{Part: c.part, Corr: c.corr, Filter: c.filter, Next: c.next, Announced: c.announced, End: c.reader.Position(),
-		FrameLimit: s.frameLimit, Large: s.knowsLarge(), Pieces: !c.whole && s.knowsRates(), Meter: s.reads}
+	f := recordsFrame{part: c.part, corr: c.corr, filter: c.filter, next: c.next, announced: c.announced, end: c.reader.Position(),
+		frameLimit: s.frameLimit, large: s.knowsLarge(), pieces: !c.whole && s.knowsRates(), meter: s.reads}
 	if fetched, ok := c.sink.(*fetch); ok {
-		f.Check = fetched.check
-		f.More = fetched.pageLeft > 0
+		f.check = fetched.check
+		f.more = fetched.pageLeft > 0
 	}
 	if c.bucket != nil {
 		c.bucket.rules = s.server.guard.Rules()
-		f.Allows = c.bucket.Allows
+		f.allows = c.bucket.Allows
 	}
 	return f
 }
 
 // build appends the frame to dst, and notes what it has.
-func (c *cursor) build(dst []byte, f RecordsFrame, chunk replica.Chunk, high uint64) ([]byte, error) {
-	dst, err := f.Build(dst, chunk, high)
-	c.frameEnd = f.End
-	c.batches = f.Batches
-	c.records = f.Records
+func (c *cursor) build(dst []byte, f recordsFrame, chunk replica.Chunk, high uint64) ([]byte, error) {
+	dst, err := f.build(dst, chunk, high)
+	c.frameEnd = f.end
+	c.batches = f.batches
+	c.records = f.records
 	return dst, err
 }
 
@@ -197,7 +197,7 @@ func (c *cursor) feed() {
 		c.reader.Allow(0)
 		chunk, hot := c.reader.NextHot(limit, min(room, replica.ChunkBytes))
 		frame := c.nextFrame()
-		if !hot || frame.CutNeeded(chunk) {
+		if !hot || frame.cutNeeded(chunk) {
 			c.read(room)
 			return
 		} else if s.lost(c.corr) {
@@ -359,7 +359,7 @@ func (c *cursor) hold(bytes int64) {
 func (c *cursor) closeReader() {
 	c.hold(0)
 	if c.reader != nil && c.cold {
-		c.session.server.readers.Submit(job{close: c.reader})
+		c.session.server.readers.submit(job{close: c.reader})
 	} else if c.reader != nil {
 		c.reader.Close()
 	}
@@ -399,10 +399,10 @@ func (c *cursor) readLarge() {
 func (c *cursor) submit() {
 	c.state = cursorReading
 	if c.distant() {
-		c.session.server.storeReaders.Submit(job{cursor: c})
+		c.session.server.storeReaders.submit(job{cursor: c})
 		return
 	}
-	c.session.server.readers.Submit(job{cursor: c})
+	c.session.server.readers.submit(job{cursor: c})
 }
 
 // run does the cursor's work off the loop. A panic becomes the error of this read.

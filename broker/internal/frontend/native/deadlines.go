@@ -103,7 +103,7 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 		p.takenAt = time.Time{}
 		return false
 	}
-	if s.server.Outbound.Load() > s.server.Config().OutboundMemory || s.queue.Large() > 0 && s.server.Memory.LargeOut.Crowded() { // the others need the memory
+	if s.server.Outbound.Load() > s.server.Config().OutboundMemory || s.queue.largeLen() > 0 && s.server.Memory.LargeOut.Crowded() { // the others need the memory
 		limit /= 8
 	}
 	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {

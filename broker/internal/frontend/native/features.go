@@ -2,10 +2,8 @@ package native
 
 import "github.com/tidewire/tidewire/proto/wire"
 
-// This file says which features of the native protocol a node serves, and which frames they allow.
-
-// ServedFeatures has the features that a node accepts in HELLO.
-const ServedFeatures = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
+// servedFeatures has the features that a node accepts in HELLO.
+const servedFeatures = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 	wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
 	wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
 	wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
@@ -24,7 +22,7 @@ var neededFeatures = [...][]wire.Features{
 	wire.OpConsumed: {wire.FeatureConsumers},
 }
 
-// FeaturesAllow reports whether a client with these features may send a frame whose Version is above 0.
-func FeaturesAllow(has wire.Features, f wire.Frame) bool {
+// featuresAllow reports whether a client with these features may send a frame whose Version is above 0.
+func featuresAllow(has wire.Features, f wire.Frame) bool {
 	return int(f.Op) < len(neededFeatures) && int(f.Version) <= len(neededFeatures[f.Op]) && has&neededFeatures[f.Op][f.Version-1] != 0
 }

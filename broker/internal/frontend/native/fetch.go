@@ -18,7 +18,7 @@ type fetch struct {
 	request
 	cursor     *cursor
 	filter     string     // that the client gave; empty: it reads all subjects of the stream
-	check      *ReadCheck // only without a filter
+	check      *readCheck // only without a filter
 	tombstones bool       // wire.Fetch.Tombstones
 	maxBytes   int
 	pageLeft   int64     // bytes until the page is full; 0: the answer is one frame
@@ -88,11 +88,11 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 }
 
 // newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
-func (s *session) newReadCheck(allowed *catalog.Stream) *ReadCheck {
+func (s *session) newReadCheck(allowed *catalog.Stream) *readCheck {
 	if s.caller.ReadsAll() {
 		return nil
 	}
-	return &ReadCheck{Guard: s.server.guard, Who: s.identity, Allowed: allowed}
+	return &readCheck{guard: s.server.guard, who: s.identity, allowed: allowed}
 }
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.

@@ -69,7 +69,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint64, runs ...*wire.Run) {
 	check := s.newReadCheck(p.Stream())
 	for _, run := range runs {
-		if err := check.Batches(run.Batches); err != nil {
+		if err := check.batches(run.Batches); err != nil {
 			s.refuseRequest(corr, err)
 			return
 		}

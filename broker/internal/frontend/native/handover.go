@@ -25,7 +25,7 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 	if c.OutboundBuffered() != 0 {
 		return nil, errors.New("the node has already written to it")
 	}
-	nc, err := DuplicateSocket(c)
+	nc, err := duplicateSocket(c)
 	if err != nil {
 		srv.port.CountUnserved(c.RemoteAddr(), err)
 		return nil, err
@@ -89,8 +89,8 @@ func (s *session) peer(h *wire.Hello) error {
 	return nil
 }
 
-// DuplicateSocket returns a second handle of the socket of c.
-func DuplicateSocket(c gnet.Conn) (net.Conn, error) {
+// duplicateSocket returns a second handle of the socket of c.
+func duplicateSocket(c gnet.Conn) (net.Conn, error) {
 	if d, ok := c.(interface{ Detach() net.Conn }); ok { // a simulated socket has no descriptor
 		return d.Detach(), nil
 	}

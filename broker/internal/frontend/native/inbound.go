@@ -132,7 +132,7 @@ func (s *session) step(b []byte) (n int, err error) {
 	if s.missing > 0 {
 		return s.receive(b)
 	}
-	if FrameSize(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
+	if frameSize(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
 		if n, err := s.beginUpload(b); n > 0 || err != nil {
 			return n, err
 		}
@@ -144,7 +144,7 @@ func (s *session) step(b []byte) (n int, err error) {
 	f, n, err := wire.Decode(b, limit)
 	if err != nil {
 		if errors.Is(err, wire.ErrShort) {
-			s.need = FrameSize(b)
+			s.need = frameSize(b)
 		}
 		return 0, err
 	}
@@ -207,8 +207,8 @@ func (s *session) discard() {
 // mostIgnored is how many bytes a client may send after it was refused: twice what a producer may have in flight, at least 8 MiB.
 func (s *session) mostIgnored() int64 { return max(2*s.inFlightLimit(), 8<<20) + int64(s.missing) }
 
-// FrameSize is how many bytes the frame that begins in b needs, as far as b tells.
-func FrameSize(b []byte) int {
+// frameSize is how many bytes the frame that begins in b needs, as far as b tells.
+func frameSize(b []byte) int {
 	if len(b) < 4 {
 		return 4 // enough to refuse a length
 	}

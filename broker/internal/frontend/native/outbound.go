@@ -11,7 +11,7 @@ import (
 // outbound is what a session knows of the bytes that go to its client.
 type outbound struct {
 	out       []byte       // not yet given to gnet
-	queue     TrickleQueue // output before out that gnet gets later, because it has a large frame
+	queue     trickleQueue // output before out that gnet gets later, because it has a large frame
 	touched   bool         // the session stands in loop.touched: flush will be called
 	final     int          // bytes of out up to the end of the error that ends the connection
 	accounted int64        // bytes of this session in Env.Outbound
@@ -37,8 +37,8 @@ func (s *session) writeLarge(frame []byte) bool {
 	s.touch()
 	if s.state < stateClosing {
 		s.progress.written += int64(len(s.out) + len(frame))
-		s.queue.Append(s.out)
-		s.queue.Keep(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
+		s.queue.append(s.out)
+		s.queue.keep(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
 		s.out = s.out[:0]
 	}
 	return true
@@ -46,19 +46,19 @@ func (s *session) writeLarge(frame []byte) bool {
 
 // trickle writes as much of the queue as the socket takes. Then the loop comes back for the rest.
 func (s *session) trickle() {
-	for s.queue.Len() > 0 && s.conn.OutboundBuffered() == 0 {
-		before := s.queue.Len()
-		n, err := s.queue.WritePiece(s.conn)
+	for s.queue.len() > 0 && s.conn.OutboundBuffered() == 0 {
+		before := s.queue.len()
+		n, err := s.queue.writePiece(s.conn)
 		if err != nil || s.state == stateClosed {
 			return
 		}
-		s.progress.written += int64(n - (before - s.queue.Len()))
+		s.progress.written += int64(n - (before - s.queue.len()))
 		if s.loop.over() { // TLS adds bytes
 			s.loop.yield(func() { s.contained((*session).touch); s.loop.flush() })
 			return
 		}
 	}
-	if s.queue.Len() > 0 {
+	if s.queue.len() > 0 {
 		s.unparkLater()
 	}
 }
@@ -92,7 +92,7 @@ func (s *session) flush() {
 		s.out = s.out[:s.final]
 		s.final = 0
 	}
-	if out := s.out; len(out)+s.queue.Len() > 0 {
+	if out := s.out; len(out)+s.queue.len() > 0 {
 		s.out = nil
 		if err := s.send(out); err != nil || s.state == stateClosed {
 			return
@@ -116,10 +116,10 @@ func (s *session) flush() {
 // send writes out after the queue, and releases it. It may close the session.
 func (s *session) send(out []byte) (err error) {
 	n := len(out)
-	if s.queue.Len() == 0 {
+	if s.queue.len() == 0 {
 		n, err = s.conn.Write(out)
 	} else {
-		s.queue.Append(out)
+		s.queue.append(out)
 		s.trickle()
 	}
 	s.progress.written += int64(n)
@@ -159,17 +159,17 @@ func (s *session) shut() {
 const lingering = 2 * time.Second
 
 // unsent is how many bytes of flushed output the client has not taken.
-func (s *session) unsent() int { return s.conn.OutboundBuffered() + s.queue.Len() }
+func (s *session) unsent() int { return s.conn.OutboundBuffered() + s.queue.len() }
 
 // outboundBytes is how many bytes of the session count in Env.Outbound. Large frames have their own budget.
-func (s *session) outboundBytes() int64 { return int64(s.backlog()-s.queue.Large()) + s.held }
+func (s *session) outboundBytes() int64 { return int64(s.backlog()-s.queue.largeLen()) + s.held }
 
 // backlog is the bytes of answers that the client has not taken.
 func (s *session) backlog() int { return len(s.out) + s.unsent() }
 
 // leavesMuch reports whether the client has left more than it may.
 func (s *session) leavesMuch() bool {
-	return int64(s.unsent()-s.queue.Large()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
+	return int64(s.unsent()-s.queue.largeLen()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
 }
 
 // account brings the node's count of unsent bytes up to date with this session's.

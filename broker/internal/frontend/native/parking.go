@@ -39,7 +39,7 @@ func (s *session) unpark() {
 		s.parked = nil
 		return
 	}
-	if s.queue.Len() > 0 {
+	if s.queue.len() > 0 {
 		s.touch() // flush writes more of it
 	}
 	for range len(s.parked) {

@@ -8,18 +8,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ReadCheck authorizes the records that a FETCH without a filter has found. Such a request needs the right to read the subjects of the stream,
+// readCheck authorizes the records that a FETCH without a filter has found. Such a request needs the right to read the subjects of the stream,
 // as this node knows them. But a replica can get records with a new subject before its node learns of that subject from the catalog.
 //
-// A nil ReadCheck allows all records. Any goroutine may use a ReadCheck.
-type ReadCheck struct {
-	Guard   *access.Guard
-	Who     auth.Identity
-	Allowed *catalog.Stream // the client may read its subjects
+// A nil readCheck allows all records. Any goroutine may use a readCheck.
+type readCheck struct {
+	guard   *access.Guard
+	who     auth.Identity
+	allowed *catalog.Stream // the client may read its subjects
 }
 
-// Batches returns an error if the client may not read a record of the batches. It opens only those with several subjects.
-func (r *ReadCheck) Batches(rest []byte) error {
+// batches returns an error if the client may not read a record of the batches. It opens only those with several subjects.
+func (r *readCheck) batches(rest []byte) error {
 	for r != nil && len(rest) > 0 {
 		b, err := wire.ParseBatch(rest)
 		if err == nil {
@@ -33,7 +33,7 @@ func (r *ReadCheck) Batches(rest []byte) error {
 	return nil
 }
 
-func (r *ReadCheck) batch(b *wire.Batch) error {
+func (r *readCheck) batch(b *wire.Batch) error {
 	if !b.Mixed() {
 		return r.subject(b.Subject)
 	}
@@ -45,9 +45,9 @@ func (r *ReadCheck) batch(b *wire.Batch) error {
 	return err
 }
 
-func (r *ReadCheck) subject(subject []byte) error {
-	if env.Matches(r.Allowed.Subjects, subject) || env.Matches(r.Allowed.Former, subject) {
+func (r *readCheck) subject(subject []byte) error {
+	if env.Matches(r.allowed.Subjects, subject) || env.Matches(r.allowed.Former, subject) {
 		return nil
 	}
-	return r.Guard.Authorize(new(access.Answers), &r.Who, auth.Read, "", string(subject))
+	return r.guard.Authorize(new(access.Answers), &r.who, auth.Read, "", string(subject))
 }

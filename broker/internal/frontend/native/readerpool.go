@@ -10,7 +10,7 @@ const (
 )
 
 // readers runs cursors that have to read the disk. Each cursor stands in the queue at most once.
-type readers = WorkerPool[job]
+type readers = workerPool[job]
 
 // job is one thing to do off the loops: move a cursor, or close a reader that holds a segment.
 type job struct {
@@ -20,7 +20,7 @@ type job struct {
 
 // newReaders starts n readers with a low priority, because reading old records must not delay publishes.
 func (srv *Server) newReaders(n int) *readers {
-	return StartWorkers(n, srv.LowerPriority, job.run)
+	return startWorkers(n, srv.LowerPriority, job.run)
 }
 
 func (j job) run() {

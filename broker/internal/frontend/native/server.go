@@ -214,8 +214,8 @@ func (srv *Server) StopLoops() error {
 // StopReaders ends the reader goroutines. The loops must have ended.
 func (srv *Server) StopReaders() {
 	if srv.readers != nil {
-		srv.readers.Stop()
-		srv.storeReaders.Stop()
+		srv.readers.stop()
+		srv.storeReaders.stop()
 	}
 }
 

@@ -177,7 +177,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		}
 	}
 	s.frameLimit = int(h.FrameLimit)
-	s.features = h.Features & ServedFeatures
+	s.features = h.Features & servedFeatures
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -221,7 +221,7 @@ func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas 
 
 // frame serves one frame after WELCOME. If it returns an error, the error ends the connection.
 func (s *session) frame(f wire.Frame) error {
-	if !f.Op.Known() || f.Op == wire.OpAnnounce && !s.knowsLarge() || f.Version != 0 && !FeaturesAllow(s.features, f) {
+	if !f.Op.Known() || f.Op == wire.OpAnnounce && !s.knowsLarge() || f.Version != 0 && !featuresAllow(s.features, f) {
 		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr,
 			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version)})
 		return nil
@@ -341,7 +341,7 @@ func (s *session) closed(err error) {
 	}
 	s.state = stateClosed
 	s.out = nil
-	s.queue.Clear()
+	s.queue.clear()
 	delete(s.loop.sessions, s)
 	s.uncount()
 	s.client.Remove()

@@ -7,14 +7,14 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 )
 
-// This file keeps the output of a connection from a large frame on, and gives it to the socket in pieces. gnet
-// would copy all that the socket does not take at once, into memory that no budget counts.
-
 // trickleBytes is how much one write takes.
 const trickleBytes = 256 << 10
 
-// TrickleQueue is output that waits, oldest first. The zero value is empty. It is not safe for concurrent use.
-type TrickleQueue struct {
+// trickleQueue keeps the output of a connection from a large frame on, and gives it to the socket in pieces. gnet would
+// copy all that the socket does not take at once, into memory that no budget counts.
+//
+// The zero value is empty. It is not safe for concurrent use.
+type trickleQueue struct {
 	parts []tricklePart
 	bytes int
 	large int // of bytes, those that have a reservation
@@ -25,20 +25,20 @@ type tricklePart struct {
 	memory *memory.Reservation // nil: small frames, in a buffer of the queue
 }
 
-// Len returns how many bytes wait.
-func (q *TrickleQueue) Len() int { return q.bytes }
+// len returns how many bytes wait.
+func (q *trickleQueue) len() int { return q.bytes }
 
-// Large returns how many of them came from Keep.
-func (q *TrickleQueue) Large() int { return q.large }
+// largeLen returns how many of them came from keep.
+func (q *trickleQueue) largeLen() int { return q.large }
 
-// Keep takes over b and the reservation that counts it.
-func (q *TrickleQueue) Keep(b []byte, r *memory.Reservation) {
+// keep takes over b and the reservation that counts it.
+func (q *trickleQueue) keep(b []byte, r *memory.Reservation) {
 	q.parts = append(q.parts, tricklePart{b, r})
 	q.bytes, q.large = q.bytes+len(b), q.large+len(b)
 }
 
-// Append copies b.
-func (q *TrickleQueue) Append(b []byte) {
+// append copies b.
+func (q *trickleQueue) append(b []byte) {
 	if len(b) == 0 {
 		return
 	}
@@ -50,8 +50,8 @@ func (q *TrickleQueue) Append(b []byte) {
 	q.bytes += len(b)
 }
 
-// WritePiece writes the next piece, and returns the result of the write. The write may call Clear.
-func (q *TrickleQueue) WritePiece(w io.Writer) (int, error) {
+// writePiece writes the next piece, and returns the result of the write. The write may call clear.
+func (q *trickleQueue) writePiece(w io.Writer) (int, error) {
 	p := &q.parts[0]
 	piece := p.rest[:min(len(p.rest), trickleBytes)]
 	p.rest = p.rest[len(piece):]
@@ -66,10 +66,10 @@ func (q *TrickleQueue) WritePiece(w io.Writer) (int, error) {
 	return w.Write(piece)
 }
 
-// Clear drops all output.
-func (q *TrickleQueue) Clear() {
+// clear drops all output.
+func (q *trickleQueue) clear() {
 	for _, p := range q.parts {
 		p.memory.Release()
 	}
-	*q = TrickleQueue{}
+	*q = trickleQueue{}
 }

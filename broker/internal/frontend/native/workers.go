@@ -2,20 +2,19 @@ package native
 
 import "sync"
 
-// This file runs jobs in a fixed number of goroutines.
-
-// WorkerPool runs jobs in the order of their arrival. The caller bounds how many wait.
-type WorkerPool[Job any] struct {
-	mu    sync.Mutex // guards queue and close
-	more  sync.Cond
-	queue []Job
-	close bool
-	wg    sync.WaitGroup
+// workerPool runs jobs in a fixed number of goroutines, in the order of their arrival.
+// The caller bounds how many wait.
+type workerPool[Job any] struct {
+	mu      sync.Mutex // guards queue and stopped
+	more    sync.Cond
+	queue   []Job
+	stopped bool
+	wg      sync.WaitGroup
 }
 
-// StartWorkers starts n goroutines. Each calls begin once, and then run for its jobs.
-func StartWorkers[Job any](n int, begin func(), run func(Job)) *WorkerPool[Job] {
-	p := &WorkerPool[Job]{}
+// startWorkers starts n goroutines. Each calls begin once, and then run for its jobs.
+func startWorkers[Job any](n int, begin func(), run func(Job)) *workerPool[Job] {
+	p := &workerPool[Job]{}
 	p.more.L = &p.mu
 	for range n {
 		p.wg.Go(func() {
@@ -28,18 +27,18 @@ func StartWorkers[Job any](n int, begin func(), run func(Job)) *WorkerPool[Job] 
 	return p
 }
 
-// Submit queues a job. It never blocks.
-func (p *WorkerPool[Job]) Submit(j Job) {
+// submit queues a job. It never blocks.
+func (p *workerPool[Job]) submit(j Job) {
 	p.mu.Lock()
 	p.queue = append(p.queue, j)
 	p.mu.Unlock()
 	p.more.Signal()
 }
 
-func (p *WorkerPool[Job]) next() (j Job, ok bool) {
+func (p *workerPool[Job]) next() (j Job, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for len(p.queue) == 0 && !p.close {
+	for len(p.queue) == 0 && !p.stopped {
 		p.more.Wait()
 	}
 	if len(p.queue) == 0 {
@@ -53,10 +52,10 @@ func (p *WorkerPool[Job]) next() (j Job, ok bool) {
 	return j, true
 }
 
-// Stop ends the goroutines once the queue is empty.
-func (p *WorkerPool[Job]) Stop() {
+// stop ends the goroutines once the queue is empty.
+func (p *workerPool[Job]) stop() {
 	p.mu.Lock()
-	p.close = true
+	p.stopped = true
 	p.mu.Unlock()
 	p.more.Broadcast()
 	p.wg.Wait()

@@ -18,9 +18,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file collects the messages of atomic batches until their commit. It stores nothing: a stream gets a whole batch, or none of it.
+// The node keeps the messages of an atomic batch in memory until their commit. So a stream gets a whole batch, or none of it.
 //
-// Each message of a batch has the headers Nats-AtomicBatch-Id and Nats-AtomicBatch-Sequence, from 1 on. The last one has Nats-AtomicBatch-Commit too: with the
+// Each message of a batch has the headers Nats-Batch-Id and Nats-Batch-Sequence, from 1 on. The last one has Nats-Batch-Commit too: with the
 // value "1" it belongs to the batch, and with "eob" it only ends it.
 
 const (
@@ -36,32 +36,32 @@ const (
 	mostOpenBatches = 50
 	// longestBatchID is how many bytes the id of a batch has at most.
 	longestBatchID = 64
-	// BatchPatience is how long a batch waits for its next message.
-	BatchPatience = 10 * time.Second
+	// batchPatience is how long a batch waits for its next message.
+	batchPatience = 10 * time.Second
 	// batchMessageBytes and batchHeaderBytes are about how much memory a message and a header need beside their bytes.
 	batchMessageBytes, batchHeaderBytes = 384, 48
 )
 
 var (
-	// ErrBatchDuplicate refuses a batch with an id that is stored already, or that two of its messages have.
-	ErrBatchDuplicate = jsapi.Refuse(400, 10201, "atomic publish batch contains duplicate message id")
-	// ErrBatchBytes refuses a batch that one entry of the log cannot hold.
-	ErrBatchBytes = jsapi.Refuse(400, 10199, "atomic publish batch is too large: Tidewire stores at most 1 MiB at once")
+	// errBatchDuplicate refuses a batch with an id that is stored already, or that two of its messages have.
+	errBatchDuplicate = jsapi.Refuse(400, 10201, "atomic publish batch contains duplicate message id")
+	// errBatchBytes refuses a batch that one entry of the log cannot hold.
+	errBatchBytes = jsapi.Refuse(400, 10199, "atomic publish batch is too large: Tidewire stores at most 1 MiB at once")
 
 	errBatchIncomplete = jsapi.Refuse(400, 10176, "atomic publish batch is incomplete")
 	errBatchTooLong    = jsapi.Refuse(400, 10199, "atomic publish batch is too large: %d", mostBatchMessages)
 	errBatchPlace      = jsapi.Refuse(400, 10164, "wrong last sequence")
 )
 
-// BatchCollector has the open batches of one connection. Its methods are safe for concurrent use.
-type BatchCollector struct {
-	// Memory counts the messages.
-	Memory *memory.Account
-	// Dropped is called for each batch that ends without a commit.
-	Dropped func(*AtomicBatch)
+// batchCollector has the open batches of one connection. Its methods are safe for concurrent use.
+type batchCollector struct {
+	// memory counts the messages.
+	memory *memory.Account
+	// dropped is called for each batch that ends without a commit.
+	dropped func(*atomicBatch)
 
 	mu   sync.Mutex
-	open map[batchKey]*AtomicBatch
+	open map[batchKey]*atomicBatch
 }
 
 type batchKey struct {
@@ -69,14 +69,14 @@ type batchKey struct {
 	id     string
 }
 
-// AtomicBatch has the messages of one batch, with bytes of their own.
-type AtomicBatch struct {
-	ID       string
-	Messages []client.Message
-	Expected []jsapi.Expectations // of the messages that expect something
-	Held     int64                // bytes in BatchCollector.Memory; after the commit, the caller gives them back
+// atomicBatch has the messages of one batch, with bytes of their own.
+type atomicBatch struct {
+	id       string
+	messages []client.Message
+	expected []jsapi.Expectations // of the messages that expect something
+	held     int64                // bytes in batchCollector.memory; after the commit, the caller gives them back
 
-	Charged, ChargedBytes int // what the client has paid for the messages before the commit
+	charged, chargedBytes int // what the client has paid for the messages before the commit
 
 	bytes    int
 	subjects map[string]bool
@@ -85,17 +85,17 @@ type AtomicBatch struct {
 	heard    time.Time
 }
 
-// InBatch reports whether a message with these headers belongs to a batch.
-func InBatch(headers []client.Header) bool {
+// inBatch reports whether a message with these headers belongs to a batch.
+func inBatch(headers []client.Header) bool {
 	id, _ := protocol.HeaderOf(headers, batchIDHeader)
 	return id != ""
 }
 
-// Add takes a message for a stream, and copies it. It returns the batch if the message commits it, and nil if more are to come. refusal says why
+// add takes a message for a stream, and copies it. It returns the batch if the message commits it, and nil if more are to come. refusal says why
 // the stream would refuse the message by itself. Publishers seldom wait for an answer before the commit, so the commit gets that error.
 //
 // After an error, the batch is forgotten. Errors: *jsapi.Error; *memory.FullError; refusal.
-func (c *BatchCollector) Add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error, now time.Time) (*AtomicBatch, error) {
+func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error, now time.Time) (*atomicBatch, error) {
 	id, _ := protocol.HeaderOf(m.Headers, batchIDHeader)
 	number, _ := protocol.HeaderOf(m.Headers, batchSequenceHeader)
 	commit, commits := protocol.HeaderOf(m.Headers, batchCommitHeader)
@@ -112,7 +112,7 @@ func (c *BatchCollector) Add(stream uint64, m client.Message, chargedBytes int, 
 	b := c.open[k]
 	delete(c.open, k)
 	if b == nil {
-		b = &AtomicBatch{ID: id, subjects: make(map[string]bool), ids: make(map[string]bool)}
+		b = &atomicBatch{id: id, subjects: make(map[string]bool), ids: make(map[string]bool)}
 	}
 	count := sequence
 	if commit == "eob" && count > 0 {
@@ -123,15 +123,15 @@ func (c *BatchCollector) Add(stream uint64, m client.Message, chargedBytes int, 
 		err = jsapi.Refuse(400, 10200, "atomic publish batch commit is invalid")
 	case count > mostBatchMessages:
 		err = errBatchTooLong
-	case sequence != uint64(len(b.Messages)+1) || count == 0:
+	case sequence != uint64(len(b.messages)+1) || count == 0:
 		err = errBatchIncomplete
 	case len(c.open) >= mostOpenBatches:
 		err = jsapi.Refuse(429, 10210, "atomic publish too many inflight")
 	case commit == "eob":
-		last := &b.Messages[len(b.Messages)-1]
+		last := &b.messages[len(b.messages)-1]
 		last.Headers = append(last.Headers, client.Header{Name: batchCommitHeader, Value: []byte("1")})
 	default:
-		err = b.add(c.Memory, m, e, refusal)
+		err = b.add(c.memory, m, e, refusal)
 	}
 	if err == nil && commits {
 		err = b.refusal
@@ -143,21 +143,21 @@ func (c *BatchCollector) Add(stream uint64, m client.Message, chargedBytes int, 
 	case commits:
 		return b, nil
 	case c.open == nil:
-		c.open = make(map[batchKey]*AtomicBatch)
+		c.open = make(map[batchKey]*atomicBatch)
 	}
 	c.open[k] = b
 	b.heard = now
-	b.Charged, b.ChargedBytes = b.Charged+1, b.ChargedBytes+chargedBytes
+	b.charged, b.chargedBytes = b.charged+1, b.chargedBytes+chargedBytes
 	return nil, nil
 }
 
-func (c *BatchCollector) drop(b *AtomicBatch) {
-	c.Memory.Add(-b.Held)
-	c.Dropped(b)
+func (c *batchCollector) drop(b *atomicBatch) {
+	c.memory.Add(-b.held)
+	c.dropped(b)
 }
 
 // add appends a copy of a message. If the commit will fail, it only counts the message.
-func (b *AtomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Expectations, refusal error) error {
+func (b *atomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Expectations, refusal error) error {
 	size := len(m.Subject) + len(m.Value)
 	for _, h := range m.Headers {
 		size += len(h.Name) + len(h.Value)
@@ -178,31 +178,31 @@ func (b *AtomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Exp
 	if err := budgets.Take(held); err != nil {
 		return err
 	}
-	b.Held += held
+	b.held += held
 	m.Value = bytes.Clone(m.Value)
 	m.Headers = slices.Clone(m.Headers)
 	for i := range m.Headers {
 		m.Headers[i].Value = bytes.Clone(m.Headers[i].Value)
 	}
-	b.Messages = append(b.Messages, m)
+	b.messages = append(b.messages, m)
 	b.subjects[m.Subject] = true
 	b.ids[m.ID] = m.ID != ""
 	if e.Last != nil || e.SubjectLast != nil {
-		b.Expected = append(b.Expected, e)
+		b.expected = append(b.expected, e)
 	}
 	return nil
 }
 
 // check returns an error if a message cannot follow those that the batch has. All expectations are about the stream before the batch.
-func (b *AtomicBatch) check(m *client.Message, e jsapi.Expectations) error {
+func (b *atomicBatch) check(m *client.Message, e jsapi.Expectations) error {
 	rollup, _ := protocol.HeaderOf(m.Headers, streamrules.RollupHeader)
-	switch first := len(b.Messages) == 0; {
+	switch first := len(b.messages) == 0; {
 	case b.bytes > wire.MaxBatch:
-		return ErrBatchBytes
+		return errBatchBytes
 	case e.LastID != nil:
 		return jsapi.Refuse(400, 10177, "atomic publish unsupported header used: %s", protocol.ExpectedLastID)
 	case b.ids[m.ID]:
-		return ErrBatchDuplicate
+		return errBatchDuplicate
 	case e.Last != nil && !first, e.SubjectLast != nil && b.subjects[e.Subject]:
 		return errBatchPlace
 	case rollup == "all" && !first, rollup == "sub" && b.subjects[m.Subject]:
@@ -211,8 +211,8 @@ func (b *AtomicBatch) check(m *client.Message, e jsapi.Expectations) error {
 	return nil
 }
 
-// Forget drops the batches that have got no message after a time.
-func (c *BatchCollector) Forget(before time.Time) {
+// forget drops the batches that have got no message after a time.
+func (c *batchCollector) forget(before time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for k, b := range c.open {
@@ -223,21 +223,21 @@ func (c *BatchCollector) Forget(before time.Time) {
 	}
 }
 
-// Outcome returns what the publisher learns of a batch: the offset of its last message, or why it is not stored. ack and err are the result of
+// outcome returns what the publisher learns of a batch: the offset of its last message, or why it is not stored. ack and err are the result of
 // client.PublishAll.
-func (b *AtomicBatch) Outcome(ack client.Ack, err error) (client.Ack, error) {
+func (b *atomicBatch) outcome(ack client.Ack, err error) (client.Ack, error) {
 	switch {
 	case errors.Is(err, client.ErrTooLarge):
-		return client.Ack{}, ErrBatchBytes
+		return client.Ack{}, errBatchBytes
 	case ack.Duplicate:
-		return client.Ack{}, ErrBatchDuplicate
+		return client.Ack{}, errBatchDuplicate
 	}
-	ack.Offset += uint64(len(b.Messages) - 1)
+	ack.Offset += uint64(len(b.messages) - 1)
 	return ack, err
 }
 
-// AppendAck appends the fields that the answer to a commit has in addition.
-func (b *AtomicBatch) AppendAck(to []byte) []byte {
-	id, _ := json.Marshal(b.ID)
-	return fmt.Appendf(to, `,"batch":%s,"count":%d`, id, len(b.Messages))
+// appendAck appends the fields that the answer to a commit has in addition.
+func (b *atomicBatch) appendAck(to []byte) []byte {
+	id, _ := json.Marshal(b.id)
+	return fmt.Appendf(to, `,"batch":%s,"count":%d`, id, len(b.messages))
 }

@@ -13,13 +13,13 @@ import (
 
 // Batches without a commit hold a bounded amount of memory, and only for a while.
 func TestAbandonedBatches(t *testing.T) {
-	c := BatchCollector{Memory: memory.New(1 << 30).Transit.Open(), Dropped: func(*AtomicBatch) {}}
+	c := batchCollector{memory: memory.New(1 << 30).Transit.Open(), dropped: func(*atomicBatch) {}}
 	began := time.Unix(1e9, 0)
 	add := func(id, sequence, size int, after time.Duration, more ...client.Header) (number int) {
 		t.Helper()
 		m := client.Message{Subject: "a", Value: make([]byte, size), Headers: append(more,
 			client.Header{Name: batchIDHeader, Value: []byte(strconv.Itoa(id))}, client.Header{Name: batchSequenceHeader, Value: []byte(strconv.Itoa(sequence))})}
-		_, err := c.Add(1, m, 0, jsapi.Expectations{}, nil, began.Add(after))
+		_, err := c.add(1, m, 0, jsapi.Expectations{}, nil, began.Add(after))
 		if e, refused := errors.AsType[*jsapi.Error](err); refused {
 			return e.Number
 		} else if err != nil {
@@ -38,17 +38,17 @@ func TestAbandonedBatches(t *testing.T) {
 	for sequence := 2; sequence < 20; sequence++ {
 		add(0, sequence, 500<<10, time.Second)
 	}
-	if held := c.Memory.Held(); held > 3<<20 {
+	if held := c.memory.Held(); held > 3<<20 {
 		t.Errorf("the batches hold %d bytes", held)
 	}
-	c.Forget(began)
+	c.forget(began)
 	if got := add(1, 2, 10, time.Second); got != 10176 {
 		t.Errorf("a batch that is forgotten gets error %d", got)
 	}
 	if got := add(0, 20, 10, time.Second, client.Header{Name: batchCommitHeader, Value: []byte("1")}); got != 10199 {
 		t.Errorf("the commit of a batch of 9 MiB gets error %d", got)
 	}
-	if held := c.Memory.Held(); held != 0 {
+	if held := c.memory.Held(); held != 0 {
 		t.Errorf("%d bytes are left", held)
 	}
 }

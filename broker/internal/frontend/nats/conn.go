@@ -52,7 +52,7 @@ type conn struct {
 
 	publishing
 	metering
-	news ClientNews
+	news clientNews
 
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
@@ -92,7 +92,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c.transit = s.memory.Transit.Open()
 	c.spare = s.memory.Transit.Open()
 	c.usual = smallBuffer
-	c.batches.Memory, c.batches.Dropped = c.transit, func(b *AtomicBatch) { c.refund(b.Charged, b.ChargedBytes, false) }
+	c.batches.memory, c.batches.dropped = c.transit, func(b *atomicBatch) { c.refund(b.charged, b.chargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
@@ -353,7 +353,7 @@ func (c *conn) end() {
 		c.awaitStored(lastWrites)
 		<-c.server.quiet.Done()
 	}
-	c.batches.Forget(time.Now())
+	c.batches.forget(time.Now())
 	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
 	c.out.Stop()
 	c.mu.Lock()
@@ -365,7 +365,7 @@ func (c *conn) end() {
 		c.release(s)
 	}
 	c.countUnserved(0)
-	c.eachLink((*link).Finish)
+	c.eachLink((*link).finish)
 	for range cap(c.calls) { // requests that still run may use the publisher
 		c.calls <- struct{}{}
 	}

@@ -32,7 +32,7 @@ type consumer struct {
 	stopped chan struct{} // closed when it has ended
 	state   *memory.Account
 	transit *memory.Account // ahead and reader
-	mailbox *Mailbox
+	mailbox *mailbox
 
 	// Only the goroutine uses these fields.
 	config     *jsapi.ConsumerConfig
@@ -66,7 +66,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
 	k.state = s.server.memory.State.Open().For(unowned)
 	k.transit = s.server.memory.Transit.Open()
-	k.mailbox = NewMailbox()
+	k.mailbox = newMailbox()
 	if known.Maker != nil {
 		k.ownAccounts(known.Maker.Name)
 	}
@@ -98,7 +98,7 @@ func signal(c chan struct{}) {
 }
 
 // wake has the consumer look for new records.
-func (k *consumer) wake() { k.mailbox.Signal() }
+func (k *consumer) wake() { k.mailbox.signal() }
 
 // run does the consumer's work until it ends.
 func (k *consumer) run() {
@@ -106,11 +106,11 @@ func (k *consumer) run() {
 	defer k.stop()
 	defer k.stream.log.Follow(k.wake)()
 	k.noteUse()
-	defer k.stream.kept().Watch(k.name, &k.use)()
+	defer k.stream.kept().watch(k.name, &k.use)()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for !k.over {
-		k.mailbox.Run()
+		k.mailbox.run()
 		if k.over {
 			return
 		}
@@ -120,7 +120,7 @@ func (k *consumer) run() {
 		k.noteUse()
 		timer.Reset(max(time.Until(next), 0))
 		select {
-		case <-k.mailbox.Wake:
+		case <-k.mailbox.wake:
 		case <-timer.C:
 		case <-k.stream.server.ctx.Done():
 			return
@@ -131,7 +131,7 @@ func (k *consumer) run() {
 // stop releases everything, and tells the clients that wait.
 func (k *consumer) stop() {
 	k.over = true
-	k.mailbox.End()
+	k.mailbox.end()
 	if !k.removed.Load() {
 		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
 	}
@@ -162,7 +162,7 @@ const leaderChanged = "409 Leadership Change"
 // deleted reports whether a consumer that has ended is gone for good.
 func (k *consumer) deleted() bool {
 	s := k.stream
-	return k.removed.Load() || s.server.node.Catalog().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().State(k.name) == nil
+	return k.removed.Load() || s.server.node.Catalog().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().state(k.name) == nil
 }
 
 // release tells a client that wants records of a consumer that has ended.

@@ -34,7 +34,7 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	}
 	var info *jsapi.ConsumerInfo
 	nodes := k.stream.server.replicasOf(k.stream.log.Stream())
-	ok := k.mailbox.Ask(func() {
+	ok := k.mailbox.ask(func() {
 		err = k.stream.held.LookFrom(k.needs(k.config), nil)
 		k.forget()
 		info = jsapi.NewConsumerInfo(k.stream.name, k.shown.Load(), *nodes, time.Now())
@@ -91,8 +91,8 @@ func (s *stream) consumer(name string) (*consumer, error) {
 		return nil, jsapi.ErrRestoring
 	}
 	cs := s.kept()
-	state := cs.State(name)
-	known := cs.Settings(name, state)
+	state := cs.state(name)
+	known := cs.settings(name, state)
 	if err := s.log.Stream().RefusesConsumers(); err != nil && state != nil { // those in memory only read
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (s *stream) consumer(name string) (*consumer, error) {
 		if s.log.CatchUp(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
 		}
-		known = cs.Settings(name, state)
+		known = cs.settings(name, state)
 	}
 	if known == nil {
 		return nil, jsapi.ErrNoConsumer
@@ -117,7 +117,7 @@ func (s *Server) resume(st *catalog.Stream) {
 	if err != nil {
 		return
 	}
-	for _, name := range s.keptIn(log).Unasked() {
+	for _, name := range s.keptIn(log).unasked() {
 		s.withConsumer(jsapi.NameOf(st), name, s.resuming, 0, func(_ *consumer, err error) {
 			if err != nil {
 				s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
@@ -140,7 +140,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	opened.making.Unlock()
 	for _, k := range all {
 		if k.id.Load() != 0 && (name == "" || importnames.ConsumerName(opened.log.Stream().Name, k.name) == name) {
-			k.mailbox.Do(func() { k.over = true })
+			k.mailbox.do(func() { k.over = true })
 			<-k.stopped
 		}
 	}
@@ -150,7 +150,7 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 // purged tells the consumers that run of a purge, which the index knows.
 func (s *stream) purged(filter string) {
 	for _, k := range s.allRunning() {
-		k.mailbox.Do(func() { k.ledger.Purged(filter) })
+		k.mailbox.do(func() { k.ledger.Purged(filter) })
 	}
 }
 
@@ -211,7 +211,7 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 
 // keep has the cluster remember the consumer with these settings. Only its goroutine calls it, unless that does not run yet.
 func (k *consumer) keep(known *jsapi.Kept) error {
-	id, err := k.stream.kept().Keep(known, k.id.Load(), k.ledger.From())
+	id, err := k.stream.kept().keep(known, k.id.Load(), k.ledger.From())
 	if err == nil && k.id.Swap(id) == 0 {
 		k.ledger.BeginSaving()
 		k.storeNow() // if this fails, it tries again
@@ -264,7 +264,7 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.after = func() { k.mailbox.Do(func() { k.push.early = false }) }
+	q.after = func() { k.mailbox.do(func() { k.push.early = false }) }
 	return k.describe()
 }
 
@@ -279,7 +279,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	if most := s.config().MaxConsumers; has >= mostConsumers || most > 0 && has >= most {
 		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
-	keep, err := s.kept().Keeps(known.Config, s.config())
+	keep, err := s.kept().keeps(known.Config, s.config())
 	if err == nil {
 		err = s.held.ConsumersChange(streamrules.End)
 	}
@@ -294,8 +294,8 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 		}
 		defer made()
 	}
-	defer s.kept().Claim(name)()
-	state := s.kept().State(name)
+	defer s.kept().claim(name)()
+	state := s.kept().state(name)
 	if !keep || state == nil {
 		return q.startCounted(s, known, keep, position)
 	}
@@ -339,7 +339,7 @@ func (q *call) changed(k *consumer, what string, err error) error {
 // change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
 func (k *consumer) change(f func() error) error {
 	err := k.stream.held.ConsumersChange(streamrules.End)
-	if err == nil && !k.mailbox.Ask(func() {
+	if err == nil && !k.mailbox.ask(func() {
 		if err = ErrMoved; !k.over {
 			err = f()
 		}
@@ -351,7 +351,7 @@ func (k *consumer) change(f func() error) error {
 
 // reconfigure changes the settings of a consumer. The caller holds creating.
 func (k *consumer) reconfigure(next *jsapi.Kept) error {
-	keep, err := k.stream.kept().Keeps(next.Config, k.stream.config())
+	keep, err := k.stream.kept().keeps(next.Config, k.stream.config())
 	if err != nil {
 		return err
 	}
@@ -361,8 +361,8 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 				return err
 			}
 		}
-		defer k.stream.kept().Claim(k.name)()
-		if keep && k.id.Load() == 0 && k.stream.kept().State(k.name) != nil { // it was only in memory, and another door has its name
+		defer k.stream.kept().claim(k.name)()
+		if keep && k.id.Load() == 0 && k.stream.kept().state(k.name) != nil { // it was only in memory, and another door has its name
 			return errNameInUse
 		}
 		err := k.state.Take(configSize(next.Config) - configSize(k.config))
@@ -487,7 +487,7 @@ func (k *consumer) reset(offset uint64) error {
 		return ErrMoved
 	}
 	if id := k.id.Load(); id != 0 {
-		id, err := k.stream.kept().Restart(k.name, id, k.ledger.NotDeleted(offset))
+		id, err := k.stream.kept().restart(k.name, id, k.ledger.NotDeleted(offset))
 		if err != nil {
 			return err
 		}
@@ -514,13 +514,13 @@ func (k *consumer) remove() error {
 		return k.errEnded()
 	}
 	if k.id.Load() != 0 {
-		k.mailbox.Ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
-		if err := s.kept().Forget(k.name); err != nil {
+		k.mailbox.ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
+		if err := s.kept().forget(k.name); err != nil {
 			return err
 		}
 	}
 	k.removed.Store(true)
-	k.mailbox.Do(func() { k.over = true })
+	k.mailbox.do(func() { k.over = true })
 	<-k.stopped // a request after this one finds no consumer
 	return s.held.ConsumersChange(streamrules.End)
 }
@@ -529,7 +529,7 @@ func (k *consumer) remove() error {
 func (s *stream) names() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().Names(), maps.Keys(s.consumers)))))
+	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().names(), maps.Keys(s.consumers)))))
 }
 
 // countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.

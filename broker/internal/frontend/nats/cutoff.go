@@ -33,7 +33,7 @@ func (s *Server) Lost(address string) {
 		}
 		c.linking.Unlock()
 		if l != nil {
-			_ = l.Socket.Close()
+			_ = l.socket.Close()
 		}
 	}
 }

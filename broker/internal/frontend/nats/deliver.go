@@ -24,7 +24,7 @@ type message struct {
 	group   string // only a member of this group does
 	routed  bool   // it comes from another node: only clients of this node do, and without group only plain subscribers
 	passed  bool   // another node has sent it for a member of group that has left
-	from    *Tail  // it is a new record of a stream: only subscriptions that are older do
+	from    *tail  // it is a new record of a stream: only subscriptions that are older do
 	offset  uint64 // of that record
 
 	// deliver sets these.
@@ -50,11 +50,11 @@ func (s *subscription) wants(m *message) bool {
 	case m.routed && s.conn.route != nil, (m.routed || m.group != "") && s.queue != m.group:
 		return false
 	}
-	return m.from == nil || s.tails.Wants(m.from, m.offset)
+	return m.from == nil || s.tails.wants(m.from, m.offset)
 }
 
 // passNew gives a new record of a stream to its subscribers. It reports whether much waits for one of them.
-func (r *router) passNew(from *Tail, rec *Record, hold *large.Hold) (ahead bool) {
+func (r *router) passNew(from *tail, rec *Record, hold *large.Hold) (ahead bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
 	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
 		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value

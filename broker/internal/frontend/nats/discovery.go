@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// This file collects the addresses that a server names to its clients in connect_urls.
+// A server names the addresses of the cluster to its clients in connect_urls.
 //
 // Each ping on a route carries the addresses of its sender: in Data the one for inside clients, and in Head the one for
 // outside clients. An empty field means that the sender has none.
@@ -30,38 +30,38 @@ type AnnouncingNode interface {
 	Outside(local net.Addr) bool
 }
 
-// OwnAddresses is what a node announces. If it has no address for a side, it tells those clients of no other node either.
-type OwnAddresses struct {
-	Cluster string
+// ownAddresses is what a node announces. If it has no address for a side, it tells those clients of no other node either.
+type ownAddresses struct {
+	cluster string
 	address [sides]string
 	node    AnnouncingNode
 }
 
 // AddressesOf asks a node what it announces.
-func AddressesOf(node AnnouncingNode) (s OwnAddresses) {
+func AddressesOf(node AnnouncingNode) (s ownAddresses) {
 	s.node = node
-	s.Cluster, s.address[insideClients], s.address[outsideClients] = node.Announced()
+	s.cluster, s.address[insideClients], s.address[outsideClients] = node.Announced()
 	return s
 }
 
-// SideOf returns the side of a client's connection.
-func (s *OwnAddresses) SideOf(c net.Conn) Side {
+// sideOf returns the side of a client's connection.
+func (s *ownAddresses) sideOf(c net.Conn) Side {
 	if s.node.Outside(c.LocalAddr()) {
 		return outsideClients
 	}
 	return insideClients
 }
 
-// Ping returns a ping for another node.
-func (s *OwnAddresses) Ping() *protocol.Operation {
+// ping returns a ping for another node.
+func (s *ownAddresses) ping() *protocol.Operation {
 	return &protocol.Operation{Verb: protocol.VerbPing, Data: []byte(s.address[insideClients]), Head: []byte(s.address[outsideClients])}
 }
 
-// AddressLists has the addresses for each Side.
-type AddressLists [sides][]string
+// addressLists has the addresses for each side.
+type addressLists [sides][]string
 
-// Lists returns the addresses of the peers in order, and then those of this node unless it is leaving.
-func (s *OwnAddresses) Lists(peers []*PeerAddresses, leaving bool) (lists AddressLists) {
+// lists returns the addresses of the peers in order, and then those of this node unless it is leaving.
+func (s *ownAddresses) lists(peers []*peerAddresses, leaving bool) (lists addressLists) {
 	for side, own := range s.address {
 		if own == "" {
 			continue
@@ -81,11 +81,11 @@ func (s *OwnAddresses) Lists(peers []*PeerAddresses, leaving bool) (lists Addres
 	return lists
 }
 
-// PeerAddresses is what another node has announced on one route. It is safe for concurrent use.
-type PeerAddresses struct{ address [sides]atomic.Pointer[string] }
+// peerAddresses is what another node has announced on one route. It is safe for concurrent use.
+type peerAddresses struct{ address [sides]atomic.Pointer[string] }
 
-// Heard notes the addresses in a ping.
-func (p *PeerAddresses) Heard(ping *protocol.Operation) {
+// heard notes the addresses in a ping.
+func (p *peerAddresses) heard(ping *protocol.Operation) {
 	for side, address := range [sides][]byte{insideClients: ping.Data, outsideClients: ping.Head} {
 		if len(address) > 0 {
 			p.address[side].Store(new(string(address)))
@@ -93,29 +93,29 @@ func (p *PeerAddresses) Heard(ping *protocol.Operation) {
 	}
 }
 
-// ClientNews is what a client knows of the cluster. Once Wanted is set, only the goroutine that calls Update uses Addresses and Payload.
-type ClientNews struct {
-	Side      Side
-	Wanted    atomic.Bool // the client has finished connecting, and understands a later INFO
-	Addresses []string    // of its last INFO
-	Payload   int         // max_payload of its last INFO
+// clientNews is what a client knows of the cluster. Once wanted is set, only the goroutine that calls update uses addresses and payload.
+type clientNews struct {
+	side      Side
+	wanted    atomic.Bool // the client has finished connecting, and understands a later INFO
+	addresses []string    // of its last INFO
+	payload   int         // max_payload of its last INFO
 
 	ponged bool
 }
 
-// FirstPong notes a PONG to the client, and reports whether it is the first. Only the goroutine that reads the connection calls it.
-func (n *ClientNews) FirstPong() bool {
+// firstPong notes a PONG to the client, and reports whether it is the first. Only the goroutine that reads the connection calls it.
+func (n *clientNews) firstPong() bool {
 	first := !n.ponged
 	n.ponged = true
 	return first
 }
 
-// Update notes the present state, and reports whether the client needs another INFO for it.
-func (n *ClientNews) Update(lists AddressLists, payload int) bool {
-	if !n.Wanted.Load() || slices.Equal(n.Addresses, lists[n.Side]) && n.Payload == payload {
+// update notes the present state, and reports whether the client needs another INFO for it.
+func (n *clientNews) update(lists addressLists, payload int) bool {
+	if !n.wanted.Load() || slices.Equal(n.addresses, lists[n.side]) && n.payload == payload {
 		return false
 	}
-	n.Addresses = lists[n.Side]
-	n.Payload = payload
+	n.addresses = lists[n.side]
+	n.payload = payload
 	return true
 }

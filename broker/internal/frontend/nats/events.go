@@ -59,7 +59,7 @@ func (k *consumer) storeAdvisory() {
 				return
 			}
 		}
-		k.mailbox.Do(func() {
+		k.mailbox.do(func() {
 			k.advisories = k.advisories[1:]
 			if len(k.advisories) > 0 && !k.over {
 				k.storeAdvisory()

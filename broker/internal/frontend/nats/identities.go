@@ -6,23 +6,23 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// This file encodes the identities that go with the subscriptions on a route, as JSON. It also counts their memory.
+// On a route, each subscription has the identity of its client, as JSON.
 //
 // The groups of a JWT can have 32 KiB, and a client can have 65,536 subscriptions. So a route carries the groups once,
 // and both of its ends remember them by the client's name. Later identities have "=" in their place.
 
 const (
 	sameGroups = "="
-	// mostRouteNames is how many names a IdentityTable has. It then begins again, at the same identity on both ends.
+	// mostRouteNames is how many names an identityTable has. It then begins again, at the same identity on both ends.
 	mostRouteNames = 256
 )
 
-// IdentityTable is one end of one direction of a route. It has to see all identities in the order of the route. The zero value
+// identityTable is one end of one direction of a route. It has to see all identities in the order of the route. The zero value
 // is ready. It is not safe for concurrent use.
-type IdentityTable struct{ groups map[string]string }
+type identityTable struct{ groups map[string]string }
 
-// Encode returns the bytes of the next identity.
-func (t *IdentityTable) Encode(id auth.Identity) []byte {
+// encode returns the bytes of the next identity.
+func (t *identityTable) encode(id auth.Identity) []byte {
 	if id.WithGroups != "" && t.groups[id.Name] == id.WithGroups {
 		id.WithGroups = sameGroups
 	} else {
@@ -32,8 +32,8 @@ func (t *IdentityTable) Encode(id auth.Identity) []byte {
 	return b
 }
 
-// Decode returns the next identity. ok is false if b has none.
-func (t *IdentityTable) Decode(b []byte) (id auth.Identity, ok bool) {
+// decode returns the next identity. ok is false if b has none.
+func (t *identityTable) decode(b []byte) (id auth.Identity, ok bool) {
 	if len(b) == 0 || json.Unmarshal(b, &id) != nil {
 		return id, false
 	}
@@ -45,7 +45,7 @@ func (t *IdentityTable) Decode(b []byte) (id auth.Identity, ok bool) {
 	return id, true
 }
 
-func (t *IdentityTable) remember(id *auth.Identity) {
+func (t *identityTable) remember(id *auth.Identity) {
 	if id.WithGroups == "" {
 		return
 	}

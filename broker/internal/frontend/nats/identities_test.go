@@ -9,14 +9,14 @@ import (
 )
 
 func TestGroupsTravelOnce(t *testing.T) {
-	var sender, receiver IdentityTable
+	var sender, receiver identityTable
 	for i := range 5 * mostRouteNames {
 		name := fmt.Sprint("corp:", i%(2*mostRouteNames))
 		for _, groups := range []string{name + ",corp:group:" + strings.Repeat("x", 1000+i%3), ""} {
 			for again := range 2 {
 				id := auth.Identity{Name: name, Method: auth.MethodOIDC, WithGroups: groups}
-				sent := sender.Encode(id)
-				if got, ok := receiver.Decode(sent); !ok || got != id || again > 0 && len(sent) > 200 {
+				sent := sender.encode(id)
+				if got, ok := receiver.decode(sent); !ok || got != id || again > 0 && len(sent) > 200 {
 					t.Fatalf("identity %d arrives as %+v, in %d bytes", i, got, len(sent))
 				}
 			}

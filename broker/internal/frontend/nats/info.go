@@ -15,21 +15,21 @@ import (
 // pong answers a PING. As from a NATS server, an INFO follows the first PONG. With TLS, nats.go 1.56 waits for it,
 // because it does not trust the INFO before the handshake.
 func (c *conn) pong() {
-	if !c.news.FirstPong() || c.options.Protocol == 0 {
+	if !c.news.firstPong() || c.options.Protocol == 0 {
 		c.say("PONG\r\n")
 		return
 	}
-	c.say("PONG\r\n" + c.info(c.server.node.Secure(), c.news.Addresses, false))
-	c.news.Wanted.Store(true)
+	c.say("PONG\r\n" + c.info(c.server.node.Secure(), c.news.addresses, false))
+	c.news.wanted.Store(true)
 }
 
 // addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.
-func (s *Server) addresses(leaving bool) AddressLists {
-	var peers []*PeerAddresses
+func (s *Server) addresses(leaving bool) addressLists {
+	var peers []*peerAddresses
 	for _, c := range s.mesh.all() {
 		peers = append(peers, &c.route.peer)
 	}
-	return s.self.Lists(peers, leaving)
+	return s.self.lists(peers, leaving)
 }
 
 // MonitorPage returns a monitoring page for a client, as JSON. It leaves out the figures that have not come when ctx ends.
@@ -63,7 +63,7 @@ func (c *conn) holds() (subscriptions int, unsent int64) {
 // info returns what the server tells every client.
 func (s *Server) info() *protocol.Info {
 	return &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire",
-		Headers: true, MaxPayload: s.maxPayload(), JetStream: true, Cluster: s.self.Cluster,
+		Headers: true, MaxPayload: s.maxPayload(), JetStream: true, Cluster: s.self.cluster,
 		AuthRequired: s.node.Secure()} // some clients send their token only then
 }
 

@@ -18,7 +18,7 @@ import (
 
 // link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
 // same client: the client's rights hold there, and a client that reads slowly slows down its consumers, and nobody else.
-type link = Relay[*subscription]
+type link = relay[*subscription]
 
 // links are the links of a connection.
 type links struct {
@@ -96,7 +96,7 @@ func (c *conn) link(address string) (*link, error) {
 		c.state.Add(-linkBytes)
 		return nil, err
 	}
-	l = NewRelay[*subscription](socket, c.options.NoResponders, c.options.Hops+1, requestTime)
+	l = newRelay[*subscription](socket, c.options.NoResponders, c.options.Hops+1, requestTime)
 	c.linking.Lock()
 	if c.to == nil {
 		c.to = make(map[string]*link)
@@ -110,7 +110,7 @@ func (c *conn) link(address string) (*link, error) {
 		c.linking.Lock()
 		delete(c.to, address)
 		c.linking.Unlock()
-		for s, reply := range l.Pulls() { // otherwise the client would only notice when heartbeats are missing
+		for s, reply := range l.pulls() { // otherwise the client would only notice when heartbeats are missing
 			s.deliver(&message{subject: []byte(reply), head: protocol.Status(leaderChanged), only: c})
 		}
 		c.state.Add(-linkBytes)
@@ -133,7 +133,7 @@ func (c *conn) eachLink(f func(*link)) {
 }
 
 // flushLinks sends what waits for other nodes.
-func (c *conn) flushLinks() { c.eachLink((*link).Flush) }
+func (c *conn) flushLinks() { c.eachLink((*link).flush) }
 
 // passOver adds an operation to what the next flush sends. Before that, it subscribes to what the client listens to for the answer.
 func (c *conn) passOver(l *link, o *protocol.Operation) {
@@ -143,15 +143,15 @@ func (c *conn) passOver(l *link, o *protocol.Operation) {
 			pulled = string(o.Reply)
 		}
 		for _, s := range c.server.router.find(&message{subject: o.Reply, only: c}, nil) {
-			l.Mirror(s, s.filter, s.queue, pulled)
+			l.mirror(s, s.filter, s.queue, pulled)
 		}
 	}
-	l.Publish(o)
+	l.publish(o)
 }
 
 // relay gives the client what comes from the other node, until the link ends.
 func (c *conn) relay(l *link) error {
-	in := bufio.NewReaderSize(l.Socket, 4*protocol.MaxLine)
+	in := bufio.NewReaderSize(l.socket, 4*protocol.MaxLine)
 	for {
 		line, err := in.ReadSlice('\n')
 		if err != nil {
@@ -159,8 +159,8 @@ func (c *conn) relay(l *link) error {
 		}
 		switch word, rest := protocol.CutWord(bytes.TrimSuffix(line, []byte("\r\n"))); string(word) {
 		case "PING":
-			l.Pong()
-			c.server.done.Go(l.Flush) // the other node may wait until this goroutine reads on
+			l.pong()
+			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
 		case "-ERR":
 			if protocol.KeepsConnection(string(line)) {
 				c.say(string(line))
@@ -184,7 +184,7 @@ func (c *conn) relay(l *link) error {
 				hold.Release()
 				return err
 			}
-			if to, found := l.Find(o.SID); found {
+			if to, found := l.find(o.SID); found {
 				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, hold: hold, answer: true, charged: true, only: c})
 			}
 			hold.Release()

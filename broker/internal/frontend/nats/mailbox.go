@@ -2,58 +2,57 @@ package nats
 
 import "sync"
 
-// This file passes functions to the one goroutine that may use some state.
-
-// Mailbox holds the functions that wait. Its methods are safe for concurrent use; only the goroutine calls Run and End.
-type Mailbox struct {
-	// Wake gets a value when the goroutine has something to do.
-	Wake chan struct{}
+// mailbox passes functions to the one goroutine that may use some state. Its methods are safe for concurrent use; only
+// that goroutine calls run and end.
+type mailbox struct {
+	// wake gets a value when the goroutine has something to do.
+	wake chan struct{}
 
 	mu    sync.Mutex
 	work  []func()
 	ended bool
 }
 
-// NewMailbox returns an empty inbox.
-func NewMailbox() *Mailbox { return &Mailbox{Wake: make(chan struct{}, 1)} }
+// newMailbox returns an empty mailbox.
+func newMailbox() *mailbox { return &mailbox{wake: make(chan struct{}, 1)} }
 
-// Signal wakes the goroutine. It does not wait.
-func (b *Mailbox) Signal() {
+// signal wakes the goroutine. It does not wait.
+func (b *mailbox) signal() {
 	select {
-	case b.Wake <- struct{}{}:
+	case b.wake <- struct{}{}:
 	default:
 	}
 }
 
-// Do has the goroutine call f. It returns false after End. It does not wait.
-func (b *Mailbox) Do(f func()) bool {
+// do has the goroutine call f. It returns false after end. It does not wait.
+func (b *mailbox) do(f func()) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ended {
 		return false
 	}
 	b.work = append(b.work, f)
-	b.Signal()
+	b.signal()
 	return true
 }
 
-// Ask does what Do does, and waits until f has returned.
-func (b *Mailbox) Ask(f func()) bool {
+// ask has the goroutine call f, and waits until f has returned. It returns false after end.
+func (b *mailbox) ask(f func()) bool {
 	done := make(chan struct{})
-	if !b.Do(func() { f(); close(done) }) {
+	if !b.do(func() { f(); close(done) }) {
 		return false
 	}
 	<-done
 	return true
 }
 
-// Run calls the functions that wait, in order.
-func (b *Mailbox) Run() { b.run(false) }
+// run calls the functions that wait, in order.
+func (b *mailbox) run() { b.runWaiting(false) }
 
-// End takes no further functions, and calls those that wait.
-func (b *Mailbox) End() { b.run(true) }
+// end takes no further functions, and calls those that wait.
+func (b *mailbox) end() { b.runWaiting(true) }
 
-func (b *Mailbox) run(last bool) {
+func (b *mailbox) runWaiting(last bool) {
 	b.mu.Lock()
 	work := b.work
 	b.work = nil

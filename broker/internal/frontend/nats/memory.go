@@ -135,9 +135,9 @@ func (c *conn) tryTransit(t *target, bytes int64) error {
 func (c *conn) tell(k *consumer, bytes int, f func()) bool {
 	size := int64(workBytes + bytes)
 	if c.transit.Take(size) != nil {
-		return k.mailbox.Ask(f)
+		return k.mailbox.ask(f)
 	}
-	taken := k.mailbox.Do(func() { f(); c.transit.Add(-size) })
+	taken := k.mailbox.do(func() { f(); c.transit.Add(-size) })
 	if !taken {
 		c.transit.Add(-size)
 	}

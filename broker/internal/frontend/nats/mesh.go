@@ -156,7 +156,7 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 func (s *subscription) announcement(sid []byte, on *route) *protocol.Operation {
 	o := &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
 	if !s.conn.open { // a consumer on the other node has to know whether the client gets its record
-		o.Head = on.sent.Encode(s.conn.identity)
+		o.Head = on.sent.encode(s.conn.identity)
 	}
 	return o
 }

@@ -8,19 +8,17 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// This file matches the pongs on a route with their pings.
+// sentPings matches the pongs on one route with their pings. It is safe for concurrent use.
 //
 // A ping also carries the version of its sender's ACLs and tokens, as a decimal number in SID.
-
-// SentPings has the pings that a node has sent on one route. It is safe for concurrent use.
-type SentPings struct {
+type sentPings struct {
 	mu      sync.Mutex      // guards pongs and the order of the pings; held while send runs
 	pongs   []chan struct{} // one for each ping without an answer, oldest first
 	version atomic.Uint64   // the highest in a ping
 }
 
-// Send adds a version to a ping and passes it to send. The channel is closed when the pong arrives.
-func (s *SentPings) Send(ping *protocol.Operation, version uint64, send func(*protocol.Operation)) <-chan struct{} {
+// send adds a version to a ping and passes it to send. The channel is closed when the pong arrives.
+func (s *sentPings) send(ping *protocol.Operation, version uint64, send func(*protocol.Operation)) <-chan struct{} {
 	pong := make(chan struct{})
 	ping.SID = strconv.AppendUint(nil, version, 10)
 	s.mu.Lock()
@@ -31,11 +29,11 @@ func (s *SentPings) Send(ping *protocol.Operation, version uint64, send func(*pr
 	return pong
 }
 
-// Told reports whether a ping with at least this version has been sent.
-func (s *SentPings) Told(version uint64) bool { return s.version.Load() >= version }
+// told reports whether a ping with at least this version has been sent.
+func (s *sentPings) told(version uint64) bool { return s.version.Load() >= version }
 
-// Pong notes the answer to the oldest ping.
-func (s *SentPings) Pong() {
+// pong notes the answer to the oldest ping.
+func (s *sentPings) pong() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.pongs) > 0 {
@@ -44,8 +42,8 @@ func (s *SentPings) Pong() {
 	}
 }
 
-// PingVersion returns the version in a ping, or 0 if it has none.
-func PingVersion(ping *protocol.Operation) uint64 {
+// pingVersion returns the version in a ping, or 0 if it has none.
+func pingVersion(ping *protocol.Operation) uint64 {
 	version, _ := strconv.ParseUint(string(ping.SID), 10, 63)
 	return version
 }

@@ -15,9 +15,9 @@ import (
 var ErrMoved = external.ErrMoved
 
 // keptIn returns the stored consumers of a stream.
-func (s *Server) keptIn(log Log) KeptConsumers {
-	cs := KeptConsumers{Log: log, Engine: log.ConsumerStore()}
-	cs.Change = func(notes catalog.Notes) error {
+func (s *Server) keptIn(log Log) keptConsumers {
+	cs := keptConsumers{log: log, partition: log.ConsumerStore()}
+	cs.change = func(notes catalog.Notes) error {
 		ctx, cancel := s.bounded()
 		defer cancel()
 		_, err := s.node.Note(ctx, log.Stream().Name, notes)
@@ -26,7 +26,7 @@ func (s *Server) keptIn(log Log) KeptConsumers {
 	return cs
 }
 
-func (s *stream) kept() KeptConsumers { return s.server.keptIn(s.log) }
+func (s *stream) kept() keptConsumers { return s.server.keptIn(s.log) }
 
 // keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
 const keepInterval = 200 * time.Millisecond
@@ -81,7 +81,7 @@ func (k *consumer) store() {
 	k.progress = progress{storing: end}
 	k.stream.server.done.Go(func() {
 		cs := k.stream.kept()
-		err := k.stream.held.Acknowledged(cs.Name(k.name), u.Acked, func() error { return cs.Store(k.name, id, u) })
+		err := k.stream.held.Acknowledged(cs.storedName(k.name), u.Acked, func() error { return cs.store(k.name, id, u) })
 		if err == nil {
 			for _, f := range answers {
 				f()

@@ -31,7 +31,7 @@ type publishing struct {
 	naming    sync.Mutex     // guards publishes
 	publishes *inside.Client // nil while the connection does not need it
 	queues    queues
-	batches   BatchCollector
+	batches   batchCollector
 	upload    large.Upload
 	from      shared.Publisher
 	storing   context.Context // that of the server, with from
@@ -118,7 +118,7 @@ type publication struct {
 	charged   int    // bytes
 	publisher *inside.Client
 	stream    *stream      // nil: the node does not look at the stream for this message
-	batch     *AtomicBatch // the message commits it, and stands for all its messages; nil: it is alone
+	batch     *atomicBatch // the message commits it, and stands for all its messages; nil: it is alone
 	admitted  []func()     // end the count of each message in the room of the stream
 	size      int64        // with so many bytes it counts in conn.transit and in the backlog
 	repeated  bool         // the native client has once taken it for one of a deleted stream
@@ -147,7 +147,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			err = jsapi.ErrCutOff
 		}
 	}
-	batched := InBatch(p.Headers)
+	batched := inBatch(p.Headers)
 	if batched && !t.config.AllowAtomic {
 		batched = false
 		err = jsapi.Refuse(400, 10174, "atomic publish is disabled")
@@ -173,8 +173,8 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			p.size += int64(2 * (len(o.Subject) + len(o.Head) + len(o.Data)))
 		}
 		err = c.takeTransit(t, p.size)
-	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
-		p.size = p.batch.Held
+	} else if p.batch, err = c.batches.add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
+		p.size = p.batch.held
 		p.ID = ""
 		t.backlog.bytes.Add(p.size)
 	} else if err == nil { // more messages are to come
@@ -196,8 +196,8 @@ func (p *publication) publish(e jsapi.Expectations, looks bool) {
 	messages := []client.Message{p.Message}
 	expected := []jsapi.Expectations{e}
 	if p.batch != nil {
-		messages = p.batch.Messages
-		expected = p.batch.Expected
+		messages = p.batch.messages
+		expected = p.batch.expected
 	}
 	var err error
 	if looks {
@@ -328,7 +328,7 @@ func (p *publication) publishIf(condition client.Condition, done func(client.Ack
 func (p *publication) handOver(ctx context.Context, condition client.Condition, answered func(client.Ack, error)) error {
 	switch {
 	case p.batch != nil:
-		return p.publisher.PublishAllAsync(ctx, p.batch.Messages, condition, answered)
+		return p.publisher.PublishAllAsync(ctx, p.batch.messages, condition, answered)
 	case condition == (client.Condition{}):
 		return p.publisher.PublishAsync(ctx, p.Message, answered)
 	}
@@ -350,7 +350,7 @@ func (p *publication) answer(ack client.Ack, err error) {
 		release()
 	}
 	if p.batch != nil {
-		ack, err = p.batch.Outcome(ack, err)
+		ack, err = p.batch.outcome(ack, err)
 	}
 	if has, failed := jsapi.FailedCondition(err); failed {
 		err = jsapi.WrongLast(has)
@@ -367,7 +367,7 @@ func (p *publication) answer(ack client.Ack, err error) {
 		if ack.Duplicate {
 			b = append(b, `,"duplicate":true`...)
 		} else if p.batch != nil {
-			b = p.batch.AppendAck(b)
+			b = p.batch.appendAck(b)
 		}
 		p.conn.send(p.reply, nil, append(b, '}'))
 	}
@@ -384,7 +384,7 @@ func (p *publication) notStored(pass bool) {
 	}
 	p.conn.refund(1, p.charged, p.delivered)
 	if p.batch != nil {
-		p.conn.batches.Dropped(p.batch)
+		p.conn.batches.dropped(p.batch)
 	}
 }
 

@@ -127,7 +127,7 @@ func (k *consumer) pullAll(now time.Time) {
 			p.endUnfinished("408 Request Timeout")
 			continue
 		}
-		if !p.conn.hasRoom(k.mailbox.Wake) {
+		if !p.conn.hasRoom(k.mailbox.wake) {
 			k.waiting = append(k.waiting[1:], p)
 			busy++
 			continue

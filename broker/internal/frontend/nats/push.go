@@ -74,7 +74,7 @@ func (k *consumer) pushAll(now time.Time) {
 	}
 	for k.listens() {
 		k.askForFlow()
-		if k.push.to != nil && !k.push.to.hasRoom(k.mailbox.Wake) || k.config.FlowControl && k.push.unread > flowWindow {
+		if k.push.to != nil && !k.push.to.hasRoom(k.mailbox.wake) || k.config.FlowControl && k.push.unread > flowWindow {
 			break
 		}
 		r, m := k.next(now)

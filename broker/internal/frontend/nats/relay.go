@@ -12,12 +12,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// This file has the sending side of a link: the connection over which a node passes the requests of one client on to
-// the leader of a stream.
-
-// Relay is safe for concurrent use. S is a subscription of the client.
-type Relay[S comparable] struct {
-	Socket net.Conn
+// relay is safe for concurrent use. S is a subscription of the client.
+type relay[S comparable] struct {
+	socket net.Conn
 
 	patience time.Duration
 	writing  sync.Mutex // held during a write; taken before mu
@@ -36,15 +33,15 @@ type mirroredSub[S any] struct {
 	pulled string // the reply subject of the last request for records; empty: there was none
 }
 
-// NewRelay returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
-func NewRelay[S comparable](socket net.Conn, noResponders bool, hops int, patience time.Duration) *Relay[S] {
-	return &Relay[S]{Socket: socket, patience: patience, mirrors: make(map[S]*mirroredSub[S]), bySID: make(map[string]*mirroredSub[S]),
+// newRelay returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
+func newRelay[S comparable](socket net.Conn, noResponders bool, hops int, patience time.Duration) *relay[S] {
+	return &relay[S]{socket: socket, patience: patience, mirrors: make(map[S]*mirroredSub[S]), bySID: make(map[string]*mirroredSub[S]),
 		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops)}
 }
 
-// Mirror has the next Flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
+// mirror has the next flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
 // records, or empty.
-func (l *Relay[S]) Mirror(s S, filter, queue, pulled string) {
+func (l *relay[S]) mirror(s S, filter, queue, pulled string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.mirrors[s]
@@ -59,8 +56,8 @@ func (l *Relay[S]) Mirror(s S, filter, queue, pulled string) {
 	}
 }
 
-// Publish adds a copy of a message to what the next Flush sends.
-func (l *Relay[S]) Publish(o *protocol.Operation) {
+// publish adds a copy of a message to what the next flush sends.
+func (l *relay[S]) publish(o *protocol.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	size := len(o.Head) + len(o.Data)
@@ -68,15 +65,15 @@ func (l *Relay[S]) Publish(o *protocol.Operation) {
 	l.unsent = append(append(append(l.unsent, o.Head...), o.Data...), "\r\n"...)
 }
 
-// Pong has the next Flush answer a PING.
-func (l *Relay[S]) Pong() {
+// pong has the next flush answer a PING.
+func (l *relay[S]) pong() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unsent = append(l.unsent, "PONG\r\n"...)
 }
 
-// Forget has the next Flush end the mirror of a subscription, if there is one.
-func (l *Relay[S]) Forget(s S) {
+// forget has the next flush end the mirror of a subscription, if there is one.
+func (l *relay[S]) forget(s S) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.mirrors[s]; m != nil {
@@ -86,8 +83,8 @@ func (l *Relay[S]) Forget(s S) {
 	}
 }
 
-// Find returns the subscription that has a sid on the link.
-func (l *Relay[S]) Find(sid []byte) (s S, found bool) {
+// find returns the subscription that has a sid on the link.
+func (l *relay[S]) find(sid []byte) (s S, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.bySID[string(sid)]; m != nil {
@@ -96,8 +93,8 @@ func (l *Relay[S]) Find(sid []byte) (s S, found bool) {
 	return s, false
 }
 
-// Pulls returns the reply subject of the last request for records, for each subscription that has had one.
-func (l *Relay[S]) Pulls() map[S]string {
+// pulls returns the reply subject of the last request for records, for each subscription that has had one.
+func (l *relay[S]) pulls() map[S]string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := make(map[S]string)
@@ -109,8 +106,8 @@ func (l *Relay[S]) Pulls() map[S]string {
 	return all
 }
 
-// Flush sends what waits. If that fails, the link ends.
-func (l *Relay[S]) Flush() {
+// flush sends what waits. If that fails, the link ends.
+func (l *relay[S]) flush() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	l.mu.Lock()
@@ -118,18 +115,18 @@ func (l *Relay[S]) Flush() {
 	l.unsent = nil
 	l.mu.Unlock()
 	for part := range slices.Chunk(b, 1<<20) {
-		_ = l.Socket.SetWriteDeadline(time.Now().Add(l.patience))
-		if _, err := l.Socket.Write(part); err != nil {
-			_ = l.Socket.Close()
+		_ = l.socket.SetWriteDeadline(time.Now().Add(l.patience))
+		if _, err := l.socket.Write(part); err != nil {
+			_ = l.socket.Close()
 			return
 		}
 	}
 }
 
-// Finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
-func (l *Relay[S]) Finish() {
-	_ = l.Socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
-	if half, ok := l.Socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
-		_ = l.Socket.Close()
+// finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
+func (l *relay[S]) finish() {
+	_ = l.socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
+	if half, ok := l.socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
+		_ = l.socket.Close()
 	}
 }

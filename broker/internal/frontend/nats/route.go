@@ -15,11 +15,11 @@ import (
 // checks their rights, and counts their messages.
 type route struct {
 	ended    chan struct{} // closed when the route has ended
-	accounts RouteAccounts // only the reading goroutine uses it
+	accounts routeAccounts // only the reading goroutine uses it
 
-	peer      PeerAddresses
-	sent, got IdentityTable // mesh.mu guards sent; only the reading goroutine uses got
-	pings     SentPings
+	peer      peerAddresses
+	sent, got identityTable // mesh.mu guards sent; only the reading goroutine uses got
+	pings     sentPings
 }
 
 const (
@@ -31,7 +31,7 @@ const (
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
-	c.route = &route{ended: make(chan struct{}), accounts: make(RouteAccounts)}
+	c.route = &route{ended: make(chan struct{}), accounts: make(routeAccounts)}
 	c.open = true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
@@ -46,11 +46,11 @@ func (c *conn) routed(o *protocol.Operation) {
 	case protocol.VerbUnsub:
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
-		c.route.peer.Heard(o)
-		c.server.node.HeardVersion(PingVersion(o))
+		c.route.peer.heard(o)
+		c.server.node.HeardVersion(pingVersion(o))
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
-		c.route.pings.Pong()
+		c.route.pings.pong()
 	case protocol.VerbPub, protocol.VerbPassed:
 		if len(o.SID) > 0 {
 			c.server.mesh.withheld(o.SID)
@@ -70,7 +70,7 @@ func (c *conn) routed(o *protocol.Operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
-	if !c.route.pings.Told(c.server.node.Version()) { // the message must not overtake a revocation
+	if !c.route.pings.told(c.server.node.Version()) { // the message must not overtake a revocation
 		c.ping()
 	}
 	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
@@ -89,7 +89,7 @@ func (c *conn) frame(o *protocol.Operation) {
 
 // ping returns a channel that is closed when the other node has served all frames so far.
 func (c *conn) ping() <-chan struct{} {
-	return c.route.pings.Send(c.server.self.Ping(), c.server.node.Version(), c.frame)
+	return c.route.pings.send(c.server.self.ping(), c.server.node.Version(), c.frame)
 }
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.
@@ -101,12 +101,12 @@ func (c *conn) lookAtRoute(now time.Time) {
 	c.ping()
 }
 
-// RouteAccounts has the memory of the subscriptions on one route, by the name of their client.
-type RouteAccounts map[string]*memory.Account
+// routeAccounts has the memory of the subscriptions on one route, by the name of their client.
+type routeAccounts map[string]*memory.Account
 
-// Take counts bytes for a client of the other node, so that it has one share for all nodes. A negative number gives
+// take counts bytes for a client of the other node, so that it has one share for all nodes. A negative number gives
 // bytes back.
-func (all RouteAccounts) Take(from *memory.Budget, owner string, bytes int64) error {
+func (all routeAccounts) take(from *memory.Budget, owner string, bytes int64) error {
 	a := all[owner]
 	if a == nil {
 		a = from.OpenForPeer().For(owner)

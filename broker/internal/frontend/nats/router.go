@@ -22,7 +22,7 @@ type subscription struct {
 	queue   string // name of its group; empty: none
 	max     atomic.Int64
 	got     atomic.Int64 // messages that were delivered
-	tails   TailFollower
+	tails   tailFollower
 	noted   atomic.Pointer[[]byte] // "STREAM.CONSUMER." of the consumer that the roster has last been told of
 	rights  Rights                 // of the client of another node, guarded by conn.deciding; nil: that node alone decides
 	owner   string                 // on a route: the name of the client

@@ -47,14 +47,14 @@ type Server struct {
 	backlogs          sync.Map        // *backlog, by the id of the stream
 	resuming          *memory.Account // stored consumers that wait for their start
 
-	self  OwnAddresses
+	self  ownAddresses
 	quiet context.Context // ends after ctx, when the consumers have told their clients
 	hush  context.CancelFunc
 	alive context.Context // ends with Disconnect
 	die   context.CancelFunc
 
 	mesh       mesh
-	tails      *TailSet
+	tails      *tailSet
 	publishers *inside.Pool
 	queueing   sync.WaitGroup // the goroutines of conn.serveQueue, which end with publishers
 
@@ -72,7 +72,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.memory, s.roster, s.usage, s.failures = node.Shared()
 	s.largeIn = large.NewPool(&s.memory.LargeTransit)
 	s.largeOut = large.NewPool(&s.memory.LargeOut)
-	s.tails = NewTailSet(TailServer{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
+	s.tails = newTailSet(TailServer{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
 		Log: func(stream uint64, partition uint32) (TailLog, error) { return node.Log(stream, partition) }})
 	s.resuming = s.memory.State.Open()
 	s.alive, s.die = context.WithCancel(context.Background())
@@ -94,9 +94,9 @@ type Secured func() (net.Conn, auth.Identity, error)
 func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c := newConn(s, socket, id)
 	s.failures.WatchLink(socket, id)
-	c.news.Side = s.self.SideOf(socket)
-	c.news.Addresses, c.news.Payload = s.addresses(false)[c.news.Side], s.maxPayload()
-	info := c.info(secure != nil, c.news.Addresses, false)
+	c.news.side = s.self.sideOf(socket)
+	c.news.addresses, c.news.payload = s.addresses(false)[c.news.side], s.maxPayload()
+	info := c.info(secure != nil, c.news.addresses, false)
 	if secure != nil {
 		if _, err := io.WriteString(socket, info); err != nil {
 			_ = socket.Close()
@@ -196,7 +196,7 @@ func (c *conn) connect(given []byte) error {
 
 // StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
 func (s *Server) StreamsChanged() {
-	s.tails.Changed()
+	s.tails.changed()
 	s.mu.Lock()
 	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.Unlock()
@@ -275,10 +275,10 @@ func (s *Server) watch() {
 			lists := s.addresses(false)
 			payload := s.maxPayload()
 			for _, c := range s.all() {
-				if c.news.Update(lists, payload) {
-					c.say(c.info(s.node.Secure(), c.news.Addresses, false))
+				if c.news.update(lists, payload) {
+					c.say(c.info(s.node.Secure(), c.news.addresses, false))
 				}
-				c.batches.Forget(now.Add(-BatchPatience))
+				c.batches.forget(now.Add(-batchPatience))
 				c.look(now, &limits)
 				c.recheck()
 				c.releaseIdlePublisher()
@@ -302,12 +302,12 @@ func (s *Server) Close(ctx context.Context) {
 	s.mu.Unlock()
 	others := s.addresses(true)
 	for _, c := range s.all() {
-		if c.news.Wanted.Swap(false) {
-			c.say(c.info(s.node.Secure(), others[c.news.Side], true))
+		if c.news.wanted.Swap(false) {
+			c.say(c.info(s.node.Secure(), others[c.news.side], true))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}
-	s.tails.Close()
+	s.tails.close()
 	s.cancel()
 	stop := context.AfterFunc(ctx, func() {
 		for _, c := range s.all() {

@@ -14,8 +14,8 @@ import (
 // needs returns from which offset on a stored consumer needs the index.
 func (s *stream) needs(name string) uint64 {
 	cs := s.kept()
-	state := cs.State(name)
-	if known := cs.Settings(name, state); known != nil {
+	state := cs.state(name)
+	if known := cs.settings(name, state); known != nil {
 		return s.held.Needs(ledger.Needs(state), known.Config.AllFilters())
 	}
 	return streamrules.End
@@ -40,7 +40,7 @@ func (k *consumer) cover(from uint64) bool {
 		k.covering = true
 		k.stream.server.done.Go(func() {
 			err := held.Cover(from)
-			k.mailbox.Do(func() { k.covering = false; k.backOff(err) })
+			k.mailbox.do(func() { k.covering = false; k.backOff(err) })
 		})
 	}
 	return false
@@ -49,13 +49,13 @@ func (k *consumer) cover(from uint64) bool {
 // coverFor extends the index to what the consumer needs with these settings. Only the caller waits for that.
 func (k *consumer) coverFor(c *jsapi.ConsumerConfig) error {
 	from := uint64(streamrules.End) // if the consumer has ended
-	k.mailbox.Ask(func() { from = k.needs(c) })
+	k.mailbox.ask(func() { from = k.needs(c) })
 	return k.stream.held.Cover(from)
 }
 
 // coverReset extends the index to the sequence of a reset; 0: to the ack floor.
 func (k *consumer) coverReset(to uint64) error {
-	if to == 0 && !k.mailbox.Ask(func() { to = messages.Sequence(k.ledger.Floor()) }) {
+	if to == 0 && !k.mailbox.ask(func() { to = messages.Sequence(k.ledger.Floor()) }) {
 		return k.errEnded()
 	}
 	return k.stream.held.Cover(to - 1)

@@ -96,7 +96,7 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 
 // replicasOf returns the nodes of a stream.
 func (s *Server) replicasOf(st *catalog.Stream) *jsapi.Cluster {
-	c := &jsapi.Cluster{Name: s.self.Cluster}
+	c := &jsapi.Cluster{Name: s.self.cluster}
 	for _, r := range s.node.Replicas(st) {
 		if r.Leads {
 			c.Leader = r.Name

@@ -30,7 +30,7 @@ var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", m
 func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
 	if c.route != nil {
-		if id, named := c.route.got.Decode(o.Head); named {
+		if id, named := c.route.got.decode(o.Head); named {
 			s.rights = c.server.node.Rights(id)
 			s.owner = id.Name
 		}
@@ -70,7 +70,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	c.mu.Unlock()
 	c.noteSubject(roster.Subscribe, s.filter)
 	if !c.inside && !protocol.Private(s.filter) {
-		c.server.tails.Add(&s.tails, s.filter, c.state)
+		c.server.tails.add(&s.tails, s.filter, c.state)
 		c.unheard = true
 	}
 	c.server.router.tree.Add(s.filter, s) // first: a push consumer of another node sends as soon as it learns of the subscription
@@ -91,7 +91,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 // reserve counts a subscription in the quotas and in memory, until release. The connection has so many others.
 func (c *conn) reserve(s *subscription, others int) (err error) {
 	if c.route != nil {
-		return c.route.accounts.Take(&c.server.memory.State, s.owner, s.size())
+		return c.route.accounts.take(&c.server.memory.State, s.owner, s.size())
 	}
 	if others >= mostSubscriptions {
 		return errSubscriptions
@@ -107,7 +107,7 @@ func (c *conn) reserve(s *subscription, others int) (err error) {
 
 func (c *conn) release(s *subscription) {
 	if c.route != nil {
-		_ = c.route.accounts.Take(&c.server.memory.State, s.owner, -s.size())
+		_ = c.route.accounts.take(&c.server.memory.State, s.owner, -s.size())
 		return
 	}
 	c.state.Add(-s.size())
@@ -165,7 +165,7 @@ func (c *conn) unsubscribe(s *subscription) {
 	if known {
 		c.server.drop(s)
 		c.release(s)
-		c.eachLink(func(l *link) { l.Forget(s) })
+		c.eachLink(func(l *link) { l.forget(s) })
 	}
 }
 
@@ -173,5 +173,5 @@ func (c *conn) unsubscribe(s *subscription) {
 func (s *Server) drop(sub *subscription) {
 	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
 	s.router.tree.Remove(sub.filter, sub)
-	s.tails.Remove(&sub.tails)
+	s.tails.remove(&sub.tails)
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file passes on the new records of streams to the clients that subscribe to their subjects. A record comes from the log, so nobody sees one that may
-// still be lost, and those of native clients come too.
+// Tails pass on the new records of streams to the clients that subscribe to their subjects. A record comes from the log, so
+// nobody sees one that may still be lost, and those of native clients come too.
 //
 // Every replica follows its log, but passes on only the records that it has received itself, as the leader. So exactly one node passes on a record,
 // to the subscribers of all nodes, also while the leadership moves. If that node dies before, they miss the record.
@@ -33,30 +33,30 @@ type TailLog interface {
 type TailServer struct {
 	Catalog func() *catalog.State
 	Log     func(stream uint64, partition uint32) (TailLog, error)
-	Pass    func(*Tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
+	Pass    func(*tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
 	Pause   time.Duration                                              // after a read in which Pass was far ahead of a subscriber
 	Large   *large.Pool
 	Done    *sync.WaitGroup
 	Logger  *zap.Logger
 }
 
-// TailSet has the tails of one node. Its methods are safe for concurrent use.
-type TailSet struct {
+// tailSet has the tails of one node. Its methods are safe for concurrent use.
+type tailSet struct {
 	server TailServer
 	mu     sync.Mutex                 // guards the fields below
-	subs   map[*TailFollower]struct{} // those that may match the subjects of streams
-	open   map[partitionKey]*Tail
+	subs   map[*tailFollower]struct{} // those that may match the subjects of streams
+	open   map[partitionKey]*tail
 	known  map[partitionKey]knownReplica // those of this node; empty without subs
 	ended  bool
 }
 
-// NewTailSet returns a set without subscriptions.
-func NewTailSet(s TailServer) *TailSet {
-	return &TailSet{server: s, subs: make(map[*TailFollower]struct{}), open: make(map[partitionKey]*Tail), known: make(map[partitionKey]knownReplica)}
+// newTailSet returns a set without subscriptions.
+func newTailSet(s TailServer) *tailSet {
+	return &tailSet{server: s, subs: make(map[*tailFollower]struct{}), open: make(map[partitionKey]*tail), known: make(map[partitionKey]knownReplica)}
 }
 
-// TailFollower is the part of a subscription that follows tails. The zero value follows none.
-type TailFollower struct {
+// tailFollower is the part of a subscription that follows tails. The zero value follows none.
+type tailFollower struct {
 	filter string
 	state  *memory.Account
 	begins atomic.Pointer[[]tailStart] // replaced as a whole
@@ -64,11 +64,11 @@ type TailFollower struct {
 
 const followBytes = 64 // for each partition whose new records a subscription gets
 
-// Wants reports whether the subscription is older than a record of a tail.
-func (s *TailFollower) Wants(from *Tail, offset uint64) bool {
+// wants reports whether the subscription is older than a record of a tail.
+func (s *tailFollower) wants(from *tail, offset uint64) bool {
 	if all := s.begins.Load(); all != nil {
 		for _, b := range *all {
-			if b.Tail == from {
+			if b.tail == from {
 				return offset >= b.offset
 			}
 		}
@@ -88,23 +88,23 @@ type knownReplica struct {
 	revision uint64
 }
 
-// Tail follows one partition, from its end on.
-type Tail struct {
+// tail follows one partition, from its end on.
+type tail struct {
 	log     TailLog
 	reader  streamrules.Reader
 	wake    chan struct{}
 	stop    chan struct{}
-	members map[*TailFollower]struct{}
+	members map[*tailFollower]struct{}
 }
 
 // tailStart says from which offset on a subscription gets the records of a tail.
 type tailStart struct {
-	*Tail
+	*tail
 	offset uint64
 }
 
-// Add prepares for a subscription, which the router does not know yet.
-func (t *TailSet) Add(s *TailFollower, filter string, state *memory.Account) {
+// add prepares for a subscription, which the router does not know yet.
+func (t *tailSet) add(s *tailFollower, filter string, state *memory.Account) {
 	s.filter = filter
 	s.state = state
 	t.mu.Lock()
@@ -116,8 +116,8 @@ func (t *TailSet) Add(s *TailFollower, filter string, state *memory.Account) {
 	}
 }
 
-// Remove forgets a subscription.
-func (t *TailSet) Remove(s *TailFollower) {
+// remove forgets a subscription.
+func (t *tailSet) remove(s *tailFollower) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, known := t.subs[s]; !known {
@@ -137,8 +137,8 @@ func (t *TailSet) Remove(s *TailFollower) {
 	}
 }
 
-// Changed looks for streams that have appeared or changed.
-func (t *TailSet) Changed() {
+// changed looks for streams that have appeared or changed.
+func (t *tailSet) changed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.subs) > 0 {
@@ -147,7 +147,7 @@ func (t *TailSet) Changed() {
 }
 
 // lookLocked brings known up to date, and has the subscriptions follow the partitions that are new or have other subjects.
-func (t *TailSet) lookLocked() {
+func (t *tailSet) lookLocked() {
 	for key, r := range t.known {
 		if !r.log.Gone() {
 			continue
@@ -180,7 +180,7 @@ func (t *TailSet) lookLocked() {
 }
 
 // followLocked has a subscription get the new records of a partition, if they can match. older says that the subscription is older than the replica.
-func (t *TailSet) followLocked(key partitionKey, log TailLog, s *TailFollower, older bool) {
+func (t *tailSet) followLocked(key partitionKey, log TailLog, s *tailFollower, older bool) {
 	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
 	}
@@ -191,7 +191,7 @@ func (t *TailSet) followLocked(key partitionKey, log TailLog, s *TailFollower, o
 	one := t.open[key]
 	first := one == nil
 	if first {
-		one = &Tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*TailFollower]struct{})}
+		one = &tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*tailFollower]struct{})}
 		t.open[key] = one
 	}
 	if _, member := one.members[s]; member {
@@ -211,15 +211,15 @@ func (t *TailSet) followLocked(key partitionKey, log TailLog, s *TailFollower, o
 }
 
 // follows returns from how many partitions the subscription gets new records.
-func (s *TailFollower) follows() int {
+func (s *tailFollower) follows() int {
 	if all := s.begins.Load(); all != nil {
 		return len(*all)
 	}
 	return 0
 }
 
-// Close stops all tails.
-func (t *TailSet) Close() {
+// close stops all tails.
+func (t *tailSet) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.ended = true
@@ -230,7 +230,7 @@ func (t *TailSet) Close() {
 }
 
 // run passes on records until stop is closed.
-func (t *Tail) run(s TailServer) {
+func (t *tail) run(s TailServer) {
 	defer t.reader.Close()
 	turn := large.Turn{Pool: s.Large, Wake: func() {
 		select {

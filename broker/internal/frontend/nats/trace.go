@@ -29,7 +29,7 @@ func (c *conn) trace(o *protocol.Operation, dest string) {
 	s := c.server
 	now := time.Now().UTC()
 	trace := protocol.Trace{Events: c.stepsOf(o),
-		Server: protocol.TraceServer{Name: s.name, ID: s.name, Cluster: s.self.Cluster, Version: jsapi.Version, Time: now}}
+		Server: protocol.TraceServer{Name: s.name, ID: s.name, Cluster: s.self.cluster, Version: jsapi.Version, Time: now}}
 	trace.Request.Size = len(o.Head) + len(o.Data)
 	for i := range trace.Events {
 		trace.Events[i].Time = now
