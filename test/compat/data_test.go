@@ -11,100 +11,58 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"testing"
 	"time"
-
-	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
-// TestFirstFormats opens the data of a single node of 9d583a4.
-func TestFirstFormats(t *testing.T) {
-	t.Parallel()
-	for name, numbers := range map[string]int{"clean": 5000, "killed": 6000} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := unpack(t, "9d583a4-"+name)
-			f.start([]string{"d"})
-			var want []string
-			for i := range numbers {
-				want = append(want, strconv.Itoa(i+1))
-			}
-			f.same("numbers", strings.Fields(f.run("sub", "numbers", "--from", "first", "--no-follow")), want)
-			var streams []string
-			for _, s := range decode[[]struct{ Name string }](f, "stream", "ls") {
-				streams = append(streams, s.Name)
-			}
-			f.same("streams", streams, []string{"events", "numbers", "orders"})
-			f.same("the offset of a new record", decode[ack](f, "pub", "numbers", "next"), ack{Offset: numbers})
-		})
+// checkNumbers checks the data of a single node of 9d583a4.
+func (f *fixture) checkNumbers(count int) {
+	var want []string
+	for i := range count {
+		want = append(want, strconv.Itoa(i+1))
 	}
+	f.same("numbers", strings.Fields(f.run("sub", "numbers", "--from", "first", "--no-follow")), want)
+	var streams []string
+	for _, s := range f.streams() {
+		streams = append(streams, s.Name)
+	}
+	f.same("streams", streams, []string{"events", "numbers", "orders"})
+	f.same("the offset of a new record", decode[ack](f, "pub", "numbers", "next"), ack{Offset: count})
 }
 
-// TestClusterFormats opens the data and the backups of each release, and continues everything that was under way.
-func TestClusterFormats(t *testing.T) {
-	t.Parallel()
-	for _, release := range releases {
-		for _, name := range []string{"one-stopped", "one-killed", "three-stopped", "three-killed", "secure", "backup"} {
-			t.Run(release+"-"+name, func(t *testing.T) {
-				t.Parallel()
-				unpack(t, release+"-"+name).checkCluster(name)
-			})
-		}
-	}
-}
-
-// checkCluster starts nodes on a fixture of the named kind, and checks all that it holds.
-func (f *fixture) checkCluster(name string) {
-	var want expected
-	text, err := os.ReadFile(filepath.Join(f.dir, "expected.json"))
-	f.must(err)
-	f.must(json.Unmarshal(text, &want))
-
-	dirs, flags := []string{"node1"}, []string{"--tiering-store", filepath.Join(f.dir, "store"), "--storage-segment-bytes", "2MiB", "--storage-pool-bytes", "1MiB"}
-	if strings.HasPrefix(name, "three") {
-		dirs = append(dirs, "node2", "node3")
-	}
-	if name == "secure" {
-		flags, f.env = append(flags, "--certs", filepath.Join(f.dir, "certs/node")), append(f.env, "TIDEWIRE_CERTS=certs/admin")
-	}
-	f.secure, f.edition = name == "secure", want.Edition
-	f.start(dirs, flags...)
-	if name == "backup" {
+// checkUsual checks the data that each release with clusters has written, and continues all that was under way.
+func (f *fixture) checkUsual() {
+	if f.restored() {
 		f.same("backups", len(decode[[]any](f, "backup", "ls", "backups")), 2)
 		f.run("backup", "verify", "backups")
 		f.run("backup", "restore", "backups", "--access")
 	}
-	f.checkRecords(want)
+	f.checkRecords()
 	f.checkStore()
-	f.checkRules(want)
-	upgradesFirst := strings.HasSuffix(name, "killed") // so consumers continue both before and after their import
-	if upgradesFirst {
-		f.checkFormat(false)
+	f.checkRules()
+	if f.hasConsumers() {
+		f.checkDefinitions()
+		f.checkConsumers()
 	}
-	hasConsumers := name != "backup" || f.edition >= 3
-	if hasConsumers {
-		f.checkConsumers(want)
+	if f.survivor {
+		return // the other checks name offsets, or need all nodes
+	}
+	if f.hasConsumers() {
 		f.checkNATS()
 	}
-	if name != "backup" {
+	if !f.restored() {
 		f.same("an id that was used before", decode[ack](f, "pub", "payments.new", "payment 1", "--id", "payment-1"), ack{1, true})
 		f.same("a new id", decode[ack](f, "pub", "payments.new", "payment 3", "--id", "payment-3"), ack{3, false})
 	}
-	if f.edition >= 2 {
-		f.checkSecondEdition(name == "backup", hasConsumers)
+	if f.want.Edition >= 2 {
+		f.checkSecondEdition()
 	}
-	if f.edition >= 3 {
-		f.checkThirdEdition(want, name == "backup")
-	}
-	if !upgradesFirst {
-		f.checkFormat(name == "backup")
-	}
-	for i, s := range f.cluster.Nodes {
-		s.Stop()
-		f.checkErased(dirs[i])
+	if f.want.Edition >= 3 {
+		f.checkThirdEdition()
 	}
 }
+
+// hasConsumers is false for the backups of 0.1.0.
+func (f *fixture) hasConsumers() bool { return !f.restored() || f.want.Edition >= 3 }
 
 // expected is expected.json: the data as the build that wrote them read them.
 type expected struct {
@@ -153,22 +111,33 @@ func (f *fixture) read(filter string, flags ...string) (records []record) {
 	return records
 }
 
-func (f *fixture) checkRecords(want expected) {
+// stream is a stream as `stream ls` and `stream show` print it.
+type stream struct {
+	Name           string
+	MaxRecordBytes int `json:"max_record_bytes"`
+	MaxPublishRate int `json:"max_publish_rate"`
+	Standby        bool
+	Partitions     []struct {
+		Number   int
+		Replicas []struct{ Node int }
+	}
+}
+
+func (f *fixture) streams() []stream { return decode[[]stream](f, "stream", "ls") }
+
+func (f *fixture) checkRecords() {
 	partitions := make(map[string]int)
-	for _, s := range decode[[]struct {
-		Name       string
-		Partitions []any
-	}](f, "stream", "ls") {
+	for _, s := range f.streams() {
 		partitions[s.Name] = len(s.Partitions)
 	}
 	for name, n := range map[string]int{"orders": 3, "people": 1, "sessions": 1, "payments": 1, "jobs": 1, "dead": 1, "users": 1, "old": 1, "events": 1} {
 		f.same("partitions of "+name, partitions[name], n)
 	}
-	// KV buckets are read by key, and the checks of later editions read the other streams.
+	// KV buckets are read by key, and other checks read the other streams.
 	others := func(r record) bool {
-		return slices.Contains([]string{"users", "KV_settings", "later", "tasks", "shop", "refunds", "tail"}, r.Stream)
+		return slices.Contains([]string{"users", "KV_settings", "later", "tasks", "shop", "refunds", "tail", "parcels"}, r.Stream)
 	}
-	f.same("records", slices.DeleteFunc(f.read(">", "--no-follow"), others), want.Records)
+	f.same("records", slices.DeleteFunc(f.read(">", "--no-follow"), others), f.want.Records)
 }
 
 func (f *fixture) checkStore() {
@@ -186,72 +155,104 @@ func (f *fixture) checkStore() {
 	f.same("history", history, []string{"2490: value 2487", "2500: value 2497"})
 }
 
-func (f *fixture) checkRules(want expected) {
-	f.same("rules", decode[[]rule](f, "acl", "ls"), want.Rules)
-	if float64(time.Now().Unix()) >= want.TokensEnd {
+func (f *fixture) checkRules() {
+	f.same("rules", decode[[]rule](f, "acl", "ls"), f.want.Rules)
+	if float64(time.Now().Unix()) >= f.want.TokensEnd {
 		return // there are no tokens, or their ten years are over
 	}
 	read := func(token, filter string) int {
 		return f.exitCode([]string{"TIDEWIRE_CERTS=", "TIDEWIRE_TOKEN=" + token}, "sub", filter, "--count", "1")
 	}
-	f.same("the exit code with the right of a role", read(want.Token, "people.>"), 0)
-	f.same("the exit code without a right", read(want.Token, "jobs.>"), 1)
-	f.same("the exit code with a revoked token", read(want.RevokedToken, "people.>"), 1)
+	f.same("the exit code with the right of a role", read(f.want.Token, "people.>"), 0)
+	f.same("the exit code without a right", read(f.want.Token, "jobs.>"), 1)
+	f.same("the exit code with a revoked token", read(f.want.RevokedToken, "people.>"), 1)
 }
 
-func (f *fixture) checkConsumers(want expected) {
-	unread := slices.DeleteFunc(slices.Clone(want.Records), func(r record) bool {
-		return r.Stream != "orders" || slices.Contains(want.Billing, [3]any{r.Stream, float64(r.Partition), float64(r.Offset)})
+func (f *fixture) checkConsumers() {
+	unread := slices.DeleteFunc(slices.Clone(f.want.Records), func(r record) bool {
+		return r.Stream != "orders" || slices.Contains(f.want.Billing, [3]any{r.Stream, float64(r.Partition), float64(r.Offset)})
 	})
 	f.same("the records of the consumer", f.read("orders.>", "--as", "billing", "--count", strconv.Itoa(len(unread))), unread)
-	unfinished := slices.DeleteFunc(slices.Clone(want.Records), func(r record) bool { return r.Stream != "jobs" || r.Offset < 8 && r.Offset != 6 })
+	unfinished := slices.DeleteFunc(slices.Clone(f.want.Records), func(r record) bool { return r.Stream != "jobs" || r.Offset < 8 && r.Offset != 6 })
 	f.same("the records of the queue", f.read("jobs.>", "--queue", "workers", "--count", strconv.Itoa(len(unfinished))), unfinished)
 }
 
-// checkFormat checks that only a new node, which has restored a backup, has ended the rollback, and that the upgrade
-// changes no consumer.
-func (f *fixture) checkFormat(isNew bool) {
-	before := f.consumers()
-	got := decode[struct {
-		Previous int `json:"previous_format"`
-	}](f, "cluster", "upgrade", "--yes")
-	f.same("the use of format 21 before the command", got.Previous >= catalog.FormatUpgrade, isNew)
-	f.same("the consumers after the upgrade", f.consumers(), before)
-}
-
-// storedConsumer is what a cluster stores of a consumer.
-type storedConsumer struct {
+// consumer is a consumer as `consumer ls` and `consumer show` print it.
+type consumer struct {
 	Name, Kind    string
 	Filters       []string
+	Lag           struct{ Records int }
 	Paused        bool
-	PausedUntil   string  `json:"paused_until"`
-	AckWait       float64 `json:"ack_wait_s"`
-	MaxDeliveries int     `json:"max_deliveries"`
-	DeadLetter    string  `json:"dead_letter"`
-	Expire        float64 `json:"expire_s"`
-	ImportNote    string  `json:"import_note"`
-	Unknown       int     `json:"unknown_partitions"`
+	MaxDeliveries int    `json:"max_deliveries"`
+	DeadLetter    string `json:"dead_letter"`
+	ImportNote    string `json:"import_note"`
 	Partitions    []struct {
-		Stream              string
-		Partition, Position int
-		Above               int `json:"finished_above"`
+		Above int `json:"finished_above"`
 	}
 }
 
-func (f *fixture) consumers() map[string]storedConsumer {
-	for ctx := harness.Context(f.t); f.exitCode(nil, "consumer", "ls") != 0; { // a partition answers only after its import
-		f.must(ctx.Err())
-	}
-	all := make(map[string]storedConsumer)
-	for _, c := range decode[[]storedConsumer](f, "consumer", "ls") {
-		all[c.Name] = decode[storedConsumer](f, "consumer", "show", c.Name)
+// consumers returns all consumers by name.
+func (f *fixture) consumers() map[string]consumer {
+	var listed []consumer
+	f.await("all partitions report their consumers", func() bool { // a partition answers only after its import
+		out, code := f.try(nil, "consumer", "ls", "--json")
+		return code == 0 && json.Unmarshal([]byte(out), &listed) == nil
+	})
+	all := make(map[string]consumer)
+	for _, c := range listed {
+		all[c.Name] = c
 	}
 	return all
 }
 
+// checkDefinitions checks the names and the settings of all consumers, before a member can declare them again.
+func (f *fixture) checkDefinitions() {
+	want := []string{
+		"billing: positions [orders.>]",
+		"events.reader: queue [events.>], 33 deliveries",
+		"workers: queue [jobs.>], 50 deliveries, dead letters to dead.jobs",
+	}
+	if f.want.Edition >= 2 {
+		want = append(want, "reminders: queue [later.>]", "shipping: positions [orders orders.>]", "tasks.doer: queue [tasks.>]")
+	}
+	if f.want.Edition >= 3 {
+		want = append(want,
+			"audit: positions [refunds.> shop.new]",
+			"napping: queue [refunds.>], paused",
+			"newcomer: positions [shop.>]",
+			"resting: positions [shop.>], paused",
+			"team_packing_4f865b487553a68f: positions [orders orders.>]",
+		)
+	}
+	var got []string
+	for _, c := range f.consumers() {
+		if !slices.Contains(c.Filters, "parcels") { // checkParcels has those
+			got = append(got, c.definition())
+		}
+	}
+	f.same("consumers", sorted(got), sorted(want))
+}
+
+func (c consumer) definition() string {
+	text := fmt.Sprintf("%s: %s %v", c.Name, c.Kind, sorted(c.Filters))
+	if c.MaxDeliveries > 0 {
+		text += fmt.Sprintf(", %d deliveries", c.MaxDeliveries)
+	}
+	if c.DeadLetter != "" {
+		text += ", dead letters to " + c.DeadLetter
+	}
+	if c.Paused {
+		text += ", paused"
+	}
+	if c.ImportNote != "" {
+		text += ", " + c.ImportNote
+	}
+	return text
+}
+
 // checkErased looks for the erased records in the files of a node.
 func (f *fixture) checkErased(dir string) {
-	f.must(filepath.WalkDir(filepath.Join(f.dir, dir), func(path string, d fs.DirEntry, err error) error {
+	f.must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}

@@ -15,17 +15,17 @@ import (
 )
 
 // checkSecondEdition checks what the fixtures have from c5d472e on. A backup has no cluster settings.
-func (f *fixture) checkSecondEdition(restored, hasConsumers bool) {
+func (f *fixture) checkSecondEdition() {
 	f.checkQuotas()
-	f.checkDelays(hasConsumers)
-	f.checkWorkQueue(hasConsumers)
-	if f.secure {
+	f.checkDelays()
+	f.checkWorkQueue()
+	if f.secure() {
 		f.checkRevocations()
 	}
-	if !restored {
+	if !f.restored() {
 		f.checkAutopilot()
 	}
-	if hasConsumers {
+	if f.hasConsumers() {
 		f.checkKafkaGroup("shipping", 0, 1, 2)
 	}
 }
@@ -61,9 +61,9 @@ func values(records []record) (all []string) {
 	return all
 }
 
-func (f *fixture) checkDelays(hasConsumers bool) {
+func (f *fixture) checkDelays() {
 	due := []string{"after a second"}
-	if !hasConsumers {
+	if !f.hasConsumers() {
 		due = []string{"at once", "after a second"}
 	}
 	f.same("jobs that are due", values(f.read("later.>", "--queue", "reminders", "--count", strconv.Itoa(len(due)))), due)
@@ -71,7 +71,7 @@ func (f *fixture) checkDelays(hasConsumers bool) {
 }
 
 // checkWorkQueue checks a NATS work queue: 1, 2 and 4 are acked, 3 is redelivered in a century, and 6 is deleted.
-func (f *fixture) checkWorkQueue(hasConsumers bool) {
+func (f *fixture) checkWorkQueue() {
 	f.same("tasks", values(f.read("tasks.>", "--no-follow")), []string{"task 3", "task 5", "task 7", "task 8"})
 	var info struct {
 		Config struct{ Retention string }
@@ -84,7 +84,7 @@ func (f *fixture) checkWorkQueue(hasConsumers bool) {
 	_, data := ask("$JS.API.STREAM.INFO.tasks", "")
 	f.must(json.Unmarshal([]byte(data), &info))
 	f.same("the NATS work queue", []any{info.Config.Retention, info.State.Messages, info.State.Last}, []any{"workqueue", 4, 8})
-	if !hasConsumers {
+	if !f.hasConsumers() {
 		return
 	}
 	for _, want := range []string{"task 5", "task 7"} {
@@ -92,9 +92,9 @@ func (f *fixture) checkWorkQueue(hasConsumers bool) {
 		f.same("the next message of the NATS worker", data, want)
 	}
 	// The queue has passed the deleted task 6, and stores that a moment later. With task 4, two are then done.
-	for ctx := harness.Context(f.t); decode[storedConsumer](f, "consumer", "show", "tasks.doer").Partitions[0].Above != 2; {
-		f.must(ctx.Err())
-	}
+	f.await("the queue has passed the deleted task", func() bool {
+		return decode[consumer](f, "consumer", "show", "tasks.doer").Partitions[0].Above == 2
+	})
 }
 
 func (f *fixture) checkAutopilot() {
@@ -103,11 +103,10 @@ func (f *fixture) checkAutopilot() {
 		return
 	}
 	var zones []string
-	for _, n := range decode[struct{ Nodes []struct{ Zone string } }](f, "cluster", "status", "--wait", harness.Timeout.String()).Nodes {
+	for _, n := range f.status().Nodes {
 		zones = append(zones, n.Zone)
 	}
-	slices.Sort(zones)
-	f.same("zones", zones, []string{"zone-1", "zone-2", "zone-3"})
+	f.same("zones", sorted(zones), []string{"zone-1", "zone-2", "zone-3"})
 }
 
 // checkKafkaGroup checks the offsets that a group has committed in partitions of orders.
@@ -129,13 +128,16 @@ func (f *fixture) checkKafkaGroup(group string, partitions ...int32) {
 
 // askKafka asks the nodes in turn, until one gives a final answer. For a group, only its coordinator does.
 func askKafka[R kmsg.Response](f *fixture, req kmsg.Request, final func(R) bool) R {
-	ctx, tick := harness.Context(f.t), time.Tick(20*time.Millisecond)
+	ctx := harness.Context(f.t)
+	tick := time.Tick(20 * time.Millisecond)
+	nodes := f.running()
 	for i := 0; ; i++ {
-		resp := f.kafkaResponse(f.cluster.Nodes[i%len(f.cluster.Nodes)].Address(), req).(R)
+		resp := f.kafkaResponse(nodes[i%len(nodes)].Address(), req).(R)
 		if final(resp) {
 			return resp
 		}
-		if <-tick; ctx.Err() != nil {
+		<-tick
+		if ctx.Err() != nil {
 			f.t.Fatalf("the last answer to %T is %+v", req, resp)
 		}
 	}

@@ -6,30 +6,29 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // checkThirdEdition checks what the fixtures have from d28cc50 on. A backup has no members of Kafka groups.
-func (f *fixture) checkThirdEdition(want expected, restored bool) {
-	f.same("the records in the write-ahead log", sorted(values(f.read("tail", "--no-follow"))), sorted(want.Tail))
-	f.checkPausesAndStarts(want)
-	f.checkKafkaTopic(want)
+func (f *fixture) checkThirdEdition() {
+	f.same("the records in the write-ahead log", sorted(values(f.read("tail", "--no-follow"))), sorted(f.want.Tail))
+	f.checkPausesAndStarts()
+	f.checkKafkaTopic()
 	f.checkKafkaGroup("team:packing", 1)
-	if !restored {
-		f.checkKafkaMember(want)
+	if !f.restored() {
+		f.checkKafkaMember()
 	}
 }
 
 func sorted(s []string) []string { return slices.Sorted(slices.Values(s)) }
 
-func (f *fixture) checkPausesAndStarts(want expected) {
+func (f *fixture) checkPausesAndStarts() {
 	type pause struct {
 		Paused bool
 		Until  string `json:"paused_until"`
 	}
-	for name, until := range map[string]string{"resting": "", "napping": want.PauseEnds} {
+	for name, until := range map[string]string{"resting": "", "napping": f.want.PauseEnds} {
 		f.same("the pause of "+name, decode[pause](f, "consumer", "show", name), pause{true, until})
 		f.run("consumer", "resume", name)
 	}
@@ -47,10 +46,10 @@ func (f *fixture) checkPausesAndStarts(want expected) {
 	continues([]string{"refund 1"}, "refunds.>", "--queue", "napping")
 }
 
-func (f *fixture) checkKafkaTopic(want expected) {
+func (f *fixture) checkKafkaTopic() {
 	topic := askKafka(f, &kmsg.MetadataRequest{Version: 10, Topics: []kmsg.MetadataRequestTopic{{Topic: new("prices")}}},
 		func(r *kmsg.MetadataResponse) bool { return r.Topics[0].ErrorCode == 0 }).Topics[0]
-	f.same("the id of the topic", hex.EncodeToString(topic.TopicID[:]), want.TopicID)
+	f.same("the id of the topic", hex.EncodeToString(topic.TopicID[:]), f.want.TopicID)
 
 	configs := map[string]string{"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000", "delete.retention.ms": "604800000",
 		"message.timestamp.type": "LogAppendTime", "segment.ms": "600000"}
@@ -65,8 +64,8 @@ func (f *fixture) checkKafkaTopic(want expected) {
 }
 
 // checkKafkaMember checks that a member continues in its generation.
-func (f *fixture) checkKafkaMember(want expected) {
-	member, err := hex.DecodeString(want.Member)
+func (f *fixture) checkKafkaMember() {
+	member, err := hex.DecodeString(f.want.Member)
 	f.must(err)
 	req := &kmsg.SyncGroupRequest{Group: "team:packing", Generation: int32(binary.BigEndian.Uint32(member)), MemberID: string(member[6:])}
 	var got kmsg.ConsumerMemberAssignment
@@ -74,9 +73,8 @@ func (f *fixture) checkKafkaMember(want expected) {
 	f.same("the assignment", got.Topics, []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{0, 1, 2}}})
 }
 
-// TestRecoveredFormats opens the survivor of `cluster recover`, which has an open loss and a dismissed one.
-func TestRecoveredFormats(t *testing.T) {
-	t.Parallel()
+// checkLosses checks the survivor of `cluster recover`, which has an open loss and a dismissed one.
+func (f *fixture) checkLosses() {
 	const resume = 10_000_000_000_000
 	type loss struct {
 		Start     int `json:"start_offset"`
@@ -84,14 +82,10 @@ func TestRecoveredFormats(t *testing.T) {
 		Cause     string
 		Dismissed bool
 	}
-	f := unpack(t, "d28cc50-recovered")
-	f.member = true
-	f.start([]string{"node1"})
 	for name, exit := range map[string]int{"open": 1, "dismissed": 0} {
 		f.same("losses", decode[struct{ Losses []loss }](f, "partition", "losses", name).Losses, []loss{{1, resume, "cluster-recovery", exit == 0}})
 		f.same("the exit code of a reader of "+name, f.exitCode(nil, "sub", name, "--no-follow"), exit)
 		f.same("the offset of a new record", decode[ack](f, "pub", name, "new"), ack{Offset: resume + 1})
 	}
 	f.same("records", values(f.read("dismissed", "--no-follow")), []string{"before", "after", "new"})
-	f.checkFormat(false) // the nodes that were given up need not answer
 }

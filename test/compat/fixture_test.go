@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -22,26 +23,72 @@ import (
 	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
-// fixture is the files of a released build, unpacked, and the nodes of this build that run on them.
+// fixture is an archive of testdata, unpacked, and the nodes of this build that run on its files.
 type fixture struct {
 	t       *testing.T
+	kind    string // the name of the archive, without its release
 	dir     string
-	cluster harness.Cluster
-	nats    string   // address of the first node for NATS clients
+	want    expected
 	env     []string // of the commands
-	secure  bool     // the nodes use TLS
-	member  bool     // a single node belongs to a cluster
-	edition int      // see expected
+	cluster harness.Cluster
+	nats    map[*harness.Server]string // addresses for NATS clients
+
+	// survivor is true after the test has run `cluster recover`. The partitions have then skipped offsets.
+	survivor bool
+}
+
+// archives returns the names of the archives that match a pattern.
+func archives(pattern string) (names []string) {
+	paths, _ := filepath.Glob(filepath.Join("testdata", pattern+".tgz")) // only a bad pattern is an error
+	for _, path := range paths {
+		names = append(names, strings.TrimSuffix(filepath.Base(path), ".tgz"))
+	}
+	return names
+}
+
+// forEach runs a subtest on each of the named archives.
+func forEach(t *testing.T, names []string, test func(*fixture)) {
+	t.Parallel()
+	if len(names) == 0 {
+		t.Fatal("there are no archives")
+	}
+	for _, name := range names {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(unpack(t, name))
+		})
+	}
 }
 
 func unpack(t *testing.T, name string) *fixture {
 	t.Helper()
 	f := &fixture{t: t, dir: harness.Dir(t)}
+	_, f.kind, _ = strings.Cut(name, "-")
+	f.extract(filepath.Join("testdata", name+".tgz"))
 	f.env = []string{"XDG_CONFIG_HOME=" + f.dir}
-	for archive := tar.NewReader(unzip(t, name+".tgz")); ; {
+	if f.secure() {
+		f.env = append(f.env, "TIDEWIRE_CERTS=certs/admin")
+	}
+	text, err := os.ReadFile(filepath.Join(f.dir, "expected.json"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return f
+	}
+	f.must(err)
+	f.must(json.Unmarshal(text, &f.want))
+	return f
+}
+
+func (f *fixture) extract(path string) {
+	file, err := os.Open(path)
+	f.must(err)
+	defer file.Close()
+	unzipped, err := gzip.NewReader(file)
+	f.must(err)
+	archive := tar.NewReader(unzipped)
+	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			return f
+			return
 		}
 		f.must(err)
 		path := filepath.Join(f.dir, h.Name)
@@ -62,30 +109,79 @@ func (f *fixture) must(err error) {
 	}
 }
 
-// start runs a node on each data directory.
-func (f *fixture) start(dirs []string, flags ...string) {
-	f.t.Helper()
+// secure reports whether the nodes use TLS.
+func (f *fixture) secure() bool { return f.kind == "secure" }
+
+// restored reports whether the data come from a backup.
+func (f *fixture) restored() bool { return f.kind == "backup" }
+
+// dataDirs returns the names of the data directories. That of a backup does not exist yet.
+func (f *fixture) dataDirs() []string {
+	switch {
+	case f.kind == "clean" || f.kind == "killed":
+		return []string{"d"}
+	case f.has("node3") && !f.survivor:
+		return []string{"node1", "node2", "node3"}
+	}
+	return []string{"node1"}
+}
+
+func (f *fixture) has(name string) bool {
+	_, err := os.Stat(filepath.Join(f.dir, name))
+	return err == nil
+}
+
+// prepare makes a node for each data directory, and starts none. The nodes get other addresses than they remember.
+func (f *fixture) prepare(flags ...string) {
 	var addresses, env []string
-	for range dirs {
+	for range f.dataDirs() {
 		addresses = append(addresses, harness.FreeAddress(f.t))
 	}
-	if len(dirs) > 1 || f.member {
-		flags, env = append(flags, "--cluster-nodes", strings.Join(addresses, ",")), []string{"TIDEWIRE_CLUSTER_SECRET=only-for-these-test-fixtures"}
+	flags = append(flags, "--tiering-store", filepath.Join(f.dir, "store"), "--kafka-enabled",
+		"--storage-segment-bytes", "2MiB", "--storage-pool-bytes", "1MiB")
+	if f.has("node3") || f.kind == "recovered" {
+		flags = append(flags, "--cluster-nodes", strings.Join(addresses, ","))
+		env = []string{"TIDEWIRE_CLUSTER_SECRET=only-for-these-test-fixtures"}
 	}
-	for i, dir := range dirs {
+	if f.secure() {
+		flags = append(flags, "--certs", filepath.Join(f.dir, "certs/node"))
+	}
+	f.nats = make(map[*harness.Server]string)
+	for i, dir := range f.dataDirs() {
 		nats := harness.FreeAddress(f.t)
-		if i == 0 {
-			f.nats = nats
-		}
-		own := []string{"--nats-listen", nats}
-		if f.edition >= 2 {
-			own = append(own, "--kafka-enabled", "--node-zone", fmt.Sprint("zone-", i+1))
-		}
-		f.cluster.Nodes = append(f.cluster.Nodes, harness.NewServer(f.t, harness.Config{Dir: filepath.Join(f.dir, dir), Address: addresses[i],
-			Flags: append(own, flags...), Env: env, Manual: true}))
+		node := harness.NewServer(f.t, harness.Config{
+			Dir:     filepath.Join(f.dir, dir),
+			Address: addresses[i],
+			Flags:   append([]string{"--nats-listen", nats, "--node-zone", fmt.Sprint("zone-", i+1)}, flags...),
+			Env:     env,
+			Manual:  true,
+		})
+		f.cluster.Nodes = append(f.cluster.Nodes, node)
+		f.nats[node] = nats
 	}
-	f.must(f.cluster.TryStart(f.cluster.Nodes...))
 	f.env = append(f.env, "TIDEWIRE_SERVER="+f.cluster.Addresses())
+}
+
+// start starts nodes at the same time, and waits until they are ready.
+func (f *fixture) start(nodes ...*harness.Server) {
+	f.t.Helper()
+	f.must(f.cluster.TryStart(nodes...))
+}
+
+func (f *fixture) running() []*harness.Server {
+	return slices.DeleteFunc(slices.Clone(f.cluster.Nodes), func(s *harness.Server) bool { return !s.Running() })
+}
+
+// await waits until a condition holds. The test fails if that takes too long.
+func (f *fixture) await(what string, holds func() bool) {
+	f.t.Helper()
+	deadline := time.Now().Add(harness.Timeout)
+	tick := time.Tick(100 * time.Millisecond)
+	for !holds() {
+		if now := <-tick; now.After(deadline) {
+			f.t.Fatalf("not within %v: %s", harness.Timeout, what)
+		}
+	}
 }
 
 // dial opens a connection that ends with the test.
@@ -99,7 +195,7 @@ func (f *fixture) dial(address string) net.Conn {
 
 // secured starts TLS as the administrator, if the nodes use it.
 func (f *fixture) secured(conn net.Conn) net.Conn {
-	if !f.secure {
+	if !f.secure() {
 		return conn
 	}
 	dir := filepath.Join(f.dir, "certs/admin")
@@ -118,13 +214,24 @@ func (f *fixture) run(args ...string) string {
 	return harness.Command{Dir: f.dir, Env: f.env, Args: append([]string{harness.Binary(f.t, harness.Plain)}, args...)}.Run(f.t)
 }
 
-// exitCode runs a command of tidewire with more variables.
-func (f *fixture) exitCode(env []string, args ...string) int {
+// try runs a command of tidewire that may fail, with more variables. It returns the output and the exit code.
+func (f *fixture) try(env []string, args ...string) (string, int) {
 	cmd := exec.CommandContext(harness.Context(f.t), harness.Binary(f.t, harness.Plain), args...)
-	cmd.Dir, cmd.Env = f.dir, slices.Concat(os.Environ(), f.env, env)
-	out, _ := cmd.CombinedOutput()
-	f.t.Logf("%v: %s", args, out)
-	return cmd.ProcessState.ExitCode()
+	cmd.Dir = f.dir
+	cmd.Env = slices.Concat(os.Environ(), f.env, env)
+	var said strings.Builder
+	cmd.Stderr = &said
+	out, err := cmd.Output()
+	if err != nil {
+		f.t.Logf("%v: %v: %s", args, err, &said)
+	}
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
+// exitCode is try without the output.
+func (f *fixture) exitCode(env []string, args ...string) int {
+	_, code := f.try(env, args...)
+	return code
 }
 
 // decode runs a command with --json.
@@ -151,19 +258,4 @@ func (f *fixture) same(what string, got, want any) {
 		return
 	}
 	f.t.Errorf("%s: got %v, want %v", what, got, want)
-}
-
-// unzip opens a compressed file in testdata.
-func unzip(t *testing.T, name string) io.Reader {
-	t.Helper()
-	f, err := os.Open(filepath.Join("testdata", name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { f.Close() })
-	r, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return r
 }

@@ -11,7 +11,4 @@ import (
 	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
-// releases are the builds whose Go names and cluster data are in testdata.
-var releases = []string{"eb67400", "c5d472e", "d28cc50"}
-
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

@@ -44,9 +44,9 @@ func (f *fixture) checkNATS() {
 	f.same("the history of the NATS bucket", api("STREAM.INFO.KV_settings", "").Config.History, 5)
 }
 
-// dialNATS connects to the first node. The function that it returns sends a request, and returns the first answer.
+// dialNATS connects to a node. The function that it returns sends a request, and returns the first answer.
 func (f *fixture) dialNATS() func(subject, body string) (headers, data string) {
-	conn := f.dial(f.nats)
+	conn := f.dial(f.nats[f.running()[0]])
 	_, err := bufio.NewReader(conn).ReadString('\n') // INFO
 	f.must(err)
 	conn = f.secured(conn)
