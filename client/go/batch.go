@@ -37,7 +37,6 @@ type batch struct {
 	compress bool // a record asks for it
 	whole    bool // all records are stored, or none (PublishAll)
 	placed   bool // a record has a Placement
-	delayed  bool // a record has a delay
 
 	conditions *wire.Conditions // nil: none, as for ordinary records. Skipped is not used
 	extra      int              // size of the conditions with which it was sent last

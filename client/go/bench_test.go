@@ -69,7 +69,7 @@ func nullConn(nc net.Conn) {
 			case wire.OpHello:
 				w := wire.Welcome{
 					Version: 1, Node: 1, FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: wire.MaxInFlightBatches,
-					InFlightBytes: 64 << 20, CreditLimit: 64 << 20,
+					InFlightBytes: 64 << 20, CreditLimit: 64 << 20, Features: requiredFeatures,
 				}
 				out = w.AppendTo(out, f.Corr)
 			case wire.OpMetadata:

@@ -42,7 +42,6 @@ type Client struct {
 	batches    batches
 	stats      counters
 	limit      atomic.Int64              // the node's limit for a batch, in bytes
-	takesLarge atomic.Bool               // that node has wire.FeatureLarge
 	turn       atomic.Uint64             // counts calls of rankNodes, so that subscriptions read from the replicas in turn
 	throttle   atomic.Pointer[refusal]   // the last one for the rate limit of a stream
 	unaccepted atomic.Pointer[error]     // why the client waits for another token; nil if it does not

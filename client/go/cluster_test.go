@@ -245,7 +245,7 @@ func (s *clusterConn) handle(f wire.Frame) bool {
 	case wire.OpHello:
 		s.send((&wire.Welcome{
 			Version: 1, Node: s.n.id, FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: 8,
-			InFlightBytes: 1 << 20, CreditLimit: 1 << 20, Features: wire.FeatureReplicas,
+			InFlightBytes: 1 << 20, CreditLimit: 1 << 20, Features: requiredFeatures,
 		}).AppendTo(nil, f.Corr))
 	case wire.OpPing:
 		s.send(wire.Ping{}.AppendTo(nil, wire.OpPong, f.Corr))

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -57,36 +56,6 @@ func termsOf(m *Message) *terms {
 		return nil
 	}
 	return &terms{id: wire.IDOf(m.ID)}
-}
-
-var errNoConditions = &Error{
-	Code:    wire.CodeUnsupported,
-	Message: "the node is too old for ids of messages and for PublishAt: upgrade it",
-}
-
-// conditions reports whether the node knows ids of records and conditions of batches.
-func (cn *conn) conditions() bool { return cn.welcome.Features&wire.FeatureConditions != 0 }
-
-// errNoKeyConditions is the error of a record with a condition on its key if the node is too old for that.
-var errNoKeyConditions = errors.New("the node is too old for conditions on keys")
-
-func (cn *conn) keyConditions() bool { return cn.welcome.Features&wire.FeatureKeys != 0 }
-
-// dropLocked fails the queued batches for which the new leader is too old, with this error.
-func (p *producer) dropLocked(tooNew func(*batch) bool, tooOld error) {
-	for i := range p.queue.len() {
-		b := p.queue.at(i)
-		if b.finished || !tooNew(b) {
-			continue
-		}
-		err := tooOld
-		if b.maybeStored {
-			err = &Error{Code: wire.CodeUnknownOutcome, Message: "the leader has changed, and the new one is too old for the record"}
-		}
-		p.gaps = true
-		p.finishLocked(b, Ack{}, err)
-	}
-	p.compactLocked()
 }
 
 // separateLocked finishes the open batch if a record with these terms cannot join it.
@@ -146,14 +115,13 @@ func (b *batch) termsAt(index uint32) *terms {
 }
 
 // conditionsLocked encodes the conditions under which b is sent. It returns nil if there are none.
-func (p *producer) conditionsLocked(b *batch, cn *conn) []byte {
+func (p *producer) conditionsLocked(b *batch) []byte {
 	var c wire.Conditions
 	if b.conditions != nil {
 		if len(b.conditions.IDs) > 0 {
 			b.padIDs(int(b.count))
 		}
 		c = *b.conditions
-		c.OnlyHere = c.OnlyHere && cn.welcome.Features&wire.FeatureScattered != 0
 	}
 	if p.gaps && b.first > p.follows {
 		c.Skipped = b.first - p.follows
@@ -173,19 +141,6 @@ func (b *batch) conditionalFrame(corr uint32, conditions []byte) []byte {
 	}
 	wire.PutConditionalHeader(frame, corr, len(frame)-wire.HeaderBytes, version)
 	return frame
-}
-
-// needsConditionsLocked reports whether some of the queued records can only be sent to a node that knows conditions.
-func (p *producer) needsConditionsLocked() bool {
-	if p.gaps || p.building() && p.open.conditions != nil {
-		return true
-	}
-	for i := range p.queue.len() {
-		if p.queue.at(i).conditions != nil {
-			return true
-		}
-	}
-	return false
 }
 
 // duplicates handles a DUPLICATES. The node has refused a batch because it has some of the records already. These get their answer now. The

@@ -135,27 +135,3 @@ func TestPublishAt(t *testing.T) {
 	p.ack(corr, 3, 1, 44)
 	wait(t, r)
 }
-
-// An older node cannot serve ids. Other records are not affected.
-func TestConditionsNeedANewNode(t *testing.T) {
-	n := newNetwork(t, "a:1")
-	c := n.connect("a:1")
-	p := n.accept("a:1")
-	first := async(func() (Ack, error) { return c.Publish(t.Context(), named("a", "0")) })
-	p.metadata(orders(1))
-	p.open(0)
-	if r := wait(t, first); !errors.Is(r.err, ErrUnsupported) {
-		t.Fatal(r.err)
-	}
-	p.next(wire.OpClose)
-	second := async(func() (Ack, error) { return c.Publish(t.Context(), message("1")) })
-	corr, _ := p.open(0)
-	p.publish().want(t, 0, "1")
-	p.ack(corr, 0, 1, 40)
-	if r := wait(t, second); r.err != nil {
-		t.Fatal(r.err)
-	}
-	if _, err := c.PublishAt(t.Context(), message("2"), 41); !errors.Is(err, ErrUnsupported) {
-		t.Fatal(err)
-	}
-}

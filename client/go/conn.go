@@ -95,9 +95,8 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	cn.out.init(nc)
 	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
 	cn.began = time.Now()
-	if err = cn.handshake(ctx); cn.welcome.Features&wire.FeatureLinks != 0 {
-		cn.shortest.Store(int64(time.Since(cn.began)))
-	}
+	err = cn.handshake(ctx)
+	cn.shortest.Store(int64(time.Since(cn.began)))
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}
@@ -147,12 +146,7 @@ func (cn *conn) handshake(ctx context.Context) error {
 		MinVersion: wire.Version,
 		MaxVersion: wire.Version,
 		Role:       wire.RoleClient,
-		Features: wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
-			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
-			wire.FeatureRates | wire.FeatureDelays | wire.FeatureSettings | wire.FeatureSkipped | wire.FeatureZones | wire.FeatureLinks |
-			wire.FeatureScattered | wire.FeatureLag | wire.FeatureCompacted | wire.FeatureRejoin | wire.FeaturePoll |
-			wire.FeatureRefusedRecords | wire.FeaturePaused | wire.FeatureLastTime | wire.FeatureAbout | wire.FeatureHealth | wire.FeatureLarge |
-			wire.FeaturePages | wire.FeatureBuckets,
+		Features:   requiredFeatures | optionalFeatures,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
@@ -183,13 +177,8 @@ func (cn *conn) handshake(ctx context.Context) error {
 		if err := cn.welcome.Decode(f.Body); err != nil {
 			return publicError(err)
 		}
-		if cn.welcome.Version != wire.Version {
-			return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("the node chose protocol version %d, this client speaks %d", cn.welcome.Version, wire.Version)}
-		}
-		if cn.welcome.Features&wire.FeatureLarge != 0 {
-			cn.reader.limit += wire.MaxLargeBatch
-		}
-		return nil
+		cn.reader.limit += wire.MaxLargeBatch
+		return checkWelcome(&cn.welcome, hello.Features)
 	case wire.OpError:
 		var e wire.Error
 		if err := e.Decode(f.Body); err != nil {
@@ -220,7 +209,7 @@ func (cn *conn) run(ended func()) {
 	if cn.renews() {
 		wg.Go(func() { cn.renew(renewing) })
 	}
-	if cn.welcome.Features&wire.FeatureHealth != 0 && cn.c.shared == nil { // a client inside a node freezes with it
+	if cn.c.shared == nil { // a client inside a node freezes with it
 		cn.c.spawn(cn.watchSilence)
 	}
 	for {
@@ -276,9 +265,6 @@ func (cn *conn) reason() error {
 func (cn *conn) lostError(err error) error {
 	return fmt.Errorf("%w: %s: %w", ErrDisconnected, cn.address, err)
 }
-
-// replicas reports whether the node says which nodes have a partition, and can send a subscription only selected partitions.
-func (cn *conn) replicas() bool { return cn.welcome.Features&wire.FeatureReplicas != 0 }
 
 // fail ends the connection. It keeps the first error.
 func (cn *conn) fail(err error) {
@@ -428,7 +414,7 @@ func (cn *conn) keepAlive() {
 			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
 		}
-		if seen-reported >= progressBytes && cn.welcome.Features&wire.FeatureLinks != 0 { // behind a proxy, the node cannot see that
+		if seen-reported >= progressBytes { // behind a proxy, the node cannot see that
 			reported = seen
 			cn.out.add(wire.Ping{Data: seen}.AppendTo(nil, wire.OpPong, 0))
 			cn.out.writeSoon()
@@ -442,13 +428,10 @@ func (cn *conn) keepAlive() {
 	}
 }
 
-// uploadTime returns how much longer the node may be silent because it receives a large batch.
+// uploadTime returns how much longer the node may be silent because it receives a large batch. A second is enough,
+// because the node sends PONGs while bytes arrive.
 func (cn *conn) uploadTime() time.Duration {
-	d := time.Duration(cn.largest.Load()) * time.Second / slowestLink
-	if cn.welcome.Features&wire.FeatureLinks != 0 { // the node says that bytes arrive
-		return min(d, time.Second)
-	}
-	return d
+	return min(time.Duration(cn.largest.Load())*time.Second/slowestLink, time.Second)
 }
 
 // sessionTime returns how long the node may hear nothing of this client; most: if it does not matter.

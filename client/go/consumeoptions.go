@@ -73,15 +73,15 @@ func SessionTime(d time.Duration) MemberOption {
 }
 
 // RebalanceTimeout sets how long the application may take to finish and commit its records of a partition for which
-// another member waits. After that, the other member gets them too. Default, and with 0: the SessionTime, which nodes
-// of version 0.2.0 always use. With ManualCommit, a partition whose last record is not committed waits for all of this time.
+// another member waits. After that, the other member gets them too. Default, and with 0: the SessionTime. With
+// ManualCommit, a partition whose last record is not committed waits for all of this time.
 func RebalanceTimeout(d time.Duration) ConsumerOption {
 	return consumerFunc(func(c *consumeConfig) { c.handover = d })
 }
 
 // Prefetch sets how many bytes of records the nodes may send before the application has taken them, over all partitions.
 // Each node can exceed its part by one batch. Paused partitions can hold as much again. Default 4 MiB, which grows up to
-// 16 MiB while the round trip limits the application. Nodes of version 0.2.0 can exceed it by a batch for each partition.
+// 16 MiB while the round trip limits the application.
 func Prefetch(bytes int) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.window, c.fixed, c.prefetch = bytes, true, true })
 }
@@ -97,7 +97,7 @@ func ExpireAfter(d time.Duration) MemberOption {
 
 // MoreFilters adds filters to the one that Client.Consumer or Client.Queue gets. A record that matches several of them
 // is delivered once. The order does not matter. A member with further filters adds them for all members, so the others get
-// those records too, in the streams that they read. Before data format 21, all members must pass the same filters.
+// those records too, in the streams that they read.
 func MoreFilters(filters ...string) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.settings.Filters = append(c.settings.Filters, filters...) })
 }
@@ -108,8 +108,7 @@ func MoreFilters(filters ...string) MemberOption {
 func JoinAll() MemberOption { return memberFunc(func(c *consumeConfig) { c.joinAll = true }) }
 
 // AsStored keeps Client.Consumer and Client.Queue from changing the consumer: if it has other filters, the member gets
-// ErrConsumerExists. They still create it in streams that lack it. It excludes settings such as AckWait, and nodes of
-// version 0.2.0 ignore it.
+// ErrConsumerExists. They still create it in streams that lack it. It excludes settings such as AckWait.
 func AsStored() MemberOption { return memberFunc(func(c *consumeConfig) { c.join = wire.JoinAdded }) }
 
 // AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend

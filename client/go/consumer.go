@@ -72,7 +72,7 @@ type Consumer struct {
 //	}
 //
 // Errors: ErrBadName, ErrConsumerExists if the name belongs to a queue or if the filters do not fit those of
-// the consumer, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and the error of ctx.
+// the consumer, ErrDenied, ErrClosed, and the error of ctx.
 func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...ConsumerOption) (*Consumer, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession}
 	for _, o := range opts {

@@ -10,15 +10,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// consumersNetwork has nodes that know consumers.
-func consumersNetwork(t *testing.T, addresses ...string) *network {
-	n := newNetwork(t, addresses...)
-	for _, node := range n.nodes {
-		node.welcome.Features = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureNotices
-	}
-	return n
-}
-
 // await waits for a frame. It skips CREDIT, and requests with which a member looks for new partitions.
 func (p *peer) await(op wire.Op) wire.Frame {
 	p.t.Helper()
@@ -40,10 +31,11 @@ func (p *peer) await(op wire.Op) wire.Frame {
 func (p *peer) consume() (corr uint32, q wire.Consume) {
 	p.t.Helper()
 	f := p.await(wire.OpConsume)
-	if err := q.Decode(f.Body); err != nil {
+	if err := q.DecodeVersion(f.Body, f.Version); err != nil {
 		p.t.Fatal(err)
 	}
 	p.send(wire.AppendEmpty(nil, wire.OpOK, f.Corr))
+	p.send((&wire.Stored{Config: q.Config, ID: 1, Revision: 1}).AppendTo(nil, f.Corr))
 	return f.Corr, q
 }
 
@@ -88,7 +80,7 @@ func (p *peer) settle(corr uint32, count uint64) {
 // consumer returns a member of billing that has partition 0 from offset 0 on.
 func consumer(t *testing.T, opts ...ConsumerOption) (*network, *Consumer, *peer, uint32) {
 	t.Helper()
-	n := consumersNetwork(t, "a:1")
+	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")
 	p := n.accept("a:1")
 	r := async(func() (*Consumer, error) { return c.Consumer(t.Context(), "billing", "orders.>", opts...) })
@@ -286,14 +278,11 @@ func TestCommitAfterReconnect(t *testing.T) {
 
 // If another member may have repeated older records, the program gets the later ones again, and Commit says so at once.
 func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
-	for _, why := range []string{"the node says so", "the answer is lost", "the node is older"} {
+	for _, why := range []string{"the node says so", "the answer is lost"} {
 		t.Run(why, func(t *testing.T) {
 			n, c, p, corr := consumer(t, ManualCommit())
 			p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
 			_, last := readValues(t, c, 3)
-			if why == "the node is older" {
-				n.nodes["a:1"].welcome.Features &^= wire.FeatureNotices
-			}
 			p.hangUp()
 			p = n.accept("a:1")
 			if why == "the answer is lost" {
@@ -416,7 +405,7 @@ func TestManualCommit(t *testing.T) {
 
 // A member joins at the leader of each partition, also of those that are created later.
 func TestConsumerFindsLeaders(t *testing.T) {
-	n := consumersNetwork(t, "a:1", "b:1")
+	n := newNetwork(t, "a:1", "b:1")
 	c := n.connect("a:1")
 	a := n.accept("a:1")
 	r := async(func() (*Consumer, error) { return c.Consumer(t.Context(), "billing", "orders.>", FromNext()) })
@@ -441,7 +430,7 @@ func TestConsumerFindsLeaders(t *testing.T) {
 	})
 	two.Partitions = append(two.Partitions, wire.PartitionInfo{Leader: 1, Epoch: 1})
 	two.MapVersion++
-	a.metadata(two)
+	a.send(topologyOf(two).AppendTo(nil, a.await(wire.OpMetadata).Corr, 0))
 	if _, q := a.consume(); q.Partition != 2 || q.Start.From != wire.FromFirst {
 		t.Errorf("CONSUME %+v", q)
 	}
@@ -454,19 +443,10 @@ func TestConsumerFindsLeaders(t *testing.T) {
 }
 
 func TestConsumerErrors(t *testing.T) {
-	n := newNetwork(t, "old:1")
-	c := n.connect("old:1")
-	p := n.accept("old:1")
+	n := newNetwork(t, "a:1")
+	c := n.connect("a:1")
+	p := n.accept("a:1")
 	r := async(func() (*Consumer, error) { return c.Consumer(t.Context(), "billing", "orders.>") })
-	p.metadata(orders(1))
-	if err := wait(t, r).err; !errors.Is(err, ErrUnsupported) {
-		t.Errorf("a node without consumers: %v", err)
-	}
-
-	n = consumersNetwork(t, "a:1")
-	c = n.connect("a:1")
-	p = n.accept("a:1")
-	r = async(func() (*Consumer, error) { return c.Consumer(t.Context(), "billing", "orders.>") })
 	p.metadata(orders(2))
 	f := p.await(wire.OpConsume)
 	p.fail(f.Corr, wire.Error{Code: wire.CodeConsumerExists, Bits: wire.ErrorEndsCorr, Message: "billing is a queue"})

@@ -104,9 +104,6 @@ func (p *consumerPart) resends() bool { return p.unconfirmed > p.floor && !p.own
 func (p *consumerPart) joined(s *memberSession) {
 	s.tellPausedLocked(p.c.paused.has(p))
 	p.answered = 0
-	if !s.hasNotices() { // the node does not say whether another member has had the partition
-		p.fenceLocked()
-	}
 }
 
 func (p *consumerPart) noted(s *memberSession, c wire.Consumed) {

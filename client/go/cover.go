@@ -20,9 +20,8 @@ import (
 // A node in the client's zone comes before all of these.
 func (s *Subscription) chooseNode(ctx context.Context) (*conn, error) {
 	c := s.c
-	cn, err := c.main(ctx)
-	if err != nil || !cn.replicas() {
-		return cn, err
+	if _, err := c.main(ctx); err != nil {
+		return nil, err
 	}
 	if _, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter}); err != nil && !errors.Is(err, ErrUnknownStream) {
 		return nil, err
@@ -81,7 +80,7 @@ func (t *topology) matchingPlaces(filter string) map[partitionKey]place {
 
 // readMissingLocked makes the client read partitions from other nodes that the node of the main session does not have.
 func (s *Subscription) readMissingLocked(delay time.Duration) {
-	if s.err != nil || s.main == nil || !s.main.cn.replicas() {
+	if s.err != nil || s.main == nil {
 		return // openOnce calls this again when there is a main session
 	}
 	s.findDelay = max(s.findDelay, delay)

@@ -28,7 +28,7 @@ const declarePatience = 3 * time.Second
 // join by its ID. A second declaration could arrive after an operator's change, and undo it. It releases mu while it waits.
 func (s *memberSession) awaitTurnLocked() {
 	m := s.p.m
-	for m.err == nil && !m.told && s.cn.welcome.Features&wire.FeatureRejoin != 0 {
+	for m.err == nil && !m.told {
 		m.declaring = slices.DeleteFunc(m.declaring, func(other *memberSession) bool { return !other.live })
 		wait := declarePatience - time.Since(m.declared)
 		if slices.ContainsFunc(m.declaring, func(other *memberSession) bool { return other.cn == s.cn }) {
@@ -82,39 +82,29 @@ func (s *memberSession) storedLocked(stored *wire.Stored) {
 	}
 }
 
-// consumeLocked returns the CONSUME for a node with these features. A member declares its consumer only once, because an
+// consumeLocked returns the CONSUME for the partition. A member declares its consumer only once, because an
 // operator or a newer application may have changed or removed it since.
-func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.Consume {
+func (p *memberPart) consumeLocked(credit uint64) wire.Consume {
 	m := p.m
 	q := p.m.ask
 	q.Stream = p.stream.id
 	q.Partition = p.number
 	q.Start = p.start
 	q.Credit = credit
-	if creates := !m.joined && m.id == 0; creates && m.start != nil && features&wire.FeatureRejoin != 0 {
+	q.Shared = true
+	if creates := !m.joined && m.id == 0; creates && m.start != nil {
 		q.Start = *m.start // it holds for all streams, also if this one is newer than the call
 	}
 	if p.join != wire.JoinDeclare {
 		q.Config = m.stored
-		q.Keep = m.stored.Unset()
-		if features&wire.FeatureRejoin != 0 {
-			q.Join = p.join
-			q.Committed = p.floor
-			q.Time = p.valid
-			q.ID, q.Revision = cmp.Or(p.consumerID, m.id), m.revision
-		} else if p.join == wire.JoinAgain && m.stored.Expire == 0 { // an older node keeps the settings if it gets none
-			q.Config = wire.ConsumerConfig{}
-			q.Keep = new(wire.ConsumerConfig).Unset()
-		}
 		q.Config.Kind = m.ask.Config.Kind
 		q.Config.Filters = m.ask.Config.Filters
-	}
-	if features&wire.FeatureSettings == 0 || q.Join != wire.JoinDeclare {
 		q.Keep = 0
-	}
-	q.Shared = features&wire.FeatureRejoin != 0
-	if !q.Shared {
-		q.Rebalance = 0
+		q.Join = p.join
+		q.Committed = p.floor
+		q.Time = p.valid
+		q.ID = cmp.Or(p.consumerID, m.id)
+		q.Revision = m.revision
 	}
 	p.afterWaiting = q.ID != 0 && !m.joined
 	p.kind.ask(&q)
@@ -123,10 +113,10 @@ func (p *memberPart) consumeLocked(features wire.Features, credit uint64) wire.C
 
 var errStoredUnknown = errors.New("no other partition has told yet whether the consumer has changed")
 
-// mayJoinLocked decides about a partition that has never accepted the member, for example because it was down. If the catalog
-// has the consumer, the member only joins it. Before format 21, it declares its consumer there only while another
-// partition shows that the declaration still holds. It waits for that up to its session time,
-// and otherwise joins without a change.
+// mayJoinLocked decides about a partition that has never accepted the member, for example because it was down. If the
+// catalog has the consumer, the member only joins it. If only partitions have it (see wire.Stored), the member declares
+// it there only while another partition shows that the declaration still holds. It waits for that up to its session
+// time, and otherwise joins without a change.
 func (p *memberPart) mayJoinLocked() bool {
 	m := p.m
 	if p.join == wire.JoinDeclare && m.id != 0 {
@@ -138,7 +128,7 @@ func (p *memberPart) mayJoinLocked() bool {
 	current, expected := false, false
 	for _, other := range m.parts {
 		s := other.session
-		current = s != nil && s.ready && (s.told || s.cn.welcome.Features&wire.FeatureRejoin == 0)
+		current = s != nil && s.ready && s.told
 		if current {
 			break
 		}

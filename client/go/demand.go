@@ -113,7 +113,7 @@ func (q *Queue) favorLocked() {
 	}
 	q.favored = nil
 	a := slices.MaxFunc(q.m.allowances, func(a, b *allowance) int { return a.unused - b.unused })
-	if a.unused < mostUnused || !a.cn.sharesBudgets() {
+	if a.unused < mostUnused {
 		return
 	}
 	q.favored = a
@@ -142,9 +142,7 @@ func (q *Queue) restateDemandLocked(a *allowance) {
 
 // askForLocked asks for n more records. With 0, the node sends none of those that it was asked for.
 func (a *allowance) askForLocked(n int) {
-	p := a.sessions[0].p.kind.(*queuePart)
-	a.sendLocked(wire.Credit{Bytes: p.owed, OnDemand: true, Records: uint32(n)})
-	p.owed = 0
+	a.sendLocked(wire.Credit{OnDemand: true, Records: uint32(n)})
 	if n == 0 {
 		a.asked = 0
 	}

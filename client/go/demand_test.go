@@ -10,23 +10,18 @@ import (
 )
 
 // onDemand returns a worker that gets only the records that it asks for.
-func onDemand(t *testing.T, features wire.Features) (*peer, uint32, <-chan result[*Queue]) {
+func onDemand(t *testing.T) (*peer, uint32, <-chan result[*Queue]) {
 	t.Helper()
-	n := consumersNetwork(t, "a:1")
-	for _, node := range n.nodes {
-		node.welcome.Features |= features
-	}
+	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")
 	p := n.accept("a:1")
 	r := async(func() (*Queue, error) { return c.Queue(t.Context(), "workers", "orders.>", OnDemand()) })
 	p.metadata(orders(1))
-	if features == 0 {
-		return p, 0, r
-	}
 	corr, q := p.consume()
 	if q.Credit != 0 || q.MaxInFlight != defaultMaxInFlight {
 		t.Errorf("CONSUME %+v", q)
 	}
+	p.asked(0) // the worker states its demand when it joins
 	return p, corr, r
 }
 
@@ -49,7 +44,7 @@ func (p *peer) asked(want uint32) {
 }
 
 func TestFetchOnDemand(t *testing.T) {
-	p, corr, r := onDemand(t, wire.FeatureDemand)
+	p, corr, r := onDemand(t)
 	q := wait(t, r).value
 	if _, err := q.Fetch(t.Context(), 0, time.Second); err == nil {
 		t.Error("Fetch of no records")
@@ -67,6 +62,8 @@ func TestFetchOnDemand(t *testing.T) {
 	// The program stops waiting. A record that comes too late goes back at once.
 	got = fetch(t.Context(), 3, time.Millisecond)
 	p.asked(3)
+	poll := p.await(wire.OpPoll) // the wait is too short for an answer
+	p.send(poll.AppendTo(nil))
 	if f := wait(t, got); f.err != nil || len(f.value) != 0 {
 		t.Fatalf("%+v", f)
 	}
@@ -95,12 +92,5 @@ func TestFetchOnDemand(t *testing.T) {
 	cancel()
 	if f := wait(t, got); !errors.Is(f.err, context.Canceled) || len(f.value) != 1 {
 		t.Fatalf("%+v", f)
-	}
-}
-
-func TestOnDemandNeedsANewNode(t *testing.T) {
-	_, _, r := onDemand(t, 0)
-	if got := wait(t, r); !errors.Is(got.err, ErrUnsupported) {
-		t.Fatal(got.err)
 	}
 }

@@ -87,6 +87,8 @@
 // other addresses from the cluster. With several addresses, the application can also start while one of the nodes is
 // down.
 //
+// The client needs nodes of release 0.3.0 or later. It refuses any other node with an ErrUnsupported that names it.
+//
 // The client sends records to the leader of their partition. It reads from the replicas in turn, and prefers followers. A
 // follower may not have the newest records yet, but the client still guarantees:
 //

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/network/link"
@@ -86,9 +85,6 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	if err == nil {
 		out.StreamID = st.id
 	}
-	if err == nil && m.Filter != "" && !m.Bucket { // an older node sends all subjects
-		out.Records = slices.DeleteFunc(out.Records, func(r Record) bool { return !wire.Match(m.Filter, r.Subject) })
-	}
 	return out, err
 }
 
@@ -97,7 +93,7 @@ type part struct {
 	wire.RecordsHeader
 	runs       []byte
 	scattered  bool // see wire.NextScattered
-	oneSubject bool // the node is too old for wire.Fetch.Bucket
+	oneSubject bool // the node lacks wire.FeatureBuckets, and has not got wire.Fetch.Bucket
 
 	// The last frame with records begins at this position of runs, and at this offset.
 	lastAt    int
@@ -223,21 +219,9 @@ func anotherMayAnswer(err error) bool {
 func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part, error) {
 	for attempt := 0; ; attempt++ {
 		ask := *m
-		if cn.welcome.Features&wire.FeatureFilteredFetch == 0 {
-			ask.Filter = "" // an older node sends all records, and the callers ignore those that do not match
-		}
-		if cn.welcome.Features&wire.FeatureNewest == 0 {
-			ask.Newest = false // an older node sends all records, and the callers use the newest ones
-		}
-		if cn.welcome.Features&wire.FeatureBuckets == 0 {
-			ask.Bucket = false // an older node lists only the subject of the bucket
+		if !cn.hasBuckets() {
+			ask.Bucket = false // the node lists only the subject of the bucket
 			ask.Tombstones = false
-		}
-		if cn.welcome.Features&wire.FeaturePages == 0 {
-			ask.PageBytes = 0 // an older node answers with one frame
-		}
-		if m.Latest > 0 && cn.welcome.Features&wire.FeatureLatest == 0 || m.Below > 0 && cn.welcome.Features&wire.FeatureHistory == 0 {
-			return nil, errNoLatest
 		}
 		frames, err := cn.call(ctx, ask.AppendTo)
 		if err == nil || ask.PageBytes > 0 && len(frames) > 0 { // a page ends at an error, which the next fetch gets if it lasts

@@ -18,7 +18,7 @@ func fetching(t *testing.T, c *Client, opts ...FetchOption) <-chan result[*Fetch
 func (p *peer) fetch() (corr uint32, m wire.Fetch) {
 	p.t.Helper()
 	f := p.next(wire.OpFetch)
-	if err := m.Decode(f.Body); err != nil {
+	if err := m.DecodeVersion(f.Body, f.Version); err != nil {
 		p.t.Fatal(err)
 	}
 	return f.Corr, m
@@ -162,7 +162,7 @@ func TestStreams(t *testing.T) {
 	})
 	f := p.next(wire.OpCreate)
 	var m wire.CreateStream
-	if err := m.Decode(f.Body); err != nil || m.Name != "orders" || m.Partitions != 2 || m.Replicas != 1 ||
+	if err := m.DecodeVersion(f.Body, f.Version); err != nil || m.Name != "orders" || m.Partitions != 2 || m.Replicas != 1 ||
 		m.Retention != (wire.Retention{MaxAge: time.Hour, MaxBytes: 1, MaxRecords: 2}) {
 		t.Fatalf("%+v, %v", m, err)
 	}

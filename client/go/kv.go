@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -22,9 +21,6 @@ var (
 	// ErrKeyChanged is the error of KV.Create if the key has a value, and of KV.Update if it has another revision. Nothing is stored.
 	ErrKeyChanged = errors.New("tidewire: the key has changed")
 )
-
-// errNoLatest is the error of a node that cannot find records by key.
-var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too old to find records by key: upgrade it"}
 
 // KV stores the current value of each key in a stream. All methods are safe for concurrent use.
 //
@@ -71,7 +67,7 @@ const deletedHeader = wire.DeletedHeader
 // Get returns the current value of a key. If there is none, the error is ErrUnknownKey. It sees every change that was
 // acknowledged before the call, to whichever client.
 func (kv *KV) Get(ctx context.Context, key string) (KVEntry, error) {
-	newest, _, err := kv.newest(ctx, key)
+	newest, err := kv.newest(ctx, key)
 	switch {
 	case err != nil:
 		return KVEntry{}, err
@@ -84,8 +80,7 @@ func (kv *KV) Get(ctx context.Context, key string) (KVEntry, error) {
 // History returns the newest values of a key, the oldest first, with its deletions. The stream keeps as many as its KeepLatest says. If the
 // key was never used, there are none.
 func (kv *KV) History(ctx context.Context, key string) ([]KVEntry, error) {
-	all, _, err := kv.last(ctx, key, wire.MaxKeepLatest)
-	return all, err
+	return kv.last(ctx, key, wire.MaxKeepLatest)
 }
 
 // PutOption changes how a value is stored.
@@ -176,13 +171,10 @@ func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest
 		t.onlyHere = true
 		ack, err := kv.c.publishAndWait(ctx, &m, &t)
 		refusal, refused := errors.AsType[*Error](err)
-		switch {
-		case errors.Is(err, errNoKeyConditions):
-			return kv.putAtEnd(ctx, m, may)
-		case !refused || refusal.Code != wire.CodeKeyChanged:
+		if !refused || refusal.Code != wire.CodeKeyChanged {
 			return ack.Offset, err
 		}
-		newest, _, err := kv.newest(ctx, string(m.Key))
+		newest, err := kv.newest(ctx, string(m.Key))
 		if err != nil {
 			return 0, err
 		}
@@ -203,59 +195,32 @@ func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest
 	}
 }
 
-// putAtEnd does what putIf does, with a node that only knows conditions on the next offset. If another record came into the partition, it reads
-// again.
-func (kv *KV) putAtEnd(ctx context.Context, m Message, may func(newest *KVEntry) error) (revision uint64, err error) {
-	for attempt := 0; ; attempt++ {
-		newest, end, err := kv.newest(ctx, string(m.Key))
-		if err != nil {
-			return 0, err
-		}
-		if err := may(newest); err != nil {
-			return 0, err
-		}
-		ack, err := kv.c.PublishAt(ctx, m, end)
-		if !errors.Is(err, ErrUnexpectedOffset) {
-			return ack.Offset, err
-		}
-		if err := kv.c.pause(ctx, rand.N(min(time.Duration(attempt)*pauseStep, longestPause)+1)); err != nil {
-			return 0, err
-		}
-	}
-}
-
-// putAtEnd waits at random between its attempts, so that several applications do not get in each other's way.
-const (
-	pauseStep    = 100 * time.Microsecond
-	longestPause = 2 * time.Millisecond
-)
-
-// newest returns the newest entry of a key, or nil if there is none. No other record of the key is below the offset end.
-func (kv *KV) newest(ctx context.Context, key string) (newest *KVEntry, end uint64, err error) {
-	all, end, err := kv.last(ctx, key, 1)
+// newest returns the newest entry of a key, or nil if there is none.
+func (kv *KV) newest(ctx context.Context, key string) (newest *KVEntry, err error) {
+	all, err := kv.last(ctx, key, 1)
 	if len(all) > 0 {
 		newest = &all[len(all)-1]
 	}
-	return newest, end, err
+	return newest, err
 }
 
 // last returns up to n of the newest entries of a key.
-func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, end uint64, err error) {
+func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, err error) {
 	if key == "" {
-		return nil, 0, &Error{Code: wire.CodeBadName, Message: "the key is empty"}
+		return nil, &Error{Code: wire.CodeBadName, Message: "the key is empty"}
 	}
 	for again := false; ; again = true {
 		st, err := kv.stream(ctx)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		p, err := st.producer(kv.name, []byte(key))
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		var found []placedEntry
 		if !st.scattered.Load() {
-			found, end, err = kv.pages(ctx, st, p.partition, key, n)
+			found, err = kv.pages(ctx, st, p.partition, key, n)
 		}
 		if st.scattered.Load() { // that answer may have said so
 			found, _, err = kv.everywhere(ctx, st, key, n)
@@ -267,17 +232,17 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, en
 		for _, e := range found[max(len(found)-int(n), 0):] {
 			all = append(all, e.KVEntry)
 		}
-		return all, end, err
+		return all, err
 	}
 }
 
 // pages reads up to n entries of a key in one partition. If they do not fit into a frame, the node sends the newest first.
-func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key string, n uint32) (all []placedEntry, end uint64, err error) {
+func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key string, n uint32) (all []placedEntry, err error) {
 	m := wire.Fetch{Stream: st.id, Partition: partition, Read: wire.ReadLinearizable, Latest: n, Key: key}
 	for {
 		got, err := kv.c.read(ctx, st, &m)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		kv.checked.Store(st)
 		if got.scattered {
@@ -285,7 +250,7 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 		}
 		records, err := got.decode(st, 0)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		var page []placedEntry
 		var size int64
@@ -295,17 +260,14 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 			size += int64(len(r.Value))
 		}
 		if err := link.TakePage(ctx, size); err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		all = append(page, all...)
-		if m.Below == 0 {
-			end = got.HighWatermark
-		}
 		if got.First == 0 || len(page) == 0 || len(all) >= int(m.Latest) {
-			return all, end, nil
+			return all, nil
 		}
 		if m.Below > 0 && got.First >= m.Below {
-			return nil, 0, protocolError("the records of a key below offset %d begin at %d", m.Below, got.First)
+			return nil, protocolError("the records of a key below offset %d begin at %d", m.Below, got.First)
 		}
 		m.Below = got.First
 	}
@@ -332,7 +294,7 @@ func (kv *KV) check(ctx context.Context, key string) error {
 
 // probe reads a key, to learn whether the stream is a bucket and whether its keys are scattered.
 func (kv *KV) probe(ctx context.Context, key string) error {
-	_, _, err := kv.last(ctx, key, 1)
+	_, err := kv.last(ctx, key, 1)
 	if errors.Is(err, ErrDataLoss) { // it is a bucket, and a put makes the key usable again
 		return nil
 	}

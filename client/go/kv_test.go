@@ -7,12 +7,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// kvNode returns a client with a store, whose node has these features. The client knows that the stream keeps the newest records of each key.
+// kvNode returns a client with a store, whose node has these optional features. The client knows that the stream keeps the newest records of each key.
 func kvNode(t *testing.T, features wire.Features) (*peer, *KV) {
 	t.Helper()
 	n := newNetwork(t, "a:1")
 	for _, node := range n.nodes {
-		node.welcome.Features = features
+		node.welcome.Features |= features
 	}
 	c := n.connect("a:1")
 	p := n.accept("a:1")
@@ -41,7 +41,7 @@ func (p *peer) newest(end uint64, values ...string) {
 }
 
 func TestKVConditions(t *testing.T) {
-	p, users := kvNode(t, wire.FeatureConditions|wire.FeatureLatest|wire.FeatureKeys)
+	p, users := kvNode(t, 0)
 	r := async(func() (uint64, error) { return users.Update(t.Context(), "a", []byte("1"), 39) })
 	corr, _ := p.open(0)
 	want := func(sequence uint64, key wire.KeyCondition, offset uint64) {
@@ -69,21 +69,6 @@ func TestKVConditions(t *testing.T) {
 	refuse(3, 41)
 	p.newest(41, "new")
 	if got := wait(t, r); !errors.Is(got.err, ErrKeyChanged) {
-		t.Fatal(got)
-	}
-}
-
-// An older node only knows conditions on the next offset.
-func TestKVWithAnOlderNode(t *testing.T) {
-	p, users := kvNode(t, wire.FeatureConditions|wire.FeatureLatest)
-	r := async(func() (uint64, error) { return users.Create(t.Context(), "a", []byte("1")) })
-	corr, _ := p.open(0)
-	p.newest(40)
-	if s := p.publish().want(t, 0, "1"); s.version != 1 || !s.conditions.AtOffset || s.conditions.Offset != 40 {
-		t.Fatalf("%+v", s.conditions)
-	}
-	p.ack(corr, 0, 1, 40)
-	if got := wait(t, r); got.err != nil || got.value != 40 {
 		t.Fatal(got)
 	}
 }

@@ -93,7 +93,7 @@ func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool)
 	}
 	asking, cancel := context.WithTimeout(ctx, expiryPatience)
 	defer cancel()
-	newest, _, err := kv.newest(asking, e.deletion.Key)
+	newest, err := kv.newest(asking, e.deletion.Key)
 	// If keys are scattered, the node returns an expired value as a tombstone with the same revision.
 	if newest != nil && newest.Deleted && newest.Revision == e.deletion.Revision {
 		return e.deletion, true

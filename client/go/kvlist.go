@@ -18,7 +18,7 @@ type keyChoice struct {
 // listing is the result of liveKeys.
 type listing struct {
 	keys       map[string]keyVersion
-	oneSubject bool // an older node has left out the other subjects of the bucket
+	oneSubject bool // a node without wire.FeatureBuckets has left out the other subjects of the bucket
 }
 
 var allKeys = keyChoice{func([]byte) bool { return true }, func(uint32) bool { return true }}

@@ -25,7 +25,7 @@ var errNoRemovals = errors.New("tidewire: the node is too old to report removed 
 
 // askForRemovalsLocked completes a SUBSCRIBE with what the node needs to report removed keys and tombstones.
 func (s *Subscription) askForRemovalsLocked(cn *conn, m *wire.Subscribe) {
-	if cn.welcome.Features&wire.FeatureBuckets == 0 {
+	if !cn.hasBuckets() {
 		if s.bucket {
 			s.addLocked(item{err: errNoRemovals})
 		}
@@ -40,7 +40,7 @@ func (s *Subscription) getsRemovals() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, b := range s.sessionsLocked() {
-		if b.cn.welcome.Features&wire.FeatureBuckets == 0 {
+		if !b.cn.hasBuckets() {
 			return false
 		}
 	}

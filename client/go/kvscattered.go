@@ -82,7 +82,7 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 		asking.Go(func() {
 			for i := first; i < len(producers); i += lookupsAtOnce {
 				var failure error
-				found[i], _, failure = kv.pages(ctx, st, uint32(i), key, n)
+				found[i], failure = kv.pages(ctx, st, uint32(i), key, n)
 				if failure != nil {
 					failed.Do(func() { next, err = producers[i], failure })
 					cancel()

@@ -31,7 +31,7 @@ func keysBatchOn(subject string, keys ...string) []byte {
 
 // The tombstone of "gone" had offset 1. The node removes it after it has sent the value.
 func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
-	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
+	p, kv := kvNode(t, 0)
 	first := async(func() (KVEntry, error) {
 		for e, err := range kv.Watch(t.Context()) {
 			return e, err
@@ -51,7 +51,7 @@ func TestWatchLeavesOutAKeyWhoseTombstoneIsGone(t *testing.T) {
 }
 
 func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
-	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
+	p, kv := kvNode(t, 0)
 	values := watchedValues{"stays": {}}
 	missing := async(func() (missedChanges, error) { return values.differences(t.Context(), kv, allKeys) })
 	p.send((&wire.Error{Code: wire.CodeUnknownStream}).AppendTo(nil, p.next(wire.OpFetch).Corr))
@@ -63,7 +63,7 @@ func TestWatchOfABucketThatWasCreatedAgain(t *testing.T) {
 }
 
 func TestWatchOfAReplacementThatExpiresBeforeItIsRead(t *testing.T) {
-	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest|wire.FeatureBuckets)
+	p, kv := kvNode(t, wire.FeatureBuckets)
 	w := newWatcher(kv, kv.checked.Load(), nil, allKeys.key)
 	w.values["k"] = watchedValue{}
 	entries := async(func() (all []KVEntry, err error) {
@@ -85,7 +85,7 @@ func TestWatchOfAReplacementThatExpiresBeforeItIsRead(t *testing.T) {
 
 // During an upgrade, a watch can get its records from a new node and its listing from an old one.
 func TestListingOfAnOlderNodeDeletesNoKeyOfAnotherSubject(t *testing.T) {
-	p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest)
+	p, kv := kvNode(t, 0)
 	values := watchedValues{"gone": {}, "other": {otherSubject: true}}
 	missing := async(func() (missedChanges, error) { return values.differences(t.Context(), kv, allKeys) })
 	p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 2, 2))
@@ -97,8 +97,8 @@ func TestListingOfAnOlderNodeDeletesNoKeyOfAnotherSubject(t *testing.T) {
 
 // pausedWatch starts a watch of the keys "gone" and "late", whose application pauses for a day. Then "stays" arrives at
 // offset 3. The result has the next n entries. Call it in a synctest bubble.
-func pausedWatch(t *testing.T, features wire.Features, n int) (p *peer, corr uint32, entries func() []string) {
-	p, kv := kvNode(t, features)
+func pausedWatch(t *testing.T, n int) (p *peer, corr uint32, entries func() []string) {
+	p, kv := kvNode(t, 0)
 	result := async(func() (all []string, err error) {
 		st, sub, err := kv.subscribe(t.Context())
 		if err != nil {
@@ -127,23 +127,21 @@ func pausedWatch(t *testing.T, features wire.Features, n int) (p *peer, corr uin
 }
 
 func TestWatchReportsADeletionThatItHasMissed(t *testing.T) {
-	for _, features := range []wire.Features{wire.FeatureLatest, wire.FeatureLatest | wire.FeatureNewest} {
-		synctest.Test(t, func(t *testing.T) {
-			p, corr, entries := pausedWatch(t, features, 4)
-			p.metadata(ordersEndingAt(4))
-			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "-late")))
-			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("-late")))
-			p.metadata(ordersEndingAt(5))
-			synctest.Wait()
-			p.send(recordsFrame(corr, 0, 5, 6, keysBatch("stays")))
-			wantRecords(t, entries(), "stays 3 false", "late 4 true", "gone 0 true", "stays 5 false")
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p, corr, entries := pausedWatch(t, 4)
+		p.metadata(ordersEndingAt(4))
+		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "-late")))
+		p.send(recordsFrame(corr, 0, 4, 5, keysBatch("-late")))
+		p.metadata(ordersEndingAt(5))
+		synctest.Wait()
+		p.send(recordsFrame(corr, 0, 5, 6, keysBatch("stays")))
+		wantRecords(t, entries(), "stays 3 false", "late 4 true", "gone 0 true", "stays 5 false")
+	})
 }
 
 func TestWatchKeepsAKeyThatChangesDuringTheListing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, corr, entries := pausedWatch(t, wire.FeatureLatest|wire.FeatureNewest, 3)
+		p, corr, entries := pausedWatch(t, 3)
 		p.metadata(ordersEndingAt(4))
 		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 4, keysBatch("stays")))
 		p.send(recordsFrame(corr, 0, 4, 5, keysBatch("gone")))
@@ -155,7 +153,7 @@ func TestWatchKeepsAKeyThatChangesDuringTheListing(t *testing.T) {
 func TestWatchContinuesIfItCannotListTheKeys(t *testing.T) {
 	for _, unanswered := range []wire.Op{wire.OpMetadata, wire.OpFetch} {
 		synctest.Test(t, func(t *testing.T) {
-			p, corr, entries := pausedWatch(t, wire.FeatureLatest|wire.FeatureNewest, 3)
+			p, corr, entries := pausedWatch(t, 3)
 			if unanswered == wire.OpFetch {
 				p.metadata(ordersEndingAt(4))
 			}
@@ -174,7 +172,7 @@ func TestWatchContinuesIfItCannotListTheKeys(t *testing.T) {
 // A listing would get no answer here, and would delay the next entry.
 func TestWatchListsOnlyAfterARemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, kv := kvNode(t, wire.FeatureLatest|wire.FeatureNewest|wire.FeatureBuckets)
+		p, kv := kvNode(t, wire.FeatureBuckets)
 		entries := make(chan string, 8)
 		go func() {
 			for e, err := range kv.Watch(t.Context()) {
@@ -188,7 +186,7 @@ func TestWatchListsOnlyAfterARemoval(t *testing.T) {
 			}
 		}
 		p.metadata(orders(1))
-		corr := p.next(wire.OpSub).Corr
+		corr := p.nextSubscribe().Corr
 		p.send(wire.AppendEmpty(nil, wire.OpOK, corr))
 		state := wire.Removals{Stream: orders(1).ID, Revision: 7}
 		p.send(state.AppendTo(nil, corr))

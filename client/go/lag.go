@@ -30,7 +30,7 @@ type PartitionLag struct {
 // Lag asks the leaders for the lag of the group in all its partitions, also those of other members. It first sends the
 // auto-commits that are due. It waits for partitions without a leader until ctx ends. Any goroutine may call it.
 //
-// Errors: ErrUnsupported if a node is too old, the error that has ended the consumer, and that of ctx.
+// Errors: the error that has ended the consumer, and that of ctx.
 func (c *Consumer) Lag(ctx context.Context) (Lag, error) { return c.m.lag(ctx, c.commitLocked) }
 
 // Lag is Consumer.Lag for a queue. It counts the records that workers have not acked yet, but not those that are not due.
@@ -69,9 +69,6 @@ func (p *memberPart) askLag(ctx context.Context, b *wire.Backlog) error {
 		s, err := p.settledSession(ctx)
 		if s == nil {
 			return err
-		}
-		if s.cn.welcome.Features&wire.FeatureLag == 0 {
-			return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s is too old for Lag: upgrade it", s.cn.address)}
 		}
 		frames, err := s.cn.call(ctx, wire.Lag{Member: s.corr}.AppendTo)
 		if err == nil {

@@ -22,7 +22,7 @@ func (c *Client) checkSize(ctx context.Context, st *stream, m *Message, cost int
 	}
 	size := wire.SizeOf(m.Subject, m.Key, m.Value, headers)
 	refusal := st.limit().Check(st.name, size)
-	if refusal != nil && size.Record <= wire.MaxRecord && c.takesLarge.Load() {
+	if refusal != nil && size.Record <= wire.MaxRecord {
 		now, err := c.askStreamOf(ctx, m.Subject, false)
 		if err != nil {
 			return err

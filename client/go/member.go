@@ -38,8 +38,7 @@ type member struct {
 	held        held
 	joinAll     bool
 	firstJoin   wire.Join
-	ask         wire.Consume  // what all CONSUME frames have in common
-	needs       wire.Features // that the nodes must have besides consumers
+	ask         wire.Consume // what all CONSUME frames have in common
 	newPart     func(p *memberPart) partKind
 	flushLocked func() // sends what must be stored before the member leaves
 	crashed     func() // is called before the member leaves during a panic; nil: nothing to do
@@ -255,8 +254,8 @@ func (m *member) readyLocked() bool {
 	return true
 }
 
-// followStreams joins the partitions that are created later, for all members of the client. It ends when there is no member left. Newer nodes
-// tell of them at once (streamWatch); then it only asks now and then.
+// followStreams joins the partitions that are created later, for all members of the client. It ends when there is no
+// member left. While a node tells of them at once (streamWatch), it only asks now and then.
 func (c *Client) followStreams() {
 	again := time.NewTicker(lookInterval)
 	defer again.Stop()
@@ -404,8 +403,7 @@ func (m *member) takeLocked() delivered {
 }
 
 // Changed says in words how this application has changed the filter or the settings of the consumer by joining it. It
-// is empty if the consumer was new or stayed as it was, and if the nodes are too old to tell. The client also logs such
-// a change as a warning.
+// is empty if the consumer was new or stayed as it was. The client also logs such a change as a warning.
 func (c *Consumer) Changed() string { return c.m.lastChange() }
 
 // Changed is Consumer.Changed for a queue.

@@ -38,13 +38,7 @@ type memberSession struct {
 }
 
 func (p *memberPart) openOn(cn *conn) error {
-	if cn.welcome.Features&wire.FeatureConsumers == 0 {
-		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s has no consumers: upgrade it", cn.address)}
-	}
 	m := p.m
-	if cn.welcome.Features&m.needs != m.needs {
-		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s does not know OnDemand: upgrade it", cn.address)}
-	}
 	own := &allowance{m: m, cn: cn}
 	s := &memberSession{p: p, cn: cn, allowance: own, result: make(chan error, 1)}
 	m.mu.Lock()
@@ -81,7 +75,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 	s.live = true
 	p.session = s
-	q := p.consumeLocked(cn.welcome.Features, uint64(own.granted))
+	q := p.consumeLocked(uint64(own.granted))
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
 	defer s.owes(-1)
@@ -93,8 +87,6 @@ func (p *memberPart) openOn(cn *conn) error {
 		return m.err
 	}
 }
-
-func (s *memberSession) hasNotices() bool { return s.cn.welcome.Features&wire.FeatureNotices != 0 }
 
 func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	m := s.p.m
@@ -268,7 +260,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 			s.p.kind.refused(s, e.Value)
 		} else if s.live {
 			d := delivered{session: s, err: err}
-			if e.Code == wire.CodeOffsetRange && s.hasNotices() {
+			if e.Code == wire.CodeOffsetRange {
 				d.lostBelow = e.Value
 			}
 			s.p.m.addLocked(d)

@@ -47,6 +47,7 @@ func newNetwork(t *testing.T, addresses ...string) *network {
 		n.nodes[a] = &node{
 			welcome: wire.Welcome{
 				Version:         wire.Version,
+				Features:        requiredFeatures,
 				Node:            uint64(i + 1),
 				FrameLimit:      wire.DefaultFrameLimit,
 				BatchLimit:      wire.MaxBatch,
@@ -75,6 +76,7 @@ func (n *network) dial(ctx context.Context, address string) (net.Conn, error) {
 	}
 	ours, theirs := pair()
 	p := &peer{t: n.t, nc: theirs, in: make(chan wire.Frame, 4096), gone: make(chan struct{}), ping: make(chan struct{}, 1)}
+	p.watches = make(chan wire.Frame, 64)
 	go p.run(node)
 	return ours, nil
 }
@@ -111,12 +113,13 @@ func (n *network) accept(address string) *peer {
 
 // peer is the node's end of one connection. The test plays the node, but peer answers PING by itself.
 type peer struct {
-	t      *testing.T
-	nc     net.Conn
-	in     chan wire.Frame
-	gone   chan struct{} // closed when the client has closed the connection
-	silent atomic.Bool   // reads, but answers no PING
-	ping   chan struct{} // gets a value for each PING that was answered, if the test receives it
+	t       *testing.T
+	nc      net.Conn
+	in      chan wire.Frame
+	gone    chan struct{}   // closed when the client has closed the connection
+	watches chan wire.Frame // gets each METADATA with Watch, as these come in any order with other frames
+	silent  atomic.Bool     // reads, but answers no PING
+	ping    chan struct{}   // gets a value for each PING that was answered, if the test receives it
 
 	mu sync.Mutex // guards writes
 }
@@ -171,6 +174,8 @@ func (p *peer) run(node *node) {
 			var ping wire.Ping
 			ping.Decode(f.Body)
 			p.send(ping.AppendTo(nil, wire.OpPong, f.Corr))
+		case f.Op == wire.OpMetadata && f.Version == 1:
+			p.watches <- f
 		default:
 			p.in <- f
 		}
@@ -325,8 +330,22 @@ func (p *peer) ack(corr uint32, sequence, count, offset uint64) {
 
 func (p *peer) fail(corr uint32, e wire.Error) { p.send(e.AppendTo(nil, corr)) }
 
-// subscribe waits for a SUBSCRIBE and answers it.
+// nextSubscribe waits for a SUBSCRIBE. It first answers the METADATA by which the client chooses the node, with no news.
+func (p *peer) nextSubscribe() wire.Frame {
+	p.t.Helper()
+	p.metadata()
+	return p.next(wire.OpSub)
+}
+
+// subscribe is nextSubscribe, and answers the SUBSCRIBE.
 func (p *peer) subscribe() (corr uint32, s wire.Subscribe) {
+	p.t.Helper()
+	p.metadata()
+	return p.acceptSubscribe()
+}
+
+// acceptSubscribe waits for a SUBSCRIBE and answers it.
+func (p *peer) acceptSubscribe() (corr uint32, s wire.Subscribe) {
 	p.t.Helper()
 	f := p.next(wire.OpSub)
 	if err := s.DecodeVersion(f.Body, f.Version); err != nil {

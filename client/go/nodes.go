@@ -99,7 +99,6 @@ func (c *Client) useLocked(cn *conn) {
 	w := &cn.welcome
 	c.lastServer = Server{Address: cn.address, Cluster: w.Cluster, Node: w.Node, Software: w.Server, BatchLimit: batchLimit(w)}
 	c.limit.Store(int64(c.lastServer.BatchLimit))
-	c.takesLarge.Store(w.Features&wire.FeatureLarge != 0)
 	c.lastMain = cn
 	c.goawayAddress = ""
 	c.unaccepted.Store(nil)

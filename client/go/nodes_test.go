@@ -12,11 +12,7 @@ import (
 
 // replicatedNetwork returns a cluster of the nodes 1, 2 and 3 at a:1, b:1 and c:1.
 func replicatedNetwork(t *testing.T) *network {
-	n := newNetwork(t, "a:1", "b:1", "c:1")
-	for _, node := range n.nodes {
-		node.welcome.Features = wire.FeatureReplicas
-	}
-	return n
+	return newNetwork(t, "a:1", "b:1", "c:1")
 }
 
 // replicas returns a TOPOLOGY with the stream orders, whose one partition has replicas on these nodes.
@@ -146,7 +142,6 @@ func TestSubscribeToSeveralNodes(t *testing.T) {
 	both := replicas(1, 5, 1)
 	r := async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "orders.>", FromFirst()) })
 	a.answerMetadata(both)
-	a.answerMetadata(both)
 	corr, _ := a.subscribe()
 	s := wait(t, r).value
 	both.Streams[0].Partitions = append(both.Streams[0].Partitions, wire.PartitionInfo{Leader: 2, Epoch: 1, Replicas: wire.NodeListOf(2, 3)})
@@ -155,7 +150,7 @@ func TestSubscribeToSeveralNodes(t *testing.T) {
 	at := "c:1" // a follower
 	other := n.accept(at)
 	for offset := range uint64(2) {
-		more, m := other.subscribe()
+		more, m := other.acceptSubscribe()
 		if fmt.Sprint(m.Partitions) != "[{7 1}]" || len(m.Positions) != int(offset) || m.Filter != "orders.>" {
 			t.Fatalf("SUBSCRIBE %+v", m)
 		}
@@ -183,13 +178,12 @@ func TestMainNodeIsAheadOfTheOtherOne(t *testing.T) {
 	top := replicas(1, 5, 1)
 	r := async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "orders.>", FromFirst()) })
 	a.answerMetadata(top)
-	a.answerMetadata(top)
 	corr, _ := a.subscribe()
 	s := wait(t, r).value
 	top.Streams[0].Partitions = append(top.Streams[0].Partitions, wire.PartitionInfo{Leader: 2, Epoch: 1, Replicas: wire.NodeListOf(2, 3)})
 	a.send(top.AppendTo(nil, 0, 0))
 	other := n.accept("c:1")
-	more, _ := other.subscribe()
+	more, _ := other.acceptSubscribe()
 	other.send(recordsFrame(more, 1, 0, 1, newBatch("first")))
 	wantRecords(t, read(t, s, 1), "1/0=first")
 

@@ -310,7 +310,7 @@ func Matching(filter string) FetchOption {
 
 // NewestOfKeys makes Fetch return only the newest record of each key, which may be a deletion. It leaves out keys whose
 // value has expired. With it, an application can read a large KV bucket in pages. It needs a stream with KeepLatest,
-// Matching, and FromFirst or FromOffset. A node that is too old for this returns the older records too.
+// Matching, and FromFirst or FromOffset.
 func NewestOfKeys() FetchOption { return fetchFunc(func(c *fetchConfig) { c.newest = true }) }
 
 // WholeBucket makes NewestOfKeys return the same keys as KV.Keys: also those under the other subjects of the stream that

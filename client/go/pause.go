@@ -58,7 +58,7 @@ func (c *Consumer) changePauses(change func(*pauses)) {
 // tellPausedLocked keeps the node from taking a paused member for one that hangs, and frees the budget for other
 // partitions.
 func (s *memberSession) tellPausedLocked(paused bool) {
-	if s.paused != paused && s.live && s.cn.welcome.Features&wire.FeaturePaused != 0 {
+	if s.paused != paused && s.live {
 		s.paused = paused
 		s.cn.out.add(wire.Paused{Paused: paused}.AppendTo(nil, s.corr))
 		s.cn.out.writeSoon()

@@ -94,7 +94,6 @@ func (p *producer) setDistance(s *session, replication time.Duration) {
 }
 
 // roundTrip returns the shortest time in which the node has answered. Load adds to most answers, but hardly to all.
-// It is 0 with a node of an older build, which gets no early batches.
 func (cn *conn) roundTrip() time.Duration { return time.Duration(cn.shortest.Load()) }
 
 // noteRoundTrip takes the time of an answer. Only the reader goroutine calls it.

@@ -8,7 +8,7 @@ import (
 )
 
 // allowance is the part of a member's prefetch budget that one node may use. The node divides it among its partitions,
-// because only it knows which have records. An older node cannot, so there each session has its own. member.mu guards it.
+// because only it knows which have records. member.mu guards it.
 type allowance struct {
 	m        *member
 	cn       *conn
@@ -24,9 +24,6 @@ type allowance struct {
 	asked  int // with OnDemand: records that the node may still send
 	unused int // with OnDemand: frames that have come since the application last took a record of this node
 }
-
-// sharesBudgets reports whether the node keeps one budget for the partitions of a member.
-func (cn *conn) sharesBudgets() bool { return cn.welcome.Features&wire.FeatureRejoin != 0 }
 
 // mostLocked returns up to which size granted grows.
 func (a *allowance) mostLocked() int64 {
@@ -51,15 +48,10 @@ func (a *allowance) restateLocked() {
 func (s *memberSession) joinAllowanceLocked() {
 	m := s.p.m
 	own := s.allowance
-	i := -1
-	if s.cn.sharesBudgets() {
-		i = slices.IndexFunc(m.allowances, func(a *allowance) bool { return a.cn == s.cn })
-	}
+	i := slices.IndexFunc(m.allowances, func(a *allowance) bool { return a.cn == s.cn })
 	if i < 0 {
 		own.sessions, m.allowances = []*memberSession{s}, append(m.allowances, own)
-		if s.cn.sharesBudgets() {
-			own.restateLocked()
-		}
+		own.restateLocked()
 		return
 	}
 	a := m.allowances[i]
@@ -126,9 +118,8 @@ func (s *memberSession) creditLocked(size int64) {
 		return
 	}
 	a.growLocked(a.granted * int64(len(a.sessions)))
-	if !a.cn.sharesBudgets() {
-		s.uncredited += a.granted - before
-	} else if a.shrinkLocked(); a.granted != before {
+	a.shrinkLocked()
+	if a.granted != before {
 		a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
 	}
 	for _, s := range a.owing {
@@ -174,7 +165,7 @@ func (a *allowance) shrinkLocked() {
 // limit of their own. Beyond it, the client drops them, and the node sends them again after the pause.
 func (s *memberSession) parkLocked(d delivered) {
 	a := s.allowance
-	if a.parked < a.granted || !s.cn.sharesBudgets() {
+	if a.parked < a.granted {
 		s.parked = append(s.parked, d)
 		a.parked += int64(len(d.runs))
 		return

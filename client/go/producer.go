@@ -88,13 +88,6 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 		return ErrClosed
 	}
 	if t != nil {
-		if s := p.session; s != nil && !s.cn.conditions() {
-			p.mu.Unlock()
-			return errNoConditions
-		} else if s != nil && t.key != 0 && !s.cn.keyConditions() {
-			p.mu.Unlock()
-			return errNoKeyConditions
-		}
 		p.separateLocked(t)
 	}
 	ms, err := m.timeOr(p.nowLocked())
@@ -103,11 +96,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 		return err
 	}
 	headers := p.headersOf(m)
-	delayed, doubtful, err := p.checkDelayLocked(headers)
-	if err != nil {
-		p.mu.Unlock()
-		return err
-	}
+	doubtful := p.doubtsDelay(headers)
 	if doubtful && p.building() {
 		p.sealLocked()
 	}
@@ -136,7 +125,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
 	b.addPublisher(from)
-	b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
+	b.compress = b.compress || m.Compress
 	b.placed = b.placed || m.Placement != Placement{}
 	if w != nil {
 		w.producer.Store(p)
@@ -289,7 +278,7 @@ func (p *producer) sendLocked() (queued bool) {
 		if !b.wasSent {
 			p.prepareLocked(b)
 		}
-		conditions := p.conditionsLocked(b, s.cn)
+		conditions := p.conditionsLocked(b)
 		b.extra = len(conditions)
 		if !s.cn.admit(p, b.counted()) {
 			p.waitsForRoom = true

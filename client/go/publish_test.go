@@ -21,9 +21,6 @@ func message(value string) Message { return Message{Subject: "orders.new", Value
 func publishing(t *testing.T, opts ...Option) (*network, *Client, *peer, uint32) {
 	t.Helper()
 	n := newNetwork(t, "a:1", "b:1")
-	for _, node := range n.nodes {
-		node.welcome.Features = wire.FeatureConditions
-	}
 	c := n.connect("a:1", opts...)
 	p := n.accept("a:1")
 	first := async(func() (Ack, error) { return c.Publish(t.Context(), message("0")) })
@@ -248,7 +245,7 @@ func TestNodeBoundsBytes(t *testing.T) {
 }
 
 func TestRefusedByClient(t *testing.T) {
-	_, c, _, _ := publishing(t)
+	_, c, p, _ := publishing(t)
 	for _, tc := range []struct {
 		name string
 		m    Message
@@ -262,7 +259,11 @@ func TestRefusedByClient(t *testing.T) {
 		{"header without name", Message{Subject: "orders.new", Headers: []Header{{}}}, ErrMalformed, "1 to 255"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			_, err := c.Publish(t.Context(), tc.m)
+			r := async(func() (Ack, error) { return c.Publish(t.Context(), tc.m) })
+			if tc.want == ErrTooLarge { // the limit may have risen
+				p.metadata(orders(1))
+			}
+			err := wait(t, r).err
 			if !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.says) {
 				t.Fatal(err)
 			}

@@ -124,8 +124,6 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 		return p.closed
 	case p.session == nil && !p.opening && !p.startLocked():
 		return ErrClosed
-	case conditional && p.session != nil && !p.session.cn.conditions():
-		return errNoConditions
 	case p.building():
 		p.sealLocked()
 	}
@@ -137,19 +135,13 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 	b := p.open
 	for i := range messages {
 		m := &messages[i]
-		ms := int64(0)
-		headers := p.headersOf(m)
-		delayed, _, err := p.checkDelayLocked(headers)
+		ms, err := m.timeOr(now)
 		if err == nil {
-			ms, err = m.timeOr(now)
-		}
-		if err == nil {
-			err = p.builder.Append(m.Subject, m.Key, m.Value, headers, ms)
+			err = p.builder.Append(m.Subject, m.Key, m.Value, p.headersOf(m), ms)
 		}
 		if err != nil {
 			b.conditions = nil
 			b.compress = false
-			b.delayed = false
 			p.beginLocked(0) // the next record finds the batch empty
 			if _, large := errors.AsType[*wire.TooLargeError](err); err == wire.ErrFull || large && len(messages) > 1 {
 				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
@@ -160,7 +152,7 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 		if conditional {
 			p.addTermsLocked(&t)
 		}
-		b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
+		b.compress = b.compress || m.Compress
 	}
 	b.whole = true
 	b.cost = cost

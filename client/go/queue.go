@@ -40,7 +40,7 @@ type Queue struct {
 	onDemand bool
 
 	// Guarded by member.mu.
-	ackWait time.Duration // as a node has last told it; older nodes do not
+	ackWait time.Duration // as a node has last told it
 	fetched []Delivery    // the last batch of Fetch
 	wanted  int           // with onDemand: how many records the application waits for
 	left    int           // with onDemand: how many records of the open frame the application has not taken
@@ -70,7 +70,6 @@ type queuePart struct {
 	acked     [2]spans // records with a key that the application has acknowledged in this session: the latest ones, and those before
 	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the application begins
 	keyed     bool     // the application has got a record with a key
-	owed      uint64   // with onDemand: bytes of credit that an older node has not got yet
 
 	claims
 }
@@ -88,8 +87,7 @@ type queuePart struct {
 //	err = q.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
 //
 // Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue or if the filters do not
-// fit those of the queue, ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and
-// the error of ctx.
+// fit those of the queue, ErrNoDeadLetters, ErrDenied, ErrClosed, and the error of ctx.
 func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOption) (*Queue, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession, maxInFlight: defaultMaxInFlight}
 	for _, o := range opts {
@@ -102,7 +100,6 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 	q := &Queue{m: m, most: cfg.maxInFlight, ackWait: cmp.Or(cfg.settings.AckWait, defaultAckWait), limit: 1, onDemand: cfg.onDemand}
 	if q.onDemand {
 		q.limit = q.most
-		m.needs = wire.FeatureDemand
 	}
 	m.newPart = func(p *memberPart) partKind { return &queuePart{memberPart: p, q: q} }
 	m.flushLocked, m.crashed = q.flushLocked, q.failFetched
@@ -467,17 +464,11 @@ func (p *queuePart) ask(q *wire.Consume) {
 	}
 	q.MaxInFlight = uint32(p.q.limit)
 	if p.q.onDemand {
-		p.owed, q.Credit = q.Credit, 0
-		if q.Shared {
-			p.owed = 0
-		}
+		q.Credit = 0
 	}
 }
 
 func (p *queuePart) joined(s *memberSession) {
-	if s.cn.welcome.Features&wire.FeatureRejoin == 0 {
-		p.dropClaimsLocked()
-	}
 	s.tellPausedLocked(p.q.paused)
 	p.answered = 0
 	p.limited = false

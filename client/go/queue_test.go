@@ -23,7 +23,7 @@ func deliverFrame(corr uint32, deliveries uint32, base uint64, values ...string)
 // queue returns a worker of the queue workers.
 func queue(t *testing.T, opts ...QueueOption) (*network, *Queue, *peer, uint32) {
 	t.Helper()
-	n := consumersNetwork(t, "a:1")
+	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")
 	p := n.accept("a:1")
 	r := async(func() (*Queue, error) { return c.Queue(t.Context(), "workers", "orders.>", opts...) })

@@ -121,13 +121,13 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 	}
 }
 
-// sendPolls asks for more records. An older node gets no POLL.
+// sendPolls asks for more records.
 func (q *Queue) sendPolls(sessions []*memberSession) {
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
 	q.needMoreLocked()
 	for _, s := range sessions {
-		if s.live && s.cn.welcome.Features&wire.FeaturePoll != 0 {
+		if s.live {
 			s.polls++
 			s.cn.out.add(wire.Poll{Number: s.polls}.AppendTo(nil, s.corr))
 			s.cn.out.writeSoon()

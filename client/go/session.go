@@ -311,16 +311,6 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		p.stream.clearLeader(p.partition, s.cn.welcome.Node)
 		return errDeposed
 	}
-	if !s.cn.conditions() && p.needsConditionsLocked() {
-		s.cn.sendClose(wire.OpClose, s.corr)
-		return errNoConditions
-	}
-	if !s.cn.keyConditions() {
-		p.dropLocked(func(b *batch) bool { return b.conditions != nil && b.conditions.Key != 0 }, errNoKeyConditions)
-	}
-	if !s.cn.delays() {
-		p.dropDelayedLocked()
-	}
 	p.stream.setLeader(p.partition, s.cn.welcome.Node, o.LeaderEpoch)
 	if p.c.cfg.idempotent {
 		got := identity{o.Producer, o.Epoch}

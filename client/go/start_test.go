@@ -148,6 +148,10 @@ func (p *peer) serveLog(start uint64, subjects []string) (positions string) {
 	p.t.Helper()
 	for {
 		f := wait(p.t, p.in)
+		if f.Op == wire.OpMetadata { // the client chooses the node
+			p.send(topologyOf().AppendTo(nil, f.Corr, 0))
+			continue
+		}
 		if f.Op == wire.OpSub {
 			var m wire.Subscribe
 			if err := m.DecodeVersion(f.Body, f.Version); err != nil {
@@ -157,7 +161,7 @@ func (p *peer) serveLog(start uint64, subjects []string) (positions string) {
 			return fmt.Sprint(m.Positions)
 		}
 		var m wire.Fetch
-		if err := m.Decode(f.Body); err != nil || m.Start.From != wire.FromOffset || m.Start.Value >= uint64(len(subjects)) {
+		if err := m.DecodeVersion(f.Body, f.Version); err != nil || m.Start.From != wire.FromOffset || m.Start.Value >= uint64(len(subjects)) {
 			p.t.Fatalf("%s %+v: %v", f.Op, m, err)
 		}
 		if m.Start.Value < start {

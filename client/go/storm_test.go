@@ -135,7 +135,7 @@ func (s *modelConn) handle(f wire.Frame) bool {
 	case wire.OpHello:
 		s.out <- (&wire.Welcome{
 			Version: 1, Node: 1, FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: 8,
-			InFlightBytes: 1 << 20, CreditLimit: 1 << 20,
+			InFlightBytes: 1 << 20, CreditLimit: 1 << 20, Features: requiredFeatures,
 		}).AppendTo(nil, f.Corr)
 	case wire.OpPing:
 		s.out <- wire.Ping{}.AppendTo(nil, wire.OpPong, f.Corr)

@@ -34,7 +34,7 @@ type Stream struct {
 	// default, a record must also fit into 1 MiB with its subject and about 50 more bytes. Package admin changes it.
 	MaxRecordBytes int
 
-	// Compacted is true if the stream keeps only the newest records of each key, as a KV bucket does. Old nodes do not tell it.
+	// Compacted is true if the stream keeps only the newest records of each key, as a KV bucket does.
 	Compacted bool
 }
 

@@ -14,11 +14,11 @@ type streamWatch struct {
 	corr   uint32
 }
 
-// watchStreams begins to watch for the members with this filter, unless the client does that already. It does nothing if the node is too old.
-// followStreams then asks from time to time.
+// watchStreams begins to watch for the members with this filter, unless the client does that already.
+// If it fails, followStreams asks from time to time.
 func (c *Client) watchStreams(ctx context.Context, filter string) {
 	cn, err := c.main(ctx)
-	if err != nil || cn.welcome.Features&wire.FeatureWatch == 0 {
+	if err != nil {
 		return
 	}
 	w := &streamWatch{c: c, filter: filter, cn: cn}

@@ -355,7 +355,8 @@ func TestCreditLimit(t *testing.T) {
 	}
 	wait(t, r)
 	r = async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "c", FromFirst()) })
-	p.metadata()
+	p.metadata() // where to begin
+	p.metadata() // at which node
 	if got := wait(t, r); !errors.Is(got.err, ErrLimit) || !strings.Contains(got.err.Error(), "1000 bytes") {
 		t.Fatal(got.err)
 	}
@@ -489,7 +490,7 @@ func TestSubscribeRefused(t *testing.T) {
 	}
 	r := async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "a", FromFirst()) })
 	p.metadata()
-	f := p.next(wire.OpSub)
+	f := p.nextSubscribe()
 	p.fail(f.Corr, wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorEndsCorr})
 	if got := wait(t, r); !errors.Is(got.err, ErrDenied) {
 		t.Fatal(got.err)
@@ -497,7 +498,7 @@ func TestSubscribeRefused(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	r = async(func() (*Subscription, error) { return c.Subscribe(ctx, "a", FromFirst()) })
 	p.metadata()
-	p.next(wire.OpSub)
+	p.nextSubscribe()
 	cancel()
 	if got := wait(t, r); !errors.Is(got.err, context.Canceled) {
 		t.Fatal(got.err)

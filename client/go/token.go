@@ -101,7 +101,7 @@ func (p *proof) tokenRefused(ctx context.Context, token bearer.Token, e *Error) 
 
 // renews reports whether the client replaces the token of this connection while it is open.
 func (cn *conn) renews() bool {
-	return cn.c.proof.tokens.Renews() && cn.token.IsJWT() && cn.welcome.Features&wire.FeatureRenew != 0
+	return cn.c.proof.tokens.Renews() && cn.token.IsJWT()
 }
 
 // renew sends each new token to the node, until ctx or the connection ends. If the node refuses one, the old token

@@ -35,7 +35,7 @@ func newSignIn(t *testing.T) *signIn {
 		t.Fatal(err)
 	}
 	s.pair = sockets(t, s.ca.node())
-	s.nodes["a:1"].welcome.Features = wire.FeatureRenew
+	s.nodes["a:1"].welcome.Features |= wire.FeatureRenew
 	s.nodes["a:1"].hello = func(h *wire.Hello) []byte {
 		s.hellos <- string(h.Credentials)
 		if refuse := s.refuse.Load(); refuse != nil {
@@ -206,6 +206,7 @@ func TestExpiryWithSource(t *testing.T) {
 func TestExpiryIsNoReconnection(t *testing.T) {
 	s := newSignIn(t)
 	s.nodes["b:1"] = newNetwork(t, "a:1", "b:1").nodes["b:1"]
+	s.nodes["b:1"].welcome.Features |= wire.FeatureRenew
 	s.nodes["b:1"].hello = s.nodes["a:1"].hello
 	states := make(chan State, 16)
 	c := s.connect("a:1", WithTokenSource(s.source), WithCA(s.caFile), WithStateFunc(func(s State, _ error) { states <- s }))

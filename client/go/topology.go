@@ -92,9 +92,7 @@ func (t *topology) learn(top *wire.Topology) {
 		if n.Address != "" {
 			t.nodes[n.ID] = n.Address
 		}
-		if top.Version > 2 { // older nodes name no zones
-			t.zones[n.ID] = n.Zone
-		}
+		t.zones[n.ID] = n.Zone
 	}
 	for i := range top.Streams {
 		info := &top.Streams[i]

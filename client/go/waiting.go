@@ -13,7 +13,7 @@ import (
 // later stream, even if the member has stopped by then. Once the member has an ID, the call only keeps it from expiring.
 func (m *member) declareWaiting(ctx context.Context) error {
 	cn, err := m.c.main(ctx)
-	if err != nil || cn.welcome.Features&wire.FeatureRejoin == 0 { // an older node has consumers only in partitions
+	if err != nil {
 		return err
 	}
 	m.mu.Lock()
@@ -22,7 +22,7 @@ func (m *member) declareWaiting(ctx context.Context) error {
 	if m.id != 0 {
 		p.join = wire.JoinAdded
 	}
-	q := p.consumeLocked(cn.welcome.Features, 0)
+	q := p.consumeLocked(0)
 	m.mu.Unlock()
 	frames, err := cn.call(ctx, q.AppendTo)
 	if errors.Is(err, ErrNotLeader) {

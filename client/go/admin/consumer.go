@@ -77,9 +77,9 @@ func (a *Admin) CreateConsumer(ctx context.Context, c Consumer) (err error) {
 
 // UpdateConsumer changes the settings that are not zero. Running members follow them.
 //
-// New Filters must include those that running members have passed; before data format 21, there must be no members.
-// The consumer keeps its offsets, so in its streams the new filters
-// apply from there on. It reads newly matched streams from their first record, and leaves those that no filter matches.
+// New Filters must include those that running members have passed. The consumer keeps its offsets, so in its streams
+// the new filters apply from there on. It reads newly matched streams from their first record, and leaves those that no
+// filter matches.
 //
 // Errors: ErrUnknownConsumer; client.ErrConsumerExists if members use other filters; client.ErrNoDeadLetters.
 func (a *Admin) UpdateConsumer(ctx context.Context, c Consumer) (err error) {

@@ -19,7 +19,7 @@ func init() { balancer.Register(balancers{}) }
 
 // topology is where the partitions are. It never changes, except for what it remembers.
 type topology struct {
-	cluster string          // its id; empty with older builds
+	cluster string          // its id
 	nodes   map[string]bool // by address: whether the node takes new calls; one that is stopping does not
 	streams map[uint64]*stream
 
@@ -188,11 +188,10 @@ type picker struct {
 
 // Pick implements balancer.Picker.
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	picked := balancer.PickResult{SubConn: p.at[p.choose(info.Ctx, info.FullMethodName)]}
-	if p.topology.cluster != "" {
-		picked.Metadata = metadata.Pairs(logv1.ClusterHeader, p.topology.cluster)
-	}
-	return picked, nil
+	return balancer.PickResult{
+		SubConn:  p.at[p.choose(info.Ctx, info.FullMethodName)],
+		Metadata: metadata.Pairs(logv1.ClusterHeader, p.topology.cluster),
+	}, nil
 }
 
 func (p *picker) choose(ctx context.Context, method string) string {

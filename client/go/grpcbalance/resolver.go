@@ -134,7 +134,7 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 	if r.ctx.Err() != nil {
 		return
 	}
-	if said != nil && !w.seed && !sameCluster(r.home, said) {
+	if said != nil && !w.seed && said.ClusterId != r.home.GetClusterId() {
 		said = nil
 		err = errOtherCluster
 	}
@@ -166,18 +166,6 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 }
 
 var errOtherCluster = errors.New("grpcbalance: a node of another cluster answers at an advertised address")
-
-// sameCluster reports whether two nodes belong to one cluster. An older build does not name its cluster. Then the two
-// must agree on a node other than the one that sent said.
-func sameCluster(home, said *logv1.WatchNodeResponse) bool {
-	if home.ClusterId != "" && said.ClusterId != "" {
-		return home.ClusterId == said.ClusterId
-	}
-	return slices.ContainsFunc(said.Nodes, func(n *logv1.Node) bool {
-		return (n.Id != said.Node || len(home.Nodes) == 1) &&
-			slices.ContainsFunc(home.Nodes, func(h *logv1.Node) bool { return h.Id == n.Id && h.Address == n.Address })
-	})
-}
 
 // followNodesLocked watches the nodes of the cluster, and the seeds.
 func (r *discovery) followNodesLocked(nodes []*logv1.Node) {
