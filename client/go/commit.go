@@ -57,16 +57,6 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 	})
 }
 
-// Commit is CommitAll if records is nil, as in Commit(ctx). Otherwise it is CommitRecords.
-//
-// Deprecated: Commit(ctx, saved...) commits everything if saved is a nil slice. Use CommitRecords or CommitAll.
-func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
-	if records == nil {
-		return c.CommitAll(ctx)
-	}
-	return c.CommitRecords(ctx, records)
-}
-
 // commitGoal is an offset to commit. It is valid as long as the partition has this turn.
 type commitGoal struct {
 	p          *consumerPart

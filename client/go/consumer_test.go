@@ -259,7 +259,7 @@ func readValues(t *testing.T, c *Consumer, n int) (values string, last Record) {
 	return values, last
 }
 
-// Commit stores the position after a lost connection, although the program reads nothing meanwhile.
+// A commit stores the position after a lost connection, although the program reads nothing meanwhile.
 func TestCommitAfterReconnect(t *testing.T) {
 	n, c, p, corr := consumer(t, ManualCommit())
 	p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
@@ -276,7 +276,7 @@ func TestCommitAfterReconnect(t *testing.T) {
 	}
 }
 
-// If another member may have repeated older records, the program gets the later ones again, and Commit says so at once.
+// If another member may have repeated older records, the program gets the later ones again, and CommitRecords says so at once.
 func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
 	for _, why := range []string{"the node says so", "the answer is lost"} {
 		t.Run(why, func(t *testing.T) {
@@ -294,7 +294,7 @@ func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
 				p.send(wire.Ownership{Change: wire.OwnershipLost}.AppendTo(nil, corr))
 			}
 			if err := c.CommitRecords(t.Context(), []Record{last}); !errors.Is(err, ErrNotHeld) {
-				t.Errorf("Commit: %v", err)
+				t.Errorf("CommitRecords: %v", err)
 			}
 			p.grant(corr, 1)
 			p.send(recordsFrame(corr, 0, 1, 4, newBatch("b", "c", "d")))
@@ -305,7 +305,7 @@ func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
 			// The first copy of c does not finish the second one of b.
 			committed := async(func() (bool, error) {
 				if err := c.CommitRecords(t.Context(), []Record{last}); !errors.Is(err, ErrNotHeld) {
-					t.Errorf("Commit of the first copy: %v", err)
+					t.Errorf("CommitRecords of the first copy: %v", err)
 				}
 				return true, c.CommitRecords(t.Context(), []Record{again})
 			})

@@ -125,9 +125,9 @@ func TestCommitOfNoRecords(t *testing.T) {
 	readValues(t, c, 2)
 	ctx := t.Context()
 	p.commits(corr, "0/0+3", func() error {
-		err := errors.Join(c.CommitRecords(ctx, nil), c.CommitRecords(ctx, []Record{}), c.Commit(ctx, []Record{}...))
+		err := errors.Join(c.CommitRecords(ctx, nil), c.CommitRecords(ctx, []Record{}))
 		failAt(t, c, "break", "c")
-		return errors.Join(err, c.Commit(ctx))
+		return errors.Join(err, c.CommitAll(ctx))
 	})
 }
 
