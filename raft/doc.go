@@ -2,9 +2,9 @@
 // whose log is the data log of one partition of a stream. Only this package and those below it import hashicorp/raft.
 //
 // The name of most files begins with their owner, group or partition. What knows neither has a package of its own.
-// released.go, mux.go and stable.go export the public part of these:
+// aliases.go, mux.go and stable.go export what callers need of these:
 //
-//	internal/rpc        the messages between replicas, and the Transport of a group; adapter.go makes one of any Peers
+//	internal/rpc        the messages between replicas, and the Transport of a group
 //	internal/mux        the connections between nodes
 //	internal/ballots    terms and votes
 //	internal/entryfmt   the bytes of a partition's entries
@@ -74,7 +74,7 @@
 //	a timer                     seals and submits an entry whose wait for more batches has ended (partition_producerwait.go)
 //	the group's resolver        waits for raft's futures, so that refused entries are noticed
 //	the group's leadership      handles each gain and loss of leadership, one after the other
-//	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
+//	raft's replicators          one for each follower and one for its heartbeats: read entries, call the Transport
 //	one goroutine per request   Group.Serve, for another node; the appends of a group share one (internal/mux/serve.go)
 //	a connection's writer       sends the frames of many groups with one write (internal/mux/conn.go)
 //

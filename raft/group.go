@@ -21,7 +21,6 @@ import (
 // a leadership transfer that raft never ends, stops one instance and starts the next.
 type Group struct {
 	cfg    GroupConfig
-	peers  rpc.Transport
 	logs   *logStore
 	snaps  *snapshotStore
 	fsm    *fsm
@@ -91,7 +90,6 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	cfg = cfg.withDefaults()
 	g := &Group{
 		cfg:     cfg,
-		peers:   adapt(cfg.Peers),
 		began:   time.Now(),
 		logger:  cfg.Logger.WithLazy(zap.Uint64("group", cfg.ID)),
 		leading: make(chan struct{}),
@@ -107,7 +105,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	if !cfg.Join {
 		g.logs.first = configurationOf(cfg.Voters)
 	} else {
-		g.logs.beforeFirstAck = cfg.Stable.ballot.RecordEntries
+		g.logs.beforeFirstAck = cfg.Stable.RecordEntries
 	}
 	if cfg.Observer != nil {
 		g.logs.writes = new(writeTimes)
@@ -155,7 +153,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 func (g *Group) checkState() (empty bool, err error) {
 	b := g.cfg.Log.Bounds()
 	snaps := g.cfg.Log.Snapshots()
-	vote, exists := g.cfg.Stable.ballot.State()
+	vote, exists := g.cfg.Stable.State()
 	hasEntries := b.Last >= b.First
 	if !hasEntries && len(snaps) == 0 && b.First <= 1 {
 		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves that there were
@@ -192,7 +190,7 @@ func (g *Group) checkState() (empty bool, err error) {
 // bootstrap writes entry 1 of term 1, which names the voters. hraft.BootstrapCluster writes the same, but cannot be repeated after a crash
 // between its two writes. Every voter writes the same bytes.
 func (g *Group) bootstrap() error {
-	if err := g.cfg.Stable.ballot.AdvanceTerm(1); err != nil {
+	if err := g.cfg.Stable.AdvanceTerm(1); err != nil {
 		g.fail(err)
 		return err
 	}
@@ -289,7 +287,7 @@ func (g *Group) Term() storage.Term {
 	if r := g.current(); r != nil {
 		return storage.Term(r.raft.CurrentTerm())
 	}
-	b, _ := g.cfg.Stable.ballot.State()
+	b, _ := g.cfg.Stable.State()
 	return storage.Term(b.Term)
 }
 

@@ -36,7 +36,7 @@ type GroupConfig struct {
 	// group acknowledges nothing, does not vote and sends nothing. Required.
 	Fatal func(error)
 	// Peers sends requests to other nodes. Default: NoPeers.
-	Peers Peers
+	Peers Transport
 	// Voters are the voters of a new group. An empty log begins with an entry that names them. Give each of them the same list in the same
 	// order. The first voter starts an election at once. Default: Server alone.
 	Voters []ServerID
@@ -89,8 +89,8 @@ type GroupConfig struct {
 	// entries. Default 1 s. A shorter time costs CPU in every group.
 	CommitTimeout time.Duration
 	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is HeartbeatTimeout. During a
-	// slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more, and a Mux as
-	// Peers, an idle group sends no heartbeats: it relies on the connections between its nodes.
+	// slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more,
+	// an idle group sends no heartbeats: it relies on the connections between its nodes.
 	LeaderLease time.Duration
 	// MaxAppendEntries is the length of the queue in front of raft, and the largest number of entries in the first append
 	// to a follower. Default 32; from 16 to 1024. raft allocates that many pointers for every append.

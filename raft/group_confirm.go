@@ -23,7 +23,7 @@ func (g *Group) Confirm(ctx context.Context) error {
 
 // ConfirmProposals is Confirm, but also waits for the entries that the leader has not committed yet. It appends an entry.
 func (g *Group) ConfirmProposals(ctx context.Context) error {
-	return g.confirm(ctx, &ConfirmRequest{}, g.CutOff, g.RefusesRecords)
+	return g.confirm(ctx, &rpc.ConfirmRequest{}, g.CutOff, g.RefusesRecords)
 }
 
 func never() bool { return false }
@@ -32,7 +32,7 @@ func never() bool { return false }
 // for a leader when noLeader returns true, and for entries when noEntries does.
 func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries func() bool) error {
 	g.expectReaders()
-	var answer ConfirmResponse
+	var answer rpc.ConfirmResponse
 	again := func(err error) bool { return g.ctx.Err() == nil && (ctx.Err() == nil || !errors.Is(err, ctx.Err())) } // Retry adds ctx's error
 	err := g.atLeader(ctx, again, noLeader, func(ctx context.Context, leader ServerID) (err error) {
 		if leader == g.cfg.Server {
@@ -50,16 +50,16 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 	return g.waitApplied(ctx, answer.Applied, noEntries)
 }
 
-// confirmAt sends a *rpc.ReadIndexRequest or a *ConfirmRequest to another server.
-func (g *Group) confirmAt(ctx context.Context, leader ServerID, request any, answer *ConfirmResponse) error {
+// confirmAt sends an *rpc.ReadIndexRequest or an *rpc.ConfirmRequest to another server.
+func (g *Group) confirmAt(ctx context.Context, leader ServerID, request any, answer *rpc.ConfirmResponse) error {
 	err := g.call(ctx, leader, request, answer, nil)
 	if errors.Is(err, ErrRefused) { // an older version leads
-		err = g.call(ctx, leader, &ConfirmRequest{}, answer, nil)
+		err = g.call(ctx, leader, &rpc.ConfirmRequest{}, answer, nil)
 	}
 	return err
 }
 
-// confirmHere answers a *rpc.ReadIndexRequest or a *ConfirmRequest on the leader.
+// confirmHere answers an *rpc.ReadIndexRequest or an *rpc.ConfirmRequest on the leader.
 func (g *Group) confirmHere(ctx context.Context, request any) (storage.Index, error) {
 	if _, reads := request.(*rpc.ReadIndexRequest); reads {
 		return g.readIndex(ctx)

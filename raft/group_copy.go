@@ -79,13 +79,13 @@ func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error
 			return err
 		}
 	}
-	if err := g.cfg.Stable.ballot.AdvanceTerm(uint64(blob.term)); err != nil {
+	if err := g.cfg.Stable.AdvanceTerm(uint64(blob.term)); err != nil {
 		return err
 	}
 	return g.cfg.Log.AppendLost(storage.Entry{Index: blob.index, Term: blob.term, Base: blob.mark.end}, blob.index)
 }
 
-// appendCopies appends entries of a rpc.SurveyResponse.
+// appendCopies appends entries of an rpc.SurveyResponse.
 func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) error {
 	last := entries[len(entries)-1]
 	if end := g.cfg.Log.Bounds().End; entries[0].Base != end {
@@ -94,7 +94,7 @@ func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) e
 	if g.cfg.Full() {
 		return ErrFull
 	}
-	if err := g.cfg.Stable.ballot.AdvanceTerm(uint64(last.Term)); err != nil {
+	if err := g.cfg.Stable.AdvanceTerm(uint64(last.Term)); err != nil {
 		return err
 	}
 	if isLost(last) {

@@ -34,7 +34,7 @@ func (g *Group) prepare() (boot *snapshotBlob, hole bool, err error) {
 	}
 	g.single.Store(single)
 	if single || !g.lacks() {
-		if err := g.cfg.Stable.ballot.ClearMissing(); err != nil {
+		if err := g.cfg.Stable.ClearMissing(); err != nil {
 			return nil, false, err
 		}
 	}

@@ -31,10 +31,10 @@ func (n *testNode) followerPartition(t *testing.T) *testPartition {
 // trimmedLeader answers surveys as a leader that has deleted its first ten entries.
 type trimmedLeader struct{ NoPeers }
 
-func (p trimmedLeader) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
+func (p trimmedLeader) Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
 	req, ok := request.(*rpc.SurveyRequest)
 	if !ok {
-		return p.NoPeers.Call(group, to, request, response, body)
+		return p.NoPeers.Call(ctx, group, to, request, response, body)
 	}
 	*response.(*rpc.SurveyResponse) = rpc.SurveyResponse{End: rpc.Position{Term: 1, Index: 10}, First: 11, Leads: true, Next: req.To}
 	return nil
@@ -198,7 +198,7 @@ func TestAnEntryWithoutPayloadIsRefused(t *testing.T) {
 // silentPeers never answers.
 type silentPeers struct{ NoPeers }
 
-func (silentPeers) CallContext(ctx context.Context, _ uint64, _ ServerID, _, _ any, _ io.Reader) error {
+func (silentPeers) Call(ctx context.Context, _ uint64, _ ServerID, _, _ any, _ io.Reader) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -435,7 +435,7 @@ func TestTornLogsOfAllReplicas(t *testing.T) {
 	must(t, leader.publish(&Pending{Producer: 8, Count: 1}, batch(8, 0, 500)).Err)
 	for id, p := range g.replicas {
 		eventually(t, "the records of "+string(id), func() bool { return p.HighWatermark() == 3 })
-		eventually(t, "the full log of "+string(id), func() bool { return p.node.group().ballot.Missing() == rpc.Position{} })
+		eventually(t, "the full log of "+string(id), func() bool { return p.node.group().Missing() == rpc.Position{} })
 	}
 }
 

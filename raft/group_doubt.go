@@ -48,7 +48,7 @@ func (g *Group) Undecided() bool { return g.Repairing() && g.doubts.undecided.Lo
 // NoteVanished tells a stopped replica that its log once continued up to a committed entry. The replica is then in
 // doubt. The missing entries become a hole, and so keep their offsets.
 func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) error {
-	if missing := stable.ballot.Missing(); missing != (rpc.Position{}) && missing.Index != rpc.UnknownIndex {
+	if missing := stable.Missing(); missing != (rpc.Position{}) && missing.Index != rpc.UnknownIndex {
 		return nil // the replica has truncated the log itself, or is new
 	}
 	if err := stable.NoteTorn(); err != nil {
@@ -61,16 +61,16 @@ func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) err
 }
 
 // lacks reports whether the log may lack entries that this replica has acknowledged.
-func (g *Group) lacks() bool { return endOf(g.cfg.Log).Below(g.cfg.Stable.ballot.Missing()) }
+func (g *Group) lacks() bool { return endOf(g.cfg.Log).Below(g.cfg.Stable.Missing()) }
 
 // torn reports whether that is because of its last write before a crash.
 func (g *Group) torn() bool {
-	return g.lacks() && g.cfg.Stable.ballot.Missing().Index == rpc.UnknownIndex
+	return g.lacks() && g.cfg.Stable.Missing().Index == rpc.UnknownIndex
 }
 
 // mayElect returns an error if a log with this end may lack entries that this replica has acknowledged and forgotten.
 func (g *Group) mayElect(end rpc.Position) error {
-	needed := g.cfg.Stable.ballot.Missing()
+	needed := g.cfg.Stable.Missing()
 	if r := g.current(); r != nil {
 		for _, bound := range []*rpc.Position{r.longest.Load(), r.vouched.Load()} {
 			if bound != nil && bound.Below(needed) {
@@ -89,12 +89,12 @@ func (g *Group) mayCampaign() error { return g.mayElect(endOf(g.cfg.Log)) }
 
 // resolveDoubt works in the background until this run of raft has no doubt.
 func (g *Group) resolveDoubt(r *run) {
-	if g.cfg.Stable.ballot.Missing() == (rpc.Position{}) || r.doubted.Swap(true) {
+	if g.cfg.Stable.Missing() == (rpc.Position{}) || r.doubted.Swap(true) {
 		return
 	}
 	g.goBackground(func() {
 		// A read index is not enough: the leader may still commit a later entry by an answer that this replica has forgotten.
-		if g.confirm(r.trans.ctx, &ConfirmRequest{}, never, never) == nil {
+		if g.confirm(r.trans.ctx, &rpc.ConfirmRequest{}, never, never) == nil {
 			g.endDoubt(r)
 		}
 	})
@@ -117,7 +117,7 @@ func (g *Group) endDoubt(r *run) {
 	if g.current() != r { // the next run may have lost more, and checks again
 		return
 	}
-	if err := g.cfg.Stable.ballot.ClearMissing(); err != nil {
+	if err := g.cfg.Stable.ClearMissing(); err != nil {
 		g.fail(err)
 	}
 }
@@ -171,7 +171,7 @@ func (s *survey) speaksForGroup() bool {
 			}
 		}
 	}
-	return gone == 0 || g.torn() && 2*gone < voters || s.some(func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.ballot.Missing()) })
+	return gone == 0 || g.torn() && 2*gone < voters || s.some(func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.Missing()) })
 }
 
 // doubts is what a replica in doubt knows about the others.

@@ -36,7 +36,7 @@ func (e *ledEnd) note(last *hraft.Log) {
 	e.index.Store(last.Index)
 }
 
-// ledHere answers a rpc.LedRequest.
+// ledHere answers an rpc.LedRequest.
 func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 	r := g.current()
 	if r == nil || storage.Term(r.led.term.Load()) != req.Term {
@@ -58,7 +58,7 @@ func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 // does not know the request refuses it.
 func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
 	g := s.group
-	term := s.group.cfg.Stable.ballot.Missing().Term
+	term := s.group.cfg.Stable.Missing().Term
 	onlyTorn := g.torn() && !g.cfg.Joining() // a new replica has forgotten its terms too
 	if !onlyTorn || a.End.Term != term || r.vouched.Load() != nil {
 		return

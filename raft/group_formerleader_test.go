@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"io"
 	"testing"
 
@@ -54,7 +55,7 @@ type formerLeader struct {
 	err error
 }
 
-func (p formerLeader) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
+func (p formerLeader) Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
 	if to == "1.1" {
 		switch r := response.(type) {
 		case *rpc.SurveyResponse:
@@ -65,7 +66,7 @@ func (p formerLeader) Call(group uint64, to ServerID, request, response any, bod
 			return p.err
 		}
 	}
-	return p.NoPeers.Call(group, to, request, response, body)
+	return p.NoPeers.Call(ctx, group, to, request, response, body)
 }
 
 func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
@@ -91,7 +92,7 @@ func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
 			})
 			defer p.Close()
 			g := p.Group()
-			must(t, g.cfg.Stable.ballot.RecordMissing(tc.missing))
+			must(t, g.cfg.Stable.RecordMissing(tc.missing))
 			g.compareEnds(g.current())
 			if err := g.mayElect(rpc.Position{Term: 1, Index: 5}); (err == nil) != tc.votes {
 				t.Errorf("a vote for the former leader: %v", err)

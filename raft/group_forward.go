@@ -6,19 +6,20 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/pacing/atleader"
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no leader can be
 // reached, it waits until ctx ends or the replica is cut off. The caller must not change request until Forward returns.
 //
-// Errors: those of Forwarded, as Peers.Call returns them; ErrUnknownOutcome if the connection was lost or the leader was
+// Errors: those of Forwarded, as Transport.Call returns them; ErrUnknownOutcome if the connection was lost or the leader was
 // deposed after the request was sent; ErrNotLeader, alone or together with the error of ctx; ErrClosed; ErrFailed.
 func (g *Group) Forward(ctx context.Context, request []byte) error {
 	return g.atLeader(ctx, atleader.NotTaken, g.CutOff, func(ctx context.Context, leader ServerID) error {
 		if leader == g.cfg.Server {
 			return g.forwardHere(ctx, request)
 		}
-		return g.call(ctx, leader, &ForwardRequest{Data: request}, &ForwardResponse{}, nil)
+		return g.call(ctx, leader, &rpc.ForwardRequest{Data: request}, &rpc.ForwardResponse{}, nil)
 	})
 }
 

@@ -37,7 +37,7 @@ type recordMachine interface {
 	// LastTime returns the time of the last applied record, Unix milliseconds.
 	LastTime() int64
 
-	// knownSince returns InstallRecordsRequest.Since, if tombstones stay for grace.
+	// knownSince returns rpc.InstallRecordsRequest.Since, if tombstones stay for grace.
 	knownSince(grace time.Duration) int64
 
 	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps its log.

@@ -108,11 +108,11 @@ func (g *Group) holds(index storage.Index, term storage.Term) bool {
 
 // replace replaces the log while raft is shut down, and starts raft again.
 func (g *Group) replace(term uint64, blob *snapshotBlob, store func(storage.Snapshot) error) error {
-	if err := g.cfg.Stable.ballot.AdvanceTerm(term); err != nil {
+	if err := g.cfg.Stable.AdvanceTerm(term); err != nil {
 		return err
 	}
 	// Damage may hide that the log holds the snapshot's last entry. Then the log may reach further than the snapshot.
-	if err := g.cfg.Stable.ballot.RecordMissing(endOf(g.cfg.Log)); err != nil {
+	if err := g.cfg.Stable.RecordMissing(endOf(g.cfg.Log)); err != nil {
 		return err
 	}
 	err := store(storage.Snapshot{
@@ -125,7 +125,7 @@ func (g *Group) replace(term uint64, blob *snapshotBlob, store func(storage.Snap
 		return err
 	}
 	if g.cfg.Join {
-		if err := g.cfg.Stable.ballot.RecordEntries(); err != nil {
+		if err := g.cfg.Stable.RecordEntries(); err != nil {
 			return err
 		}
 	}

@@ -25,8 +25,8 @@ func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
 	if req.PrevLogEntry == 0 || !g.cfg.Joining() || endOf(g.cfg.Log) != (rpc.Position{}) || req.Term < g.cfg.Stable.Term() {
 		return nil
 	}
-	first := g.cfg.Stable.ballot.Missing() == rpc.Position{}
-	if err := g.cfg.Stable.ballot.RecordMissing(rpc.Position{Term: storage.Term(req.PrevLogTerm), Index: storage.Index(req.PrevLogEntry)}); err != nil {
+	first := g.cfg.Stable.Missing() == rpc.Position{}
+	if err := g.cfg.Stable.RecordMissing(rpc.Position{Term: storage.Term(req.PrevLogTerm), Index: storage.Index(req.PrevLogEntry)}); err != nil {
 		g.fail(err)
 		return err
 	}
@@ -38,7 +38,7 @@ func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
 
 // awaitsFirstLeader reports whether this replica is new, and does not know yet where the leader's log ends.
 func (g *Group) awaitsFirstLeader() bool {
-	return g.cfg.Joining() && endOf(g.cfg.Log) == rpc.Position{} && g.cfg.Stable.ballot.Missing() == rpc.Position{}
+	return g.cfg.Joining() && endOf(g.cfg.Log) == rpc.Position{} && g.cfg.Stable.Missing() == rpc.Position{}
 }
 
 // checkFirstLeader returns an error if this replica is new and has no term yet, unless the sender of a request proves
@@ -50,7 +50,7 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 	ctx, cancel := context.WithTimeout(g.ctx, surveyTime)
 	defer cancel()
 	var now hraft.AppendEntriesResponse
-	err := g.confirmAt(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(ConfirmResponse))
+	err := g.confirmAt(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(rpc.ConfirmResponse))
 	if err == nil { // every build answers an append of term 0 with its own term
 		probe := &hraft.AppendEntriesRequest{ProtocolVersion: hraft.ProtocolVersionMax}
 		err = g.call(ctx, ServerID(sender), probe, &now, nil)

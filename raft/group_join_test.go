@@ -17,7 +17,7 @@ import (
 // rejoin starts a new replica, and gives it the first of the leader's 100 entries. That entry makes it one of the voters.
 func (c *testGroups) rejoin(t *testing.T, id ServerID, voters []ServerID) *Group {
 	t.Helper()
-	g := c.start(id, joining, func(cfg *GroupConfig) { must(t, cfg.Stable.ballot.AdvanceTerm(5)) }) // as after checkFirstLeader
+	g := c.start(id, joining, func(cfg *GroupConfig) { must(t, cfg.Stable.AdvanceTerm(5)) }) // as after checkFirstLeader
 	if appendTo(t, g, 5, 100, 5, 100).Success {
 		t.Fatal("an empty log has entry 100")
 	}
@@ -106,7 +106,7 @@ func TestNewReplicasVoteWhenTheyHaveCaughtUp(t *testing.T) {
 		c.reconcile(threeServers, nil)
 	}
 	for _, id := range threeServers[1:] {
-		eventually(t, "the replica misses nothing", func() bool { return c.groups[id].cfg.Stable.ballot.Missing() == rpc.Position{} })
+		eventually(t, "the replica misses nothing", func() bool { return c.groups[id].cfg.Stable.Missing() == rpc.Position{} })
 	}
 	c.leader().Stop()
 	c.leader()

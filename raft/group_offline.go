@@ -24,7 +24,7 @@ func SnapshotState(data []byte) ([]byte, error) {
 // Reconcile can then add others. Call it while the group is stopped, and only on one survivor: the one whose log reaches furthest.
 //
 // Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data again, because a
-// majority of them would elect a leader of their own, unless the group gets a new generation (Mux.Generation).
+// majority of them would elect a leader of their own, unless the group gets a new generation (Mux.Transport).
 func Recover(log *storage.Log, stable *Stable, server ServerID) error {
 	return RecoverWith(log, stable, server, nil)
 }
@@ -34,10 +34,10 @@ func Recover(log *storage.Log, stable *Stable, server ServerID) error {
 func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []byte) error {
 	b := log.Bounds()
 	term := max(storage.Term(stable.Term()), b.LastTerm) + 1
-	if err := stable.ballot.AdvanceTerm(uint64(term)); err != nil {
+	if err := stable.AdvanceTerm(uint64(term)); err != nil {
 		return err
 	}
-	if err := stable.ballot.ClearMissing(); err != nil { // nobody is left who could send what the log has lost
+	if err := stable.ClearMissing(); err != nil { // nobody is left who could send what the log has lost
 		return err
 	}
 	if command != nil {
@@ -56,7 +56,7 @@ func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []by
 func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume storage.Offset) error {
 	// The lost replicas may have reached later terms, and clients ignore a leader whose term is below one that they know.
 	const offsetsPerTerm = 1_000_000
-	if err := stable.ballot.AdvanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
+	if err := stable.AdvanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
 		return err
 	}
 	if err := Recover(log, stable, server); err != nil {

@@ -91,7 +91,7 @@ func (t *transport) openPipeline(f *follower) {
 	if f.pipeline != nil || s.byServer[f.id] != f || f.matched == 0 {
 		return
 	}
-	if lane := t.group.peers.Lane(t.group.cfg.ID, ServerID(f.id)); lane != nil {
+	if lane := t.group.cfg.Peers.Lane(t.group.cfg.ID, ServerID(f.id)); lane != nil {
 		p := &pipeline{lane: lane, size: max(firstAppendBytes, f.lastSize/4), end: rpc.Position{Term: storage.Term(f.term), Index: storage.Index(f.matched)}}
 		p.ctx, p.cancel = context.WithCancel(s.ctx)
 		f.pipeline = p

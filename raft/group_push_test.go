@@ -103,7 +103,7 @@ func TestAPushWithoutReadersJoinsTheNextWrite(t *testing.T) {
 		w.publish("1.1")
 		stale := oneEntry(1, 1)
 		stale.Term = 0
-		_ = w.net.muxes["1.1"].Call(1, "2.1", stale, new(hraft.AppendEntriesResponse), nil) // only the write matters
+		_ = w.net.muxes["1.1"].Transport(0).Call(t.Context(), 1, "2.1", stale, new(hraft.AppendEntriesResponse), nil) // only the write matters
 		synctest.Wait()
 		if asked, other := w.replicas["2.1"].HighWatermark(), w.replicas["3.1"].HighWatermark(); asked != 1 || other != 0 {
 			t.Fatalf("the high watermarks are %d and %d, want 1 and 0", asked, other)

@@ -55,8 +55,8 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 	return nil
 }
 
-func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
-	req := RecordsRequest{From: c.at, To: c.end}
+func (c *recordCopy) ask(ctx context.Context) (a rpc.RecordsResponse, err error) {
+	req := rpc.RecordsRequest{From: c.at, To: c.end}
 	began := time.Now()
 	if c.bytes > 0 {
 		err = c.group.call(ctx, c.server, &rpc.SizedRecordsRequest{RecordsRequest: req, Bytes: c.bytes}, &a, nil)
@@ -74,7 +74,7 @@ func (c *recordCopy) ask(ctx context.Context) (a RecordsResponse, err error) {
 // resize chooses the size of the next answer.
 func (c *recordCopy) resize(took time.Duration, err error) {
 	var roundTrip time.Duration
-	if lane := c.group.peers.Lane(c.group.cfg.ID, c.server); lane != nil {
+	if lane := c.group.cfg.Peers.Lane(c.group.cfg.ID, c.server); lane != nil {
 		roundTrip = lane.RoundTrip()
 	}
 	switch {

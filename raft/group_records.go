@@ -28,8 +28,8 @@ func (g *Group) lastTime() int64 {
 // recordsBytes is about how many bytes one answer carries, but at least one entry.
 const recordsBytes = 1 << 20
 
-// recordsHere answers a RecordsRequest with about that many bytes.
-func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, error) {
+// recordsHere answers an rpc.RecordsRequest with about that many bytes.
+func (g *Group) recordsHere(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsResponse, error) {
 	if m, ok := g.cfg.Machine.(recordMachine); ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) { // what it has there may never be committed
 		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
 	}
@@ -39,17 +39,17 @@ func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, err
 	if err != nil {
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
 			if damage.Start > r.From { // nothing is left of the records before
-				return &RecordsResponse{Next: min(damage.Start, r.To)}, nil
+				return &rpc.RecordsResponse{Next: min(damage.Start, r.To)}, nil
 			}
 			if to := g.cfg.GoodCopy(r.From, min(damage.End, r.To, r.From+maxRecords)); to > r.From {
 				lost := storage.Entry{Index: damage.FirstIndex, Base: r.From, Records: uint32(to - r.From)}
-				return &RecordsResponse{Next: to, Entries: rpc.AppendEntry(nil, lost)}, nil
+				return &rpc.RecordsResponse{Next: to, Entries: rpc.AppendEntry(nil, lost)}, nil
 			}
 			g.damaged(err) // a replica with a good copy can lead instead
 		}
 		return nil, err
 	}
-	a := &RecordsResponse{Next: r.To}
+	a := &rpc.RecordsResponse{Next: r.To}
 	for len(entries) > 0 && err == nil { // the next request reports an error
 		for _, e := range entries {
 			a.Entries = rpc.AppendEntry(a.Entries, e)
@@ -64,7 +64,7 @@ func (g *Group) recordsHere(r *RecordsRequest, bytes int) (*RecordsResponse, err
 }
 
 // serveRecords is recordsHere within the limit for learners.
-func (g *Group) serveRecords(ctx context.Context, r *RecordsRequest, bytes int) (*RecordsResponse, error) {
+func (g *Group) serveRecords(ctx context.Context, r *rpc.RecordsRequest, bytes int) (*rpc.RecordsResponse, error) {
 	if err := g.tombstones.renew(ctx); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (g *Group) serveRecords(ctx context.Context, r *RecordsRequest, bytes int) 
 // shut down raft and replace the log, as Install does.
 //
 // The fetch outlasts ctx if that is the context of a connection. The leader then sends the request again, which waits for it.
-func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
+func (g *Group) InstallRecords(ctx context.Context, req *rpc.InstallRecordsRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
 	m, state, err := splitBody(body)
 	if err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, i
 		return rpc.EachEntry(entries, im.Add)
 	}
 	err := g.copyRecords(leader, im.From(), end).each(ctx, add, func(err error) bool {
-		if !rpc.ConnectionBroke(err) || !g.peers.Transient(err) {
+		if !rpc.ConnectionBroke(err) || !g.cfg.Peers.Transient(err) {
 			refusals++
 		}
 		return refusals < fetchAttempts && g.Term() <= term
@@ -178,6 +178,6 @@ func (g *Group) snapshotRequests(req *hraft.InstallSnapshotRequest) func() any {
 		if grace := time.Duration(g.grace.Load()); ok && grace > 0 { // otherwise no deletions of keys have been removed
 			since = m.knownSince(grace)
 		}
-		return &InstallRecordsRequest{InstallSnapshotRequest: req, LogStart: b.Start, Since: since}
+		return &rpc.InstallRecordsRequest{InstallSnapshotRequest: req, LogStart: b.Start, Since: since}
 	}
 }

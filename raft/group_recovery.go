@@ -281,7 +281,7 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 
 // truncate removes the entries from one on, and corrupt ones directly before it. The replica is then in doubt.
 func (g *Group) truncate(from storage.Index) error {
-	if err := g.cfg.Stable.ballot.RecordMissing(endOf(g.cfg.Log)); err != nil {
+	if err := g.cfg.Stable.RecordMissing(endOf(g.cfg.Log)); err != nil {
 		return err
 	}
 	from = readableBefore(g.cfg.Log, from).Index + 1

@@ -14,9 +14,9 @@ import (
 
 var errEnough = errors.New("raft: the answer is full")
 
-// entriesHere answers an EntriesRequest with the entries up to last.
-func (g *Group) entriesHere(r *EntriesRequest, last storage.Index) (*EntriesResponse, error) {
-	a := &EntriesResponse{Next: r.From}
+// entriesHere answers an rpc.EntriesRequest with the entries up to last.
+func (g *Group) entriesHere(r *rpc.EntriesRequest, last storage.Index) (*rpc.EntriesResponse, error) {
+	a := &rpc.EntriesResponse{Next: r.From}
 	if first := g.cfg.Log.Bounds().First; r.From < first {
 		a.Next = min(first, r.To)
 		return a, nil

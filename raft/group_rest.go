@@ -74,9 +74,9 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 		return nil
 	case f.rest == nil && rpc.IsHeartbeat(req):
 		ask := &rpc.RestRequest{RPCHeader: req.RPCHeader, Term: req.Term, Last: last}
-		if call := g.peers.Rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
+		if call := g.cfg.Peers.Rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
 			// Even a group that has failed may send this heartbeat, because it has led in that term.
-			wake := func() { g.peers.Tell(g.cfg.ID, ServerID(f.id), ask.Heartbeat(), rpc.SendWithoutBlocking) }
+			wake := func() { g.cfg.Peers.Tell(g.cfg.ID, ServerID(f.id), ask.Heartbeat(), rpc.SendWithoutBlocking) }
 			f.rest = &leaderRest{RestCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
 		}
 	}
@@ -118,9 +118,9 @@ type followerRest struct {
 	wake atomic.Pointer[func()] // ends the rest; nil if there is none
 }
 
-// beginRest lets this replica rest, if it agrees with the leader about everything. It reports whether it does, and then calls ended when the
+// BeginRest lets this replica rest, if it agrees with the leader about everything. It reports whether it does, and then calls ended when the
 // rest ends, at the latest with conn. It does not block, so that a connection can call it before it reads the next request.
-func (g *Group) beginRest(conn context.Context, req *rpc.RestRequest, ended func()) bool {
+func (g *Group) BeginRest(conn context.Context, req *rpc.RestRequest, ended func()) bool {
 	r := g.current()
 	if r == nil || !r.trans.rest.mu.TryLock() {
 		return false

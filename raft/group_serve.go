@@ -10,8 +10,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Serve answers a request that another replica sent with Peers.Call. body is the snapshot of an *hraft.InstallSnapshotRequest, otherwise
-// nil. ctx limits the wait of a ConfirmRequest or a ForwardRequest. The other requests take as long as this replica's disk needs.
+// Serve answers a request that another replica sent with Transport.Call. body is the snapshot of an *hraft.InstallSnapshotRequest, otherwise
+// nil. ctx limits the wait of an rpc.ConfirmRequest or an rpc.ForwardRequest. The other requests take as long as this replica's disk needs.
 //
 // Errors: those of Deliver, Install and GroupConfig.Forwarded; ErrNotLeader if only the leader can answer. After ErrFailed and ErrClosed,
 // the caller must not send any answer.
@@ -23,23 +23,23 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 		return g.deliverOutline(ctx, r)
 	case *hraft.InstallSnapshotRequest:
 		return g.Install(r, body)
-	case *InstallRecordsRequest:
+	case *rpc.InstallRecordsRequest:
 		return g.InstallRecords(ctx, r, body)
-	case *RecordsRequest:
+	case *rpc.RecordsRequest:
 		return g.serveRecords(ctx, r, recordsBytes)
 	case *rpc.SizedRecordsRequest:
 		return g.serveRecords(ctx, &r.RecordsRequest, r.Bytes)
-	case *EntriesRequest:
+	case *rpc.EntriesRequest:
 		return g.entriesHere(r, g.Applied())
 	case *rpc.SurveyRequest:
 		return g.surveyHere(r)
 	case *rpc.LedRequest:
 		return g.ledHere(r)
-	case *ConfirmRequest, *rpc.ReadIndexRequest:
+	case *rpc.ConfirmRequest, *rpc.ReadIndexRequest:
 		applied, err := g.confirmHere(ctx, r)
-		return &ConfirmResponse{Applied: applied}, err
-	case *ForwardRequest:
-		return &ForwardResponse{}, g.forwardHere(ctx, r.Data)
+		return &rpc.ConfirmResponse{Applied: applied}, err
+	case *rpc.ForwardRequest:
+		return &rpc.ForwardResponse{}, g.forwardHere(ctx, r.Data)
 	}
 	return g.Deliver(request)
 }

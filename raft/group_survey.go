@@ -14,7 +14,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// surveyHere answers a rpc.SurveyRequest.
+// surveyHere answers an rpc.SurveyRequest.
 func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) {
 	if err := g.Failed(); err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	a.Start, a.Settled = b.Start, b.Settled
 	after := readableFrom(g.cfg.Log, req.To)
 	a.After = rpc.Position{Term: after.Term, Index: after.Index}
-	entries, err := g.entriesHere(&EntriesRequest{From: req.From, To: req.To}, b.Last)
+	entries, err := g.entriesHere(&rpc.EntriesRequest{From: req.From, To: req.To}, b.Last)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +140,7 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 	go func() {
 		defer cancel()
 		for sleep(ctx, surveyTime) {
-			if !s.group.peers.Receiving(server) {
+			if !s.group.cfg.Peers.Receiving(server) {
 				return
 			}
 		}
@@ -152,7 +152,7 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 // log ends. It counts as a replica in doubt.
 func (s *survey) askOlder(ctx context.Context, server ServerID, req rpc.SurveyRequest, a *rpc.SurveyResponse) error {
 	if req.From < req.To {
-		if err := s.group.call(ctx, server, &EntriesRequest{From: req.From, To: req.To}, &a.EntriesResponse, nil); err != nil {
+		if err := s.group.call(ctx, server, &rpc.EntriesRequest{From: req.From, To: req.To}, &a.EntriesResponse, nil); err != nil {
 			return err
 		}
 	}

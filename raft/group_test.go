@@ -211,7 +211,7 @@ func TestAGroupThatLostSomethingDoesNotStart(t *testing.T) {
 		n.open()
 		other, err := n.stable.Group(2)
 		must(t, err)
-		must(t, other.ballot.AdvanceTerm(1))
+		must(t, other.AdvanceTerm(1))
 		must(t, n.stable.files.Store(1, n.stable.files.Load(2))) // a ballot of another group
 		_, err = n.stable.Group(1)
 		wantErr(t, err, ErrStable)
@@ -250,7 +250,7 @@ func TestAFailedVoteEndsTheGroup(t *testing.T) {
 	_, err := g.Deliver(&hraft.RequestVoteRequest{RPCHeader: header("1.1"), Term: 3, LastLogIndex: 9, LastLogTerm: 3, LeadershipTransfer: true})
 	wantErr(t, err, ErrFailed)
 	wantErr(t, <-n.fatal, errDisk)
-	if b, _ := g.cfg.Stable.ballot.State(); b.Term != 1 {
+	if b, _ := g.cfg.Stable.State(); b.Term != 1 {
 		t.Fatalf("term %d is not on disk", b.Term)
 	}
 }

@@ -126,7 +126,7 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 
 // tell sends an empty append that gets no answer, without blocking. It reports whether it could.
 func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
-	return t.group.Failed() == nil && t.group.peers.Tell(t.group.cfg.ID, ServerID(to), req, mode)
+	return t.group.Failed() == nil && t.group.cfg.Peers.Tell(t.group.cfg.ID, ServerID(to), req, mode)
 }
 
 // callBriefly sends a request whose answer is useless after the time of an election.
@@ -197,7 +197,7 @@ const resendAfter = 100 * time.Millisecond
 // awaitsReturn reports whether err means that f has lost its connection or is restarting, and f is still a member. raft
 // would send the entries again only with the next one, or after CommitTimeout. Reads on f would wait that long.
 func (t *transport) awaitsReturn(f *follower, err error) bool {
-	return t.group.peers.Transient(err) && t.group.isMember(ServerID(f.id))
+	return t.group.cfg.Peers.Transient(err) && t.group.isMember(ServerID(f.id))
 }
 
 // sleep waits for d. It returns false if ctx ends first.

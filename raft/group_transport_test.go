@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"io"
 	"sync/atomic"
 	"testing"
@@ -152,7 +153,7 @@ type scriptedPeers struct {
 	calls atomic.Int32
 }
 
-func (p *scriptedPeers) Call(_ uint64, _ ServerID, _, response any, _ io.Reader) error {
+func (p *scriptedPeers) Call(_ context.Context, _ uint64, _ ServerID, _, response any, _ io.Reader) error {
 	p.calls.Add(1)
 	switch r := response.(type) {
 	case *hraft.RequestPreVoteResponse:

@@ -167,7 +167,7 @@ func TestVoteForAnUnknownServerWithALongerLog(t *testing.T) {
 			t.Errorf("a log that ends at %d: granted is %v", last, granted)
 		}
 	}
-	if b, _ := g.cfg.Stable.ballot.State(); b.Candidate != "9.1" {
+	if b, _ := g.cfg.Stable.State(); b.Candidate != "9.1" {
 		t.Errorf("the stored vote is for %q", b.Candidate)
 	}
 }

@@ -56,7 +56,7 @@ func (n *testNode) open() {
 	}
 	n.log, err = storage.Open(cfg)
 	must(n.tb, err)
-	n.stable, err = OpenStable(filepath.Join(n.dir, "stable.db"))
+	n.stable, err = OpenStable(filepath.Join(n.dir, "stable.db"), StableOptions{})
 	must(n.tb, err)
 	n.votes = &faultBox{Box: n.stable.files}
 }
@@ -133,7 +133,7 @@ func (n *testNode) damage(from, to []byte) {
 // group returns the term and vote of group 1.
 func (n *testNode) group() *Stable {
 	n.tb.Helper()
-	s, err := stableIn(n.votes, 1)
+	s, err := ballots.OpenStable(n.votes, 1)
 	must(n.tb, err)
 	return s
 }

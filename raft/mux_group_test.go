@@ -35,7 +35,7 @@ func TestRequestsReachAGroup(t *testing.T) {
 	vote := make(chan error)
 	var granted hraft.RequestVoteResponse
 	go func() { // the group is not open yet
-		vote <- a.CallContext(t.Context(), 1, "2.1", &hraft.RequestVoteRequest{
+		vote <- a.Transport(0).Call(t.Context(), 1, "2.1", &hraft.RequestVoteRequest{
 			RPCHeader: header("1.1"), Term: 3, LastLogIndex: 9, LastLogTerm: 2, LeadershipTransfer: true,
 		}, &granted, nil)
 	}()
@@ -49,7 +49,7 @@ func TestRequestsReachAGroup(t *testing.T) {
 	}
 	var answer hraft.AppendEntriesResponse
 	payload := bytes.Repeat([]byte("payload"), 100_000)
-	must(t, a.CallContext(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
+	must(t, a.Transport(0).Call(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
 		RPCHeader: header("1.1"), Term: 3, PrevLogEntry: 2, PrevLogTerm: 1,
 		Entries: []*hraft.Log{command(3, 3, []byte("a")), command(4, 3, payload)},
 	}, &answer, nil))
@@ -69,7 +69,7 @@ func TestRequestsReachAGroup(t *testing.T) {
 	held, release := node.fs.holdSync()
 	stuck := make(chan error)
 	go func() {
-		stuck <- a.CallContext(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
+		stuck <- a.Transport(0).Call(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
 			RPCHeader: header("1.1"), Term: 3, PrevLogEntry: 4, PrevLogTerm: 3, Entries: []*hraft.Log{command(5, 3, []byte("b"))},
 		}, &hraft.AppendEntriesResponse{}, nil)
 	}()
@@ -90,11 +90,11 @@ func TestALaneKeepsTheOrder(t *testing.T) {
 	g, _ := node.follower(t)
 	n.serve("2.1", g)
 	a.Connect("2.1")
-	eventually(t, "a lane", func() bool { return a.transport().Lane(1, "2.1") != nil })
+	eventually(t, "a lane", func() bool { return a.Transport(0).Lane(1, "2.1") != nil })
 	_, release := node.fs.holdSync()
 	release = sync.OnceFunc(release)
 	defer release()
-	lane, sizes := a.transport().Lane(1, "2.1"), []int{4 * mux.BulkBytes, 1, 0, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, 0}
+	lane, sizes := a.Transport(0).Lane(1, "2.1"), []int{4 * mux.BulkBytes, 1, 0, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, mux.BulkBytes, 0}
 	var answers []rpc.AwaitAnswer
 	for i := range 10 * len(sizes) {
 		req := oneEntry(uint64(3+i), sizes[i%len(sizes)])
@@ -150,7 +150,7 @@ func BenchmarkHeartbeats(b *testing.B) {
 				if left.Add(-1) < 0 {
 					return
 				}
-				err := a.CallContext(b.Context(), 1, "2.1", &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}, &hraft.AppendEntriesResponse{}, nil)
+				err := a.Transport(0).Call(b.Context(), 1, "2.1", &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}, &hraft.AppendEntriesResponse{}, nil)
 				if err != nil {
 					b.Error(err)
 					return

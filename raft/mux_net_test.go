@@ -30,16 +30,15 @@ func (n *muxNet) add(self ServerID, change ...func(*MuxConfig)) *Mux {
 	cfg := MuxConfig{
 		Self: self,
 		Dial: func(ctx context.Context, to ServerID) (net.Conn, error) { return n.dial(ctx, self, to) },
-		Group: func(id uint64) *Group {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			return n.groups[self][id]
-		},
 	}
 	for _, c := range change {
 		c(&cfg)
 	}
-	m := NewMux(cfg)
+	m := NewMux(cfg, func(id uint64) *Group {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return n.groups[self][id]
+	})
 	n.mu.Lock()
 	n.muxes[self] = m
 	n.mu.Unlock()

@@ -32,7 +32,7 @@ func (n *muxNet) replicas() map[ServerID]*testPartition {
 	for _, id := range threeServers {
 		node := newNode(n.tb)
 		node.open()
-		p := node.partition(func(c *PartitionConfig) { c.Server, c.Voters, c.Peers = id, threeServers, n.muxes[id] })
+		p := node.partition(func(c *PartitionConfig) { c.Server, c.Voters, c.Peers = id, threeServers, n.muxes[id].Transport(0) })
 		n.tb.Cleanup(p.Close)
 		n.serve(id, p.Group())
 		all[id] = p

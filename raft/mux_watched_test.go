@@ -80,7 +80,7 @@ func watchTrio(t *testing.T, change func(ServerID, *PartitionConfig), test func(
 
 func (w *watchedTrio) start(id ServerID, node *testNode) *testPartition {
 	p := node.partition(func(c *PartitionConfig) {
-		c.Server, c.Voters, c.Peers = id, threeServers, w.net.muxes[id]
+		c.Server, c.Voters, c.Peers = id, threeServers, w.net.muxes[id].Transport(0)
 		c.HeartbeatTimeout, c.CommitTimeout = watchedTimeout, 5*time.Second
 		if w.change != nil {
 			w.change(id, c)

@@ -46,19 +46,18 @@ func newNetwork(tb testing.TB) *network {
 	return n
 }
 
-// peers returns the Mux of a server. The first call starts and connects it.
-func (n *network) peers(id ServerID) *Mux {
+// peers returns the transport of a server. The first call starts and connects its Mux.
+func (n *network) peers(id ServerID) Transport {
 	defer n.awaitLinks()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.muxes[id] == nil {
-		n.muxes[id] = &Mux{mux.New(mux.Config{
-			Self:  id,
-			Dial:  func(_ context.Context, to ServerID) (net.Conn, error) { return n.dial(id, to) },
-			Group: func(uint64) rpc.Replica { return n.replica(id) },
-		})}
+		n.muxes[id] = mux.New(mux.Config{
+			Self: id,
+			Dial: func(_ context.Context, to ServerID) (net.Conn, error) { return n.dial(id, to) },
+		}, func(uint64) rpc.Replica { return n.replica(id) })
 	}
-	return n.muxes[id]
+	return n.muxes[id].Transport(0)
 }
 
 func (n *network) dial(from, to ServerID) (net.Conn, error) {
@@ -83,7 +82,7 @@ func (n *network) awaitLinks() {
 			for to := range n.muxes {
 				if to != from {
 					m.Connect(to)
-					down, cut := m.transport().Lane(1, to) == nil, n.isolated[from] || n.isolated[to]
+					down, cut := m.Transport(0).Lane(1, to) == nil, n.isolated[from] || n.isolated[to]
 					settled = settled && down == cut
 				}
 			}
@@ -129,7 +128,7 @@ func (n *network) replica(id ServerID) rpc.Replica {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if g := n.groups[id]; g != nil {
-		return tappedGroup{servedGroup{g}, n, n.passed}
+		return tappedGroup{g, n, n.passed}
 	}
 	return absentGroup{}
 }
@@ -154,7 +153,7 @@ func (n *network) repeat(g *Group, request any, body []byte) {
 
 // tappedGroup stands between a Mux and its group.
 type tappedGroup struct {
-	servedGroup
+	*Group
 	net    *network
 	passed func(from, to ServerID, request any)
 }

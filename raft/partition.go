@@ -24,7 +24,7 @@ type PartitionConfig struct {
 	Stable *Stable
 	Logger *zap.Logger
 	Fatal  func(error)
-	Peers  Peers
+	Peers  Transport
 	Voters []ServerID
 	Join   bool
 	Full   func() bool

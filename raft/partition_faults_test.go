@@ -232,7 +232,7 @@ func (w *faultTest) replace(id ServerID, old *testPartition, n *testNode) {
 	w.trio.start(id, n)
 	w.mu.Unlock()
 	w.net.isolate(id, false)
-	eventually(w.t, "the full log of "+string(id), func() bool { return n.group().ballot.Missing() == rpc.Position{} })
+	eventually(w.t, "the full log of "+string(id), func() bool { return n.group().Missing() == rpc.Position{} })
 	if covered { // damage that a snapshot covers is not cut off: it stays until the node repairs it
 		eventually(w.t, "the repair of "+string(id), func() bool {
 			left, _ := w.replicas[id].repair()

@@ -9,6 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -37,7 +38,7 @@ func TestTombstonesStayAfterTheSourceRestarts(t *testing.T) {
 	if source.KeepsTombstones() {
 		t.Fatal("the tombstones stay without a copy")
 	}
-	_, err := source.Group().Serve(t.Context(), &RecordsRequest{}, nil)
+	_, err := source.Group().Serve(t.Context(), &rpc.RecordsRequest{}, nil)
 	must(t, err)
 	source.Close()
 	source.node.close()
@@ -60,7 +61,7 @@ func TestARestartedLeaderKnowsOfDroppedTombstones(t *testing.T) {
 	n.open()
 	p = n.partition(func(c *PartitionConfig) { c.Grace = time.Hour }).lead()
 	defer p.Close()
-	got := p.group.snapshotRequests(&hraft.InstallSnapshotRequest{})().(*InstallRecordsRequest).Since
+	got := p.group.snapshotRequests(&hraft.InstallSnapshotRequest{})().(*rpc.InstallRecordsRequest).Since
 	if want := p.LastTime() - time.Hour.Milliseconds()/2; got != want {
 		t.Errorf("Since is %d, want %d", got, want)
 	}
@@ -72,16 +73,16 @@ type slowSource struct {
 	delay time.Duration
 }
 
-func (s slowSource) Call(_ uint64, _ ServerID, request, response any, _ io.Reader) error {
+func (s slowSource) Call(_ context.Context, _ uint64, _ ServerID, request, response any, _ io.Reader) error {
 	pass(s.delay)
-	response.(*RecordsResponse).Next = request.(*RecordsRequest).From + 1
+	response.(*rpc.RecordsResponse).Next = request.(*rpc.SizedRecordsRequest).From + 1
 	return nil
 }
 
 func TestACopyEndsWithItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for delay, want := range map[time.Duration]error{copyPatience / 3: nil, copyPatience * 2 / 3: errCopyPaused} {
-			g := &Group{peers: adapt(slowSource{delay: delay})}
+			g := &Group{cfg: GroupConfig{Peers: slowSource{delay: delay}}}
 			err := g.copyRecords("1.1", 0, 10).each(t.Context(), func([]byte) error { return nil }, func(error) bool { return true })
 			wantErr(t, err, want)
 		}

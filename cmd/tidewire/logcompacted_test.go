@@ -29,7 +29,7 @@ func compactedLog(t *testing.T, dir string) {
 	}
 	log, err := storage.Open(storage.Config{Dir: dir, Partition: 1, SegmentBytes: 32 << 10})
 	must(err)
-	stable, err := raft.OpenStable(filepath.Join(t.TempDir(), "stable.db"))
+	stable, err := raft.OpenStable(filepath.Join(t.TempDir(), "stable.db"), raft.StableOptions{})
 	must(err)
 	group, err := stable.Group(1)
 	must(err)

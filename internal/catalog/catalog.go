@@ -44,9 +44,9 @@ type CatalogConfig struct {
 	Fatal  func(error)      // called when a write fails or the catalog is unreadable (ErrCatalog); the process must exit
 	Clock  func() time.Time // default time.Now
 
-	Peers raft.Peers  // default: this node runs alone
-	Join  bool        // with an empty log, wait for the leader of an existing cluster; default: start a new cluster
-	Full  func() bool // see raft.GroupConfig
+	Peers raft.Transport // default: this node runs alone
+	Join  bool           // with an empty log, wait for the leader of an existing cluster; default: start a new cluster
+	Full  func() bool    // see raft.GroupConfig
 
 	// MaxFormat keeps the whole cluster from beginning to use a newer format. Default: no limit.
 	MaxFormat int

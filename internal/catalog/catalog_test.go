@@ -53,7 +53,7 @@ func openWith(t *testing.T, dir string, files storage.Config, cfg CatalogConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := raft.OpenCatalogStable(filepath.Join(dir, "catalog.db"))
+	store, err := raft.OpenCatalogStable(filepath.Join(dir, "catalog.db"), raft.StableOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,17 +44,17 @@ func (n *network) to(from, to raft.ServerID) *raft.Group {
 	return n.groups[to]
 }
 
-// serverPeers is the network as one server sees it (raft.Peers).
+// serverPeers is the network as one server sees it (raft.Transport).
 type serverPeers struct {
 	raft.NoPeers
 	*network
 	from raft.ServerID
 }
 
-func (p serverPeers) CallContext(ctx context.Context, group uint64, to raft.ServerID, request, response any, body io.Reader) error {
+func (p serverPeers) Call(ctx context.Context, group uint64, to raft.ServerID, request, response any, body io.Reader) error {
 	g := p.to(p.from, to)
 	if g == nil {
-		return p.Call(group, to, request, response, body)
+		return p.NoPeers.Call(ctx, group, to, request, response, body)
 	}
 	var snapshot []byte
 	if body != nil {

@@ -88,11 +88,12 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 		dk.Log.Warn("a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
-	dk.Stable, err = raft.OpenStableRetrying(dk.Data.Path("stable.db"), mended, dk.Data.reserve.retry)
+	hooks := raft.StableOptions{Repaired: mended, Retry: dk.Data.reserve.retry}
+	dk.Stable, err = raft.OpenStable(dk.Data.Path("stable.db"), hooks)
 	if err != nil {
 		return nil, err
 	}
-	dk.catalogStable, err = raft.OpenCatalogStableRetrying(dk.Data.Path("catalog.db"), mended, dk.Data.reserve.retry)
+	dk.catalogStable, err = raft.OpenCatalogStable(dk.Data.Path("catalog.db"), hooks)
 	if err != nil {
 		return nil, err
 	}

@@ -184,12 +184,12 @@ func runsAt(ctx context.Context, address, clusterHex string) bool {
 
 // recoverLogs makes the node the only member of the catalog and of each partition that it holds.
 func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery) (err error) {
-	catalogVotes, err := raft.OpenCatalogStable(d.Path("catalog.db"))
+	catalogVotes, err := raft.OpenCatalogStable(d.Path("catalog.db"), raft.StableOptions{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, catalogVotes.Close()) }()
-	votes, err := raft.OpenStable(d.Path("stable.db"))
+	votes, err := raft.OpenStable(d.Path("stable.db"), raft.StableOptions{})
 	if err != nil {
 		return err
 	}

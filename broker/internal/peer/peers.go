@@ -124,8 +124,8 @@ func (ps *Peers) Start() {
 	}
 	ps.run = catalog.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
-	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Addressed, Ask: ps.answer,
-		Beat: ps.Monitor.hear, Link: ps.linked, Version: ps.guard.Version, HeardVersion: ps.guard.HeardVersion, Logger: ps.Log.Named("peers")})
+	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Ask: ps.answer,
+		Beat: ps.Monitor.hear, Link: ps.linked, Version: ps.guard.Version, HeardVersion: ps.guard.HeardVersion, Logger: ps.Log.Named("peers")}, ps.Groups.Addressed)
 }
 
 // Member describes this start of this node.

@@ -201,7 +201,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 		if isNew && !rs.CaughtUp.Load() {
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}
-		cfg.Peers = rs.peers.Mux.Generation(meta.Generation)
+		cfg.Peers = rs.peers.Mux.Transport(meta.Generation)
 		cfg.Full = rs.disk.Space.Full.Load
 		cfg.Learners = rs.MoveRate
 		if !isNew {

@@ -16,8 +16,8 @@ var (
 )
 
 // OpenCatalog opens or creates the files for the catalog's group.
-func OpenCatalog(path string, repaired func(string, error), retry Retry) (OneGroup, error) {
-	files, err := openBallots(path, withRetry(openCatalogFile, retry), repaired)
+func OpenCatalog(path string, opts Options) (OneGroup, error) {
+	files, err := openBallots(path, openCatalogFile, opts)
 	return OneGroup{files}, err
 }
 

@@ -108,7 +108,7 @@ func checkVotes(store openable, term uint64) error {
 func TestVotesAreDamagedWhileOpen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "stable.db")
 	var repaired []string
-	store, err := OpenShared(path, func(path string, _ error) { repaired = append(repaired, path) }, NoRetry)
+	store, err := OpenShared(path, Options{Repaired: func(path string, _ error) { repaired = append(repaired, path) }})
 	must(t, err)
 	defer store.Close()
 	must(t, vote(store, 3))
@@ -126,7 +126,7 @@ func TestVotesAreDamagedWhileOpen(t *testing.T) {
 		}
 	}
 	must(t, store.Close())
-	again, err := OpenShared(path, ignoreRepair, NoRetry)
+	again, err := OpenShared(path, Options{})
 	must(t, err)
 	must(t, errors.Join(checkVotes(again, 5), again.Close()))
 }
@@ -155,7 +155,7 @@ func TestVotesOfOlderVersions(t *testing.T) {
 			}))
 			must(t, db.Close())
 			for range 2 {
-				store, err := OpenShared(path, func(path string, damage error) { t.Errorf("%s is reported as damaged: %v", path, damage) }, NoRetry)
+				store, err := OpenShared(path, Options{Repaired: func(path string, damage error) { t.Errorf("%s is reported as damaged: %v", path, damage) }})
 				must(t, err)
 				g, err := OpenStable(store, 7)
 				if name == "both are bad" {

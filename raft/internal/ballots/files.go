@@ -62,11 +62,27 @@ func secondPath(path string) string {
 	return strings.TrimSuffix(path, ext) + ".copy" + ext
 }
 
+// Options has the hooks of Files. Each may be nil.
+type Options struct {
+	// Repaired is called with the reason whenever a file is rebuilt.
+	Repaired func(path string, damage error)
+	// Retry calls write, and may call it again after an error, for example when it has made room on the disk.
+	Retry func(write func() error) error
+}
+
 // openBallots opens both files, or creates them.
 //
 // Errors: ErrStable if there is a bad file and no good one; errors of the file system.
-func openBallots(path string, openFile func(string) (ballotFile, error), repaired func(string, error)) (*Files, error) {
-	s := &Files{paths: [2]string{path, secondPath(path)}, openFile: openFile, repaired: repaired, ballots: make(map[uint64][]byte)}
+func openBallots(path string, openFile func(string) (ballotFile, error), opts Options) (*Files, error) {
+	s := &Files{
+		paths:    [2]string{path, secondPath(path)},
+		openFile: withRetry(openFile, opts.Retry),
+		repaired: opts.Repaired,
+		ballots:  make(map[uint64][]byte),
+	}
+	if s.repaired == nil {
+		s.repaired = func(string, error) {}
+	}
 	if err := s.open(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}

@@ -14,7 +14,7 @@ import (
 func TestOneDamagedFileOfVotes(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "stable.db")
-	store, err := OpenShared(path, ignoreRepair, NoRetry)
+	store, err := OpenShared(path, Options{})
 	must(t, err)
 	must(t, errors.Join(vote(store, 3), store.Close()))
 	files := [2]string{path, secondPath(path)}
@@ -30,7 +30,7 @@ func TestOneDamagedFileOfVotes(t *testing.T) {
 		if b != nil {
 			must(t, os.WriteFile(files[damaged], b, 0o600))
 		}
-		store, err := OpenShared(path, ignoreRepair, NoRetry)
+		store, err := OpenShared(path, Options{})
 		if err != nil {
 			t.Errorf("%s of %s: %v", what, files[damaged], err)
 			return
@@ -41,7 +41,7 @@ func TestOneDamagedFileOfVotes(t *testing.T) {
 				break
 			}
 			must(t, os.Remove(lost))
-			if store, err = OpenShared(path, ignoreRepair, NoRetry); err == nil {
+			if store, err = OpenShared(path, Options{}); err == nil {
 				err = errors.Join(checkVotes(store, 4), store.Close())
 			}
 		}

@@ -5,19 +5,16 @@ import (
 	"io/fs"
 )
 
-// Retry calls write, and may call it again after an error, for example when it has made room on the disk.
-type Retry func(write func() error) error
-
-// NoRetry is the Retry that calls write once.
-func NoRetry(write func() error) error { return write() }
-
 // retryingFile is a ballotFile that lets its owner make room on a full disk.
 type retryingFile struct {
 	ballotFile
-	retry Retry
+	retry func(write func() error) error
 }
 
-func withRetry(open func(string) (ballotFile, error), retry Retry) func(string) (ballotFile, error) {
+func withRetry(open func(string) (ballotFile, error), retry func(write func() error) error) func(string) (ballotFile, error) {
+	if retry == nil {
+		return open
+	}
 	return func(path string) (ballotFile, error) {
 		f := &retryingFile{retry: retry}
 		if err := f.attempt(func() (err error) { f.ballotFile, err = open(path); return err }); err != nil {

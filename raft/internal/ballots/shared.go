@@ -17,8 +17,8 @@ var (
 )
 
 // OpenShared opens or creates the files for the groups of all partitions; see raft.OpenStable.
-func OpenShared(path string, repaired func(string, error), retry Retry) (*Files, error) {
-	return openBallots(path, withRetry(openSharedFile, retry), repaired)
+func OpenShared(path string, opts Options) (*Files, error) {
+	return openBallots(path, openSharedFile, opts)
 }
 
 func ballotKey(group uint64) []byte { return binary.BigEndian.AppendUint64(nil, group) }

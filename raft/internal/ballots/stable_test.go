@@ -141,14 +141,14 @@ var stores = []struct {
 	{
 		"partitions",
 		func(path string, repaired func(string, error)) (openable, error) {
-			return OpenShared(path, repaired, NoRetry)
+			return OpenShared(path, Options{Repaired: repaired})
 		},
 		firstCopies, ballotKey(1),
 	},
 	{
 		"catalog",
 		func(path string, repaired func(string, error)) (openable, error) {
-			return OpenCatalog(path, repaired, NoRetry)
+			return OpenCatalog(path, Options{Repaired: repaired})
 		},
 		boltStoreBucket, catalogFirst,
 	},
@@ -253,7 +253,7 @@ func TestMergeOfTwoCopies(t *testing.T) {
 }
 
 func TestStableGroupsAreApartAndForgotten(t *testing.T) {
-	store, err := OpenShared(filepath.Join(t.TempDir(), "stable.db"), ignoreRepair, NoRetry)
+	store, err := OpenShared(filepath.Join(t.TempDir(), "stable.db"), Options{})
 	must(t, err)
 	defer store.Close()
 	for id := range uint64(5) {
@@ -271,7 +271,7 @@ func TestStableGroupsAreApartAndForgotten(t *testing.T) {
 		}
 	}
 	// Only one process may open the file at a time.
-	if _, err := OpenShared(store.paths[0], ignoreRepair, NoRetry); err == nil {
+	if _, err := OpenShared(store.paths[0], Options{}); err == nil {
 		t.Fatal("the file was opened twice")
 	}
 }
@@ -281,7 +281,7 @@ func TestStableGroupsAreApartAndForgotten(t *testing.T) {
 func BenchmarkElectionStorm(b *testing.B) {
 	for _, groups := range []int{1, 100, 1000} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {
-			store, err := OpenShared(filepath.Join(b.TempDir(), "stable.db"), ignoreRepair, NoRetry)
+			store, err := OpenShared(filepath.Join(b.TempDir(), "stable.db"), Options{})
 			must(b, err)
 			defer store.Close()
 			all := make([]*Stable, groups)

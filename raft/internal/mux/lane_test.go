@@ -62,7 +62,8 @@ func TestLaneKeepsTheOrderOfSmallAndLargeAppends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sizes := []int{1, 2 * BulkBytes, 1, 2 * BulkBytes, 1}
 		n, r := newMuxNet(t, true), slowReplica{served: make(chan uint64, len(sizes))}
-		n.add("2.1", func(c *Config) { c.Group = func(uint64) rpc.Replica { return r } })
+		n.replica = r
+		n.add("2.1")
 		a := n.add("1.1")
 		a.Connect("2.1")
 		pass(time.Second)

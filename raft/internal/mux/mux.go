@@ -16,16 +16,29 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// Config has the fields of raft.MuxConfig, which explains them.
+// Config configures a Mux. A zero field means its default.
 type Config struct {
-	Self   rpc.ServerID
-	Dial   func(ctx context.Context, to rpc.ServerID) (net.Conn, error)
-	Group  func(id uint64) rpc.Replica
-	Ask    func(ctx context.Context, from rpc.ServerID, kind uint8, request []byte) ([]byte, error)
-	Beat   func(from rpc.ServerID, beat []byte)
-	Link   func(Link)
+	// Self is the id of this node. Required.
+	Self rpc.ServerID
+	// Dial connects to another node. Both nodes must have authenticated each other on the connection. From its first byte
+	// on, it then carries RAFT, PING and PONG frames. A *net.TCPConn is best, because it can send an append with one
+	// system call. Dial must return when ctx ends. Required.
+	//
+	// A connection that holds bytes back, as TLS does, should have the method OnArrival(func()), also for Serve. Its Read
+	// then calls that function whenever bytes arrive.
+	Dial func(ctx context.Context, to rpc.ServerID) (net.Conn, error)
+	// Ask answers the requests that other nodes send with Mux.Ask. It may keep request. ctx ends with the connection.
+	// Default: all requests are refused.
+	Ask func(ctx context.Context, from rpc.ServerID, kind uint8, request []byte) ([]byte, error)
+	// Beat gets what other nodes send with Mux.SendBeat, in order. It must not block. Default: none.
+	Beat func(from rpc.ServerID, beat []byte)
+	// Link is called for each change of a link. The calls for one link come in order and from one goroutine. It must not
+	// block. Default: none.
+	Link func(Link)
+	// Logger logs when connections are made and lost. Default: none.
 	Logger *zap.Logger
-
+	// Version returns the version of some state of this node. HeardVersion of another node gets it before that node sees
+	// any later request or answer. Neither may block. Set both or none.
 	Version      func() uint64
 	HeardVersion func(uint64)
 }
@@ -42,6 +55,7 @@ type Link struct {
 // link in each direction (data.go). A Mux is safe for concurrent use.
 type Mux struct {
 	cfg    Config
+	find   func(group uint64) rpc.Replica
 	began  time.Time
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -53,8 +67,9 @@ type Mux struct {
 	links  map[rpc.ServerID]*link
 }
 
-// New returns a Mux without connections.
-func New(cfg Config) *Mux {
+// New returns a Mux without connections. find returns the replica that serves a request of another node, or nil if its
+// group is not open.
+func New(cfg Config, find func(group uint64) rpc.Replica) *Mux {
 	if cfg.Ask == nil {
 		cfg.Ask = func(_ context.Context, _ rpc.ServerID, kind uint8, _ []byte) ([]byte, error) {
 			return nil, fmt.Errorf("%w: kind %d", rpc.ErrRefused, kind)
@@ -69,7 +84,7 @@ func New(cfg Config) *Mux {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
 	}
-	m := &Mux{cfg: cfg, began: time.Now(), links: map[rpc.ServerID]*link{}}
+	m := &Mux{cfg: cfg, find: find, began: time.Now(), links: map[rpc.ServerID]*link{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
 }
@@ -123,13 +138,12 @@ func (m *Mux) Close() {
 	m.all.Wait()
 }
 
-// Call is CallContext without a limit of time. It returns at the latest when the Mux is closed.
-func (m *Mux) Call(group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
-	return m.CallContext(m.ctx, group, to, request, response, body)
-}
-
-// CallContext sends a request of a group to another node and waits for the answer until ctx ends; raft.Mux lists the errors.
-func (m *Mux) CallContext(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
+// call implements rpc.Transport.
+//
+// Without a connection, it fails at once with ErrNoPeer. Only appends and snapshots wait for a connection: if they failed
+// at once, raft would pause for up to 10 s after several failures, and a follower that has returned would lag meanwhile.
+// An InstallRecordsRequest does not wait, because its Since would be out of date. The group repeats it.
+func (m *Mux) call(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
 	msg, err := rpc.EncodeRequest(group, request, body)
 	if err != nil {
 		return err
@@ -174,7 +188,7 @@ func (m *Mux) connected(to rpc.ServerID) *session {
 }
 
 // Ask sends a request to the Ask function of another node. The caller
-// defines kind and the bytes of the request. The errors are those of Call.
+// defines kind and the bytes of the request. The errors are those of rpc.Transport.Call.
 func (m *Mux) Ask(ctx context.Context, to rpc.ServerID, kind uint8, request []byte) ([]byte, error) {
 	// A question of this size has a large record, which would hold up heartbeats on the control connection.
 	msg := rpc.Message{Kind: rpc.KindAsk, Head: []byte{kind}, Data: len(request) > 2*rpc.MaxAppendBytes}

@@ -169,14 +169,14 @@ func TestAppendsWaitForAConnection(t *testing.T) {
 		a := n.add("1.1")
 		a.Connect("2.1")
 		heartbeat := &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}
-		wantErr(t, a.CallContext(t.Context(), 1, "2.1", heartbeat, &hraft.AppendEntriesResponse{}, nil), rpc.ErrNoPeer)
+		wantErr(t, a.call(t.Context(), 1, "2.1", heartbeat, &hraft.AppendEntriesResponse{}, nil), rpc.ErrNoPeer)
 		soon, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		install := &rpc.InstallRecordsRequest{InstallSnapshotRequest: &hraft.InstallSnapshotRequest{RPCHeader: header("1.1")}}
-		wantErr(t, a.CallContext(soon, 1, "2.1", install, &hraft.InstallSnapshotResponse{}, bytes.NewReader(nil)), rpc.ErrNoPeer)
+		wantErr(t, a.call(soon, 1, "2.1", install, &hraft.InstallSnapshotResponse{}, bytes.NewReader(nil)), rpc.ErrNoPeer)
 		failed := make(chan error)
 		entries := &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1, Entries: []*hraft.Log{{Index: 1, Term: 1, Type: hraft.LogNoop}}}
-		go func() { failed <- a.CallContext(t.Context(), 1, "2.1", entries, &hraft.AppendEntriesResponse{}, nil) }()
+		go func() { failed <- a.call(t.Context(), 1, "2.1", entries, &hraft.AppendEntriesResponse{}, nil) }()
 		synctest.Wait()
 		began := time.Now()
 		n.add("2.1")

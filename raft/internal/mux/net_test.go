@@ -13,8 +13,9 @@ import (
 
 // muxNet connects the Muxes of a test.
 type muxNet struct {
-	tb   testing.TB
-	pipe bool // net.Pipe instead of TCP
+	tb      testing.TB
+	pipe    bool        // net.Pipe instead of TCP
+	replica rpc.Replica // of every group and node; may be nil
 
 	mu    sync.Mutex
 	muxes map[rpc.ServerID]*Mux
@@ -28,14 +29,13 @@ func newMuxNet(tb testing.TB, pipe bool) *muxNet {
 // add starts a Mux, which is closed at the end of the test.
 func (n *muxNet) add(self rpc.ServerID, change ...func(*Config)) *Mux {
 	cfg := Config{
-		Self:  self,
-		Dial:  func(ctx context.Context, to rpc.ServerID) (net.Conn, error) { return n.dial(ctx, self, to) },
-		Group: func(uint64) rpc.Replica { return nil },
+		Self: self,
+		Dial: func(ctx context.Context, to rpc.ServerID) (net.Conn, error) { return n.dial(ctx, self, to) },
 	}
 	for _, c := range change {
 		c(&cfg)
 	}
-	m := New(cfg)
+	m := New(cfg, func(uint64) rpc.Replica { return n.replica })
 	n.mu.Lock()
 	n.muxes[self] = m
 	n.mu.Unlock()

@@ -64,7 +64,7 @@ func (r muxRest) AwaitBeat(ctx context.Context) bool {
 // rest serves a rpc.RestRequest without a goroutine. It answers when the rest ends, or at once if there is none.
 func (s *server) rest(ctx context.Context, f incoming, req *rpc.RestRequest) {
 	answer := func() { s.answer(ctx, f, rpc.Message{}, nil, rpc.SendGathered) }
-	if g := s.mux.cfg.Group(f.group); g == nil || !g.BeginRest(ctx, req, answer) {
+	if g := s.mux.find(f.group); g == nil || !g.BeginRest(ctx, req, answer) {
 		answer()
 	}
 }

@@ -211,7 +211,7 @@ func (s *server) answer(ctx context.Context, f incoming, answer rpc.Message, err
 // group returns a group of this node. If the group is not open, it waits up to groupWait.
 func (m *Mux) group(ctx context.Context, id uint64) (rpc.Replica, error) {
 	for wait := time.Millisecond; ; wait *= 2 {
-		if g := m.cfg.Group(id); g != nil {
+		if g := m.find(id); g != nil {
 			return g, nil
 		}
 		if wait > groupWait {

@@ -16,15 +16,15 @@ type transport struct {
 	bits uint64
 }
 
-// TransportOf returns the transport for the groups of a generation.
-func (m *Mux) TransportOf(generation uint16) rpc.Transport {
+// Transport returns the transport for the groups of a generation.
+func (m *Mux) Transport(generation uint16) rpc.Transport {
 	return transport{m, uint64(generation) << rpc.GenerationShift}
 }
 
 func (t transport) WireID(group uint64) uint64 { return group | t.bits }
 
-func (t transport) CallContext(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
-	return t.mux.CallContext(ctx, t.WireID(group), to, request, response, body)
+func (t transport) Call(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
+	return t.mux.call(ctx, t.WireID(group), to, request, response, body)
 }
 
 func (t transport) Lane(group uint64, to rpc.ServerID) rpc.Lane {

@@ -70,7 +70,7 @@ func (m *Message) Add(b []byte) {
 	}
 }
 
-// EncodeRequest encodes a request of Peers.Call.
+// EncodeRequest encodes a request of Transport.Call.
 //
 // Errors: ErrTooLarge; ErrRefused for a type that Call does not know; errors from reading snapshot.
 func EncodeRequest(group uint64, request any, snapshot io.Reader) (Message, error) {

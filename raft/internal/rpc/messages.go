@@ -10,8 +10,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ServerID identifies a server in a group's configuration by node and incarnation, for example "3.1". It also serves as the address. Peers
-// knows where the server currently is; the Raft log does not.
+// ServerID identifies a server in a group's configuration by node and incarnation, for example "3.1". It also serves as the address. The
+// Transport knows where the server currently is; the Raft log does not.
 type ServerID string
 
 // Member is one server of a group's configuration.

@@ -10,8 +10,30 @@ import (
 
 // Transport is all that a group needs of the network. It is safe for concurrent use.
 type Transport interface {
-	// CallContext sends a request and waits for the answer until ctx ends; see raft.Peers.
-	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
+	// Call sends a request to the group's replica on another server, and waits for the answer until ctx ends. The other
+	// node passes the request to Replica.Serve. body is the snapshot of an install, and otherwise nil. Call writes the
+	// answer to response, whose type depends on the request:
+	//
+	//	*hraft.AppendEntriesRequest            *hraft.AppendEntriesResponse
+	//	*hraft.RequestVoteRequest              *hraft.RequestVoteResponse
+	//	*hraft.RequestPreVoteRequest           *hraft.RequestPreVoteResponse
+	//	*hraft.TimeoutNowRequest               *hraft.TimeoutNowResponse
+	//	*hraft.InstallSnapshotRequest          *hraft.InstallSnapshotResponse
+	//	*InstallRecordsRequest                 *hraft.InstallSnapshotResponse
+	//	*ConfirmRequest, *ReadIndexRequest     *ConfirmResponse
+	//	*ForwardRequest                        *ForwardResponse
+	//	*RecordsRequest, *SizedRecordsRequest  *RecordsResponse
+	//	*LedRequest                            *LedResponse
+	//	*SurveyRequest                         *SurveyResponse
+	//	*OutlineRequest                        *OutlineResponse
+	//
+	// Nobody may change the payload of the entries in a request, not even after Call has returned, because the log keeps
+	// the same bytes in memory.
+	//
+	// ErrNoPeer means that the request was not sent, and ErrUnknownOutcome that the connection was lost before the answer
+	// arrived. Among the errors of the other node, errors.Is finds these two, ErrNotLeader (with the leader's name),
+	// ErrClosed and ErrRefused.
+	Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 	// Lane returns the way for the appends of a group to a server, or nil if there is no connection.
 	Lane(group uint64, to ServerID) Lane
 	// Tell sends req without blocking, and the other node does not answer. It returns false if it has not sent req.
@@ -36,7 +58,7 @@ type RestCall interface {
 	AwaitBeat(ctx context.Context) bool
 }
 
-// AwaitAnswer waits for the answer to an append until ctx ends. Its errors are those of Peers.Call.
+// AwaitAnswer waits for the answer to an append until ctx ends. Its errors are those of Transport.Call.
 type AwaitAnswer func(ctx context.Context, resp *hraft.AppendEntriesResponse) error
 
 // AnswerWith returns the AwaitAnswer of an append that has ended.

@@ -71,7 +71,7 @@ func withPrivateStream(t *testing.T) *catalog.State {
 	log, err := storage.Open(storage.Config{FS: files, Dir: "catalog", Partition: catalog.CatalogGroup})
 	check(err)
 	defer log.Close()
-	store, err := raft.OpenCatalogStable(filepath.Join(dir, "catalog.db"))
+	store, err := raft.OpenCatalogStable(filepath.Join(dir, "catalog.db"), raft.StableOptions{})
 	check(err)
 	defer store.Close()
 	stable, err := store.Group(catalog.CatalogGroup)

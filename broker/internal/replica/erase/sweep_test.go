@@ -27,7 +27,7 @@ func newReplica(t *testing.T) *replica {
 	dir := t.TempDir()
 	log, err := storage.Open(storage.Config{Dir: filepath.Join(dir, "log"), Partition: 1, SegmentBytes: 16 << 10, HotBytes: -1})
 	r.must(err)
-	store, err := raft.OpenStable(filepath.Join(dir, "stable.db"))
+	store, err := raft.OpenStable(filepath.Join(dir, "stable.db"), raft.StableOptions{})
 	r.must(err)
 	stable, err := store.Group(1)
 	r.must(err)

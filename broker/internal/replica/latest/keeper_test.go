@@ -58,7 +58,7 @@ func (w *world) open() {
 	var err error
 	w.log, err = storage.Open(storage.Config{Dir: filepath.Join(w.dir, "log"), Partition: 1, SegmentBytes: 32 << 10, HotBytes: 16 << 10})
 	w.must(err)
-	w.stable, err = raft.OpenStable(filepath.Join(w.dir, "stable.db"))
+	w.stable, err = raft.OpenStable(filepath.Join(w.dir, "stable.db"), raft.StableOptions{})
 	w.must(err)
 	stable, err := w.stable.Group(1)
 	w.must(err)

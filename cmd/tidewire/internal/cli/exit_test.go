@@ -39,7 +39,7 @@ func TestNodeCode(t *testing.T) {
 		"the disk cannot be read":           {&storage.UnreadableError{Path: "p", Err: &fs.PathError{Op: "read", Path: "p", Err: syscall.EIO}}, explain.DataDirUnread, problem.ExitDataDir},
 		"in use":                            {&broker.DataDirError{ID: explain.DataDirInUse}, explain.DataDirInUse, problem.ExitDataDir},
 		"votes that do not fit":             {&raft.StableError{}, explain.DataDirDamaged, problem.ExitDataDir},
-		"a state that does not decode":      {&raft.FormatError{}, explain.DataDirDamaged, problem.ExitDataDir},
+		"a state that does not decode":      {raft.ErrFormat, explain.DataDirDamaged, problem.ExitDataDir},
 		"a state of another version":        {&raft.VersionError{}, explain.DataDirVersion, problem.ExitDataDir},
 		"votes of another version":          {&raft.StableError{Cause: &raft.VersionError{}}, explain.DataDirVersion, problem.ExitDataDir},
 		"a segment of another version":      {&storage.VersionError{}, explain.DataDirVersion, problem.ExitDataDir},

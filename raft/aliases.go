@@ -5,50 +5,27 @@ import (
 
 	"github.com/tidewire/tidewire/raft/internal/ballots"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
-	"github.com/tidewire/tidewire/raft/internal/mux"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Internal packages define these names. Every exported field and method of such a type is public.
-
-// ServerID identifies a server in a group's configuration by node and incarnation, for example "3.1".
-type ServerID = rpc.ServerID
-
-// Member is one server of a group's configuration.
-type Member = rpc.Member
-
-// Link describes the connection on which this node sends requests to another node.
-type Link = mux.Link
-
-// These are requests and answers of Peers.Call.
+// Callers need these names of the internal packages, which explain them.
 type (
-	ConfirmRequest        = rpc.ConfirmRequest
-	ConfirmResponse       = rpc.ConfirmResponse
-	ForwardRequest        = rpc.ForwardRequest
-	ForwardResponse       = rpc.ForwardResponse
-	InstallRecordsRequest = rpc.InstallRecordsRequest
-	RecordsRequest        = rpc.RecordsRequest
-	RecordsResponse       = rpc.RecordsResponse
-	EntriesRequest        = rpc.EntriesRequest
-	EntriesResponse       = rpc.EntriesResponse
+	ServerID       = rpc.ServerID
+	Member         = rpc.Member
+	Descriptor     = entryfmt.Descriptor
+	RecordsRequest = rpc.RecordsRequest
 )
 
 // These errors carry details, and unwrap to the Err variables.
 type (
 	NotLeaderError = rpc.NotLeaderError
-	PeerError      = rpc.PeerError
-	RemoteError    = rpc.RemoteError
-	FormatError    = rpc.FormatError
 	VersionError   = rpc.VersionError
 	StableError    = ballots.StableError
 )
 
 // MaxEntryBytes is the largest total size of the batches in one entry, unless it has only a large batch.
 const MaxEntryBytes = entryfmt.MaxEntryBytes
-
-// Descriptor describes one batch of an entry.
-type Descriptor = entryfmt.Descriptor
 
 // Batches returns the batches of an entry from a partition's log, one after the other, as their producers encoded them. It returns nil for
 // an entry without records (control and void entries). The result aliases e.Payload and is valid as long as that.
