@@ -283,7 +283,7 @@ func TestFollowersDeleteTheLastSegmentToo(t *testing.T) {
 	for i := range uint64(10) {
 		must(t, leader.publish(&Pending{Producer: 7, Sequence: i, Count: 1}, batch(7, i, 1000)).Err)
 	}
-	_, err := leader.Retain(Retention{Since: time.Now().Add(time.Second)})
+	_, err := leader.Retain(Retention{Since: time.Now().Add(time.Second)}, nil)
 	must(t, err)
 	for id, p := range g.replicas {
 		eventually(t, "the segment of "+string(id), func() bool { return p.node.log.Bounds().First > 10 })

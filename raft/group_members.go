@@ -64,19 +64,6 @@ func (s *followers) progress(id hraft.ServerID) (matched storage.Index, contact 
 	return 0, time.Time{}
 }
 
-// LastContact returns when this replica last heard from its leader. On the leader, and
-// while the group rests, it returns the current time. It returns zero if there never was a leader.
-func (g *Group) LastContact() time.Time {
-	r := g.current()
-	switch {
-	case r == nil:
-		return time.Time{}
-	case r.raft.State() == hraft.Leader || r.trans.rests():
-		return time.Now()
-	}
-	return r.raft.LastContact()
-}
-
 // Campaign makes this replica start an election now, even if others know a leader.
 // It returns before the election is decided. On the leader and on a candidate it does nothing.
 //

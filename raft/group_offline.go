@@ -25,13 +25,10 @@ func SnapshotState(data []byte) ([]byte, error) {
 //
 // Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data again, because a
 // majority of them would elect a leader of their own, unless the group gets a new generation (Mux.Transport).
-func Recover(log *storage.Log, stable *Stable, server ServerID) error {
-	return RecoverWith(log, stable, server, nil)
-}
-
-// RecoverWith is Recover for a group that is no partition. Unless command is nil, the state machine applies it when the group is started next,
-// before StartGroup returns.
-func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []byte) error {
+//
+// Unless command is nil, the state machine applies it when the group is started next, before StartGroup returns. It must be
+// nil for a partition.
+func Recover(log *storage.Log, stable *Stable, server ServerID, command []byte) error {
 	b := log.Bounds()
 	term := max(storage.Term(stable.Term()), b.LastTerm) + 1
 	if err := stable.AdvanceTerm(uint64(term)); err != nil {
@@ -59,7 +56,7 @@ func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume 
 	if err := stable.AdvanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
 		return err
 	}
-	if err := Recover(log, stable, server); err != nil {
+	if err := Recover(log, stable, server, nil); err != nil {
 		return err
 	}
 	b := log.Bounds()

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
+
 	"github.com/tidewire/tidewire/raft/internal/mux"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
@@ -27,8 +29,8 @@ func (w *watchedTrio) wantLeader(leader ServerID, term storage.Term) {
 	w.t.Helper()
 	for id, p := range w.replicas {
 		g := p.Group()
-		if g.Leader() != leader || g.Term() != term || time.Since(g.LastContact()) >= watchedTimeout {
-			w.t.Fatalf("%s follows %q in term %d, last heard at %v; want %s in term %d", id, g.Leader(), g.Term(), g.LastContact(), leader, term)
+		if g.Leader() != leader || g.Term() != term || time.Since(lastContact(g)) >= watchedTimeout {
+			w.t.Fatalf("%s follows %q in term %d, last heard at %v; want %s in term %d", id, g.Leader(), g.Term(), lastContact(g), leader, term)
 		}
 	}
 	g := w.replicas[leader].Group()
@@ -195,4 +197,13 @@ func TestARestingLeaderHasHeardOfAMajorityLately(t *testing.T) {
 			}
 		}
 	})
+}
+
+// lastContact returns when a replica last heard from its leader: now, if it leads or rests.
+func lastContact(g *Group) time.Time {
+	r := g.current()
+	if r.raft.State() == hraft.Leader || r.trans.rests() {
+		return time.Now()
+	}
+	return r.raft.LastContact()
 }

@@ -68,7 +68,7 @@ func TestRetentionOfFullReplicas(t *testing.T) {
 	}
 	full.Store(true)
 	must(t, leader.Publish(&Pending{Producer: 7, Sequence: 10, Count: 1}, batch(7, 10, MaxEntryBytes)))
-	_, err := leader.Retain(Retention{Since: time.Now().Add(time.Second)})
+	_, err := leader.Retain(Retention{Since: time.Now().Add(time.Second)}, nil)
 	must(t, err)
 	must(t, leader.take(1)[0].Err)
 	for id, p := range g.replicas {

@@ -103,7 +103,7 @@ func TestRecover(t *testing.T) {
 	}
 	left.node.close()
 	left.node.open()
-	must(t, Recover(left.node.log, left.node.group(), "3.1"))
+	must(t, Recover(left.node.log, left.node.group(), "3.1", nil))
 	p := g.start("3.1", left.node).lead()
 	if _, next, _ := p.NextSequence(7); next != 10 || p.HighWatermark() != 10 {
 		t.Fatalf("next sequence %d, high watermark %d", next, p.HighWatermark())

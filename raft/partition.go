@@ -390,13 +390,6 @@ func (p *Partition) NextSequence(id uint64) (epoch uint16, next uint64, known bo
 	return 0, 0, false
 }
 
-// Producers returns how many producers the partition remembers.
-func (p *Partition) Producers() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.state.table.producers)
-}
-
 // HighestProducer returns the highest id of all producers that have published here, as far as the partition knows; 0 if there is none.
 func (p *Partition) HighestProducer() uint64 {
 	p.mu.Lock()

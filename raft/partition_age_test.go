@@ -121,10 +121,10 @@ func TestIDsAndProducersAgeAfterWrongTime(t *testing.T) {
 		if s.store(within("after"), 0); s.p.state.ids.len() != 1 {
 			t.Errorf("%d ids after their window", s.p.state.ids.len())
 		}
-		if busy(6*24, time.Hour); s.p.Producers() != 1 {
+		if busy(6*24, time.Hour); len(s.p.state.table.producers) != 1 {
 			t.Error("the producer has expired early")
 		}
-		if busy(2*24, time.Hour); s.p.Producers() != 0 {
+		if busy(2*24, time.Hour); len(s.p.state.table.producers) != 0 {
 			t.Error("the producer has not expired")
 		}
 	})
@@ -201,7 +201,7 @@ func TestAgeAfterRestart(t *testing.T) {
 		killed.open()
 		again := killed.partition().lead()
 		for want, age := range []time.Duration{3 * time.Hour, time.Hour} {
-			if start, err := again.Retain(Retention{Age: age}); err != nil || start != storage.Offset(want) {
+			if start, err := again.Retain(Retention{Age: age}, nil); err != nil || start != storage.Offset(want) {
 				t.Errorf("with the age limit %s, the log starts at %d: %v", age, start, err)
 			}
 		}

@@ -153,7 +153,7 @@ func TestFollowersGetControlEntries(t *testing.T) {
 	for i := range uint64(30) {
 		must(t, leader.publish(&Pending{Producer: 1, Sequence: i, Count: 1}, batch(1, i, 100_000)).Err)
 	}
-	start, err := leader.Retain(Retention{Records: 1})
+	start, err := leader.Retain(Retention{Records: 1}, nil)
 	must(t, err)
 	eventually(t, "the trimmed log", func() bool { return start > 0 && leader.Log().Bounds().Start > 0 })
 	g.net.isolate(away, false)

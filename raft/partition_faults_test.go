@@ -250,7 +250,7 @@ func (w *faultTest) behindTheLogStart() {
 	last := w.replicas[id].node.log.Bounds().Last
 	eventually(w.t, "the log start", func() bool {
 		leader := w.leader(id)
-		_, _ = leader.Retain(Retention{Records: 50}) // fails if it loses leadership meanwhile
+		_, _ = leader.Retain(Retention{Records: 50}, nil) // fails if it loses leadership meanwhile
 		return leader.node.log.Bounds().First > last+1
 	})
 	w.net.isolate(id, false)

@@ -276,12 +276,12 @@ func TestProducersExpireByBrokerTime(t *testing.T) {
 		commit(&Pending{Producer: 12, Sequence: sequence, Count: 1})
 		sequence++
 	}
-	if s.p.Producers() != 2 {
+	if len(s.p.state.table.producers) != 2 {
 		t.Fatal("expired too early")
 	}
 	now = now.Add(time.Millisecond)
 	commit(&Pending{Producer: 12, Sequence: sequence, Count: 1})
-	if s.p.Producers() != 1 {
+	if len(s.p.state.table.producers) != 1 {
 		t.Fatal("not expired")
 	}
 	// Neither the producer's next batch nor a resend is accepted.

@@ -22,13 +22,10 @@ type Retention struct {
 // on the leader, which proposes the new start. Every replica that applies it frees the space in the
 // background. Retain deletes only whole sealed segments, and no record at or above the high watermark.
 //
+// Unless before is nil, Retain calls it with the range of the records that it is about to delete.
+//
 // Retain waits for the commit. Errors: ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
-func (p *Partition) Retain(policy Retention) (storage.Offset, error) {
-	return p.RetainWith(policy, func(_, _ storage.Offset) {})
-}
-
-// RetainWith is Retain, and calls before with the range of the records that it is about to delete.
-func (p *Partition) RetainWith(policy Retention, before func(from, to storage.Offset)) (storage.Offset, error) {
+func (p *Partition) Retain(policy Retention, before func(from, to storage.Offset)) (storage.Offset, error) {
 	if !p.IsLeader() {
 		return p.LocalStart(), p.group.notLeader()
 	}
@@ -36,7 +33,9 @@ func (p *Partition) RetainWith(policy Retention, before func(from, to storage.Of
 	if err != nil || to <= p.LocalStart() {
 		return p.LocalStart(), err
 	}
-	before(p.LocalStart(), to)
+	if before != nil {
+		before(p.LocalStart(), to)
+	}
 	err = p.DeleteBelow(to)
 	return p.LocalStart(), err
 }

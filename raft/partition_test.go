@@ -493,12 +493,12 @@ func TestRetention(t *testing.T) {
 		p.group.background.Wait()
 	}
 	fill(0, 100)
-	start, err := p.Retain(Retention{Bytes: 400 << 10})
+	start, err := p.Retain(Retention{Bytes: 400 << 10}, nil)
 	must(t, err)
 	if start == 0 || start != p.LogStart() || start > 70 {
 		t.Fatalf("the log starts at %d", start)
 	}
-	again, err := p.Retain(Retention{Bytes: 400 << 10})
+	again, err := p.Retain(Retention{Bytes: 400 << 10}, nil)
 	if err != nil || again != start {
 		t.Fatalf("%d, %v", again, err)
 	}
@@ -507,14 +507,14 @@ func TestRetention(t *testing.T) {
 	if b.Start != start || b.First == 1 || b.Bytes > 700<<10 {
 		t.Fatalf("after the trim: %+v", b)
 	}
-	if start2, err := p.Retain(Retention{}); err != nil || start2 != start {
+	if start2, err := p.Retain(Retention{}, nil); err != nil || start2 != start {
 		t.Fatalf("no limit moved the start to %d (%v)", start2, err)
 	}
 	fill(100, 130)
-	if start, err = p.Retain(Retention{Records: 40}); err != nil || start < 60 || start > 90 {
+	if start, err = p.Retain(Retention{Records: 40}, nil); err != nil || start < 60 || start > 90 {
 		t.Fatalf("by records: %d, %v", start, err)
 	}
-	if start, err = p.Retain(Retention{Since: time.Now()}); err != nil || start < 100 {
+	if start, err = p.Retain(Retention{Since: time.Now()}, nil); err != nil || start < 100 {
 		t.Fatalf("by age: %d, %v", start, err)
 	}
 	killed := n.copyKilled()
@@ -541,7 +541,7 @@ func TestEverySegmentBringsASnapshotWhileTheFirstGoes(t *testing.T) {
 	for i := range uint64(1200) { // about 85 entries fill a segment
 		must(t, p.publish(&Pending{Producer: 1, Sequence: i, Count: 1}, batch(1, i, 1500)).Err)
 		p.group.background.Wait()
-		_, err := p.Retain(Retention{Bytes: keep * 127 << 10}) // the records do not fill a segment to its last byte
+		_, err := p.Retain(Retention{Bytes: keep * 127 << 10}, nil) // the records do not fill a segment to its last byte
 		must(t, err)
 		p.background.Wait()
 		b := n.log.Bounds()

@@ -68,7 +68,7 @@ func EraseClosed(cfg Config) error {
 	if isMissing(err) || err == nil && !slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.reused }) {
 		return nil
 	}
-	l, err := Inspect(cfg.FS, cfg.Dir)
+	l, err := Inspect(Config{FS: cfg.FS, Dir: cfg.Dir})
 	if err != nil {
 		return err
 	}

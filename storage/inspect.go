@@ -8,22 +8,28 @@ import (
 // ErrReadOnly is returned by writes to a log that Inspect opened.
 var ErrReadOnly = errors.New("storage: log is opened for inspection only")
 
-// Inspect opens the log in dir for reading only, whichever cluster and partition it belongs to. It changes nothing on disk: it cuts no
-// tail, removes no file and writes no index. Recovered returns what recovery would do, and the log ends where it would end after recovery.
-// No process may write to the log meanwhile.
-func Inspect(fsys FS, dir string) (*Log, error) { return InspectWith(fsys, dir, false) }
-
-// InspectWith is Inspect for a log that is opened with that Config.KeepCorrupt.
-func InspectWith(fsys FS, dir string, keepCorrupt bool) (*Log, error) {
-	m, err := readManifest(fsys, dir)
+// Inspect opens a log for reading only, whichever cluster and partition it belongs to. Of cfg, it uses FS, Dir and
+// KeepCorrupt. No process may write to the log meanwhile.
+//
+// It changes nothing on disk: it cuts no tail, removes no file and writes no index. Recovered returns what recovery would
+// do, and the log ends where it would end after recovery.
+func Inspect(cfg Config) (*Log, error) {
+	m, err := readManifest(cfg.FS, cfg.Dir)
 	if err != nil {
-		return nil, fmt.Errorf("storage: inspect %s: %w", dir, err)
+		return nil, fmt.Errorf("storage: inspect %s: %w", cfg.Dir, err)
 	}
 	if m.removed {
 		return nil, ErrRemoved
 	}
-	cfg := Config{FS: inspectFS{fsys}, Dir: dir, Cluster: m.cluster, Partition: m.partition, HotBytes: -1, KeepCorrupt: keepCorrupt}
-	l := &Log{cfg: cfg.withDefaults(), fs: cfg.FS, dir: dir, failed: &FailedError{Op: "write", Err: ErrReadOnly}}
+	cfg = Config{
+		FS:          inspectFS{cfg.FS},
+		Dir:         cfg.Dir,
+		Cluster:     m.cluster,
+		Partition:   m.partition,
+		HotBytes:    -1,
+		KeepCorrupt: cfg.KeepCorrupt,
+	}
+	l := &Log{cfg: cfg.withDefaults(), fs: cfg.FS, dir: cfg.Dir, failed: &FailedError{Op: "write", Err: ErrReadOnly}}
 	l.hot = hotTail{limit: -1}
 	l.load(&m)
 	if err = l.recoverActive(); err == nil {

@@ -200,11 +200,6 @@ func (p *Pool) largestUsedLocked(size int64) int {
 	return best
 }
 
-// SetSpace does nothing.
-//
-// Deprecated: a pool takes no space beyond that of the files that it gets.
-func (p *Pool) SetSpace(Space) {}
-
 // Shrink deletes all files of the pool in the background. Call it if the disk runs out of space.
 func (p *Pool) Shrink() {
 	p.mu.Lock()

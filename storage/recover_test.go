@@ -485,7 +485,7 @@ func TestInspectChangesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := Inspect(f.cfg.FS, f.cfg.Dir)
+	l, err := Inspect(Config{FS: f.cfg.FS, Dir: f.cfg.Dir})
 	if err != nil {
 		t.Fatal(err)
 	}

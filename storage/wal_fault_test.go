@@ -263,7 +263,7 @@ func TestViewWAL(t *testing.T) {
 	noError(t, err)
 	var logs []*storage.Log
 	for p := range n.logs {
-		l, err := storage.Inspect(view, storage.PartitionDir(uint64(p)))
+		l, err := storage.Inspect(storage.Config{FS: view, Dir: storage.PartitionDir(uint64(p))})
 		if noError(t, err); l.Recovered().CutNonZero {
 			t.Errorf("log %d: %+v", p, l.Recovered())
 		}

@@ -129,7 +129,7 @@ func TestLogContinuesAfterLossInWAL(t *testing.T) {
 	image := changed(n.fs, "wal/1", withoutBlock4)
 	view, _, err := storage.ViewWAL(image, markOf(image), image, ".")
 	noError(t, err)
-	inspected, err := storage.Inspect(view, storage.PartitionDir(0))
+	inspected, err := storage.Inspect(storage.Config{FS: view, Dir: storage.PartitionDir(0)})
 	noError(t, err)
 	n.keepsOffsets(t, "in the view", []*storage.Log{inspected})
 

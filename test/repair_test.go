@@ -108,7 +108,7 @@ func (r *testCluster) compareLogs() (entries int) {
 				r.t.Fatal(err)
 			}
 			defer files.Close()
-			l, err := storage.Inspect(files, "partitions/"+filepath.Base(dir))
+			l, err := storage.Inspect(storage.Config{FS: files, Dir: "partitions/" + filepath.Base(dir)})
 			if err != nil {
 				r.t.Fatal(err)
 			}

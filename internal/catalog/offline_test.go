@@ -20,7 +20,7 @@ func inspected(t *testing.T, dir string) (s *State, snapshots int, err error) {
 		t.Fatal(err)
 	}
 	defer fsys.Close()
-	log, err := storage.Inspect(fsys, "catalog")
+	log, err := storage.Inspect(storage.Config{FS: fsys, Dir: "catalog"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func Recover(log *storage.Log, stable *raft.Stable, survivor *Node, held []uint6
 	if err := log.TruncateSuffix(lastUsable(log) + 1); err != nil {
 		return err
 	}
-	return raft.RecoverWith(log, stable, survivor.Server(), b)
+	return raft.Recover(log, stable, survivor.Server(), b)
 }
 
 // ReadRecoverable returns the catalog from which Recover continues, and how many entries it drops: those from the first

@@ -97,7 +97,7 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 
 // planRecovery reads the catalog and the ends of all logs. It changes nothing.
 func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recovery, err error) {
-	log, err := storage.Inspect(d.Fs, "catalog")
+	log, err := storage.Inspect(storage.Config{FS: d.Fs, Dir: "catalog"})
 	if err != nil {
 		return nil, nil, fmt.Errorf("catalog: %w", err)
 	}
@@ -148,7 +148,7 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 }
 
 func (p *RecoveredPartition) inspect(fsys storage.FS) error {
-	log, err := storage.InspectWith(fsys, disk.PartitionDir(p.group), true)
+	log, err := storage.Inspect(storage.Config{FS: fsys, Dir: disk.PartitionDir(p.group), KeepCorrupt: true})
 	if errors.Is(err, storage.ErrRemoved) {
 		return nil
 	}
@@ -214,7 +214,7 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 			held = append(held, p.group)
 			all.Go(func() error {
 				return change(disk.PartitionDir(p.group), p.group, votes.Group, func(log *storage.Log, stable *raft.Stable) error {
-					return raft.Recover(log, stable, id.Server())
+					return raft.Recover(log, stable, id.Server(), nil)
 				})
 			})
 		}

@@ -4,7 +4,6 @@ package replica_test
 
 import (
 	"testing"
-	"time"
 
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -15,10 +14,7 @@ func TestRestingPartitionLosesItsLeader(t *testing.T) {
 	sw, st, leader, followers := startSwitched(t)
 	for _, n := range followers {
 		g := ReplicaOn(t, n, st).Raft.Group()
-		Eventually(t, "the follower rests", func() bool {
-			before := time.Now()
-			return !g.LastContact().Before(before)
-		})
+		Eventually(t, "the follower rests", g.FollowerRests)
 	}
 	sw.Isolate(leader.Addr().String())
 	next := LeaderOf(t, followers, st)

@@ -69,7 +69,7 @@ func sizeLimits(r wire.Retention) raft.Retention {
 
 func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 	keep.Records = p.OffsetsOfNewest(keep.Records)
-	_, err := p.Raft.RetainWith(keep, lossCounter(p))
+	_, err := p.Raft.Retain(keep, lossCounter(p))
 	jb.retentionFailed(p, err)
 }
 

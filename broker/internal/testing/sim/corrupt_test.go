@@ -155,7 +155,7 @@ func (m *machine) hasSynced(f frame) bool {
 	if err != nil {
 		return false
 	}
-	log, err := storage.Inspect(logs, path.Dir(f.file))
+	log, err := storage.Inspect(storage.Config{FS: logs, Dir: path.Dir(f.file)})
 	if err != nil {
 		return false
 	}

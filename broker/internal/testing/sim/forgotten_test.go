@@ -150,7 +150,7 @@ func TestCatalogKeepsEntriesAfterAHole(t *testing.T) {
 	m.cutPower()
 	m.corruptText("precious")
 	for m.start(); m.node() == nil; time.Sleep(200 * time.Microsecond) {
-		log := must(storage.Inspect(m.disk.Files().Image(1), "catalog"))
+		log := must(storage.Inspect(storage.Config{FS: m.disk.Files().Image(1), Dir: "catalog"}))
 		kept := log.Bounds().Last >= w.machines[0].entryWith("newest").index()
 		if log.Close(); !kept {
 			t.Fatal("node 2 has removed a good entry")
@@ -558,7 +558,7 @@ func (m *machine) corruptShare(share float64) {
 
 // addGoodCopies adds the acked records that the disk can return.
 func (m *machine) addGoodCopies(good, acked ledger) {
-	log := must(storage.Inspect(m.disk.Files(), "partitions/1"))
+	log := must(storage.Inspect(storage.Config{FS: m.disk.Files(), Dir: "partitions/1"}))
 	defer log.Close()
 	for name, at := range acked {
 		_ = log.EntryAt(storage.Offset(at.offset), func(e storage.Entry) error {

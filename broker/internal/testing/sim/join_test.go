@@ -144,7 +144,7 @@ func TestJoinWithBeginningOfCatalog(t *testing.T) {
 	}
 	m.start()
 	time.Sleep(5 * time.Second)
-	if known := must(catalog.ReadCatalog(must(storage.Inspect(m.disk.Files(), "catalog")))).Nodes; len(known) != 2 {
+	if known := must(catalog.ReadCatalog(must(storage.Inspect(storage.Config{FS: m.disk.Files(), Dir: "catalog"})))).Nodes; len(known) != 2 {
 		t.Fatalf("the node knows %d nodes, want only the first two", len(known))
 	}
 	w.heal()

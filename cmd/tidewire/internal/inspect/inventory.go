@@ -63,7 +63,7 @@ func (s *Logs) takeInventory() {
 	if !slices.Contains(s.dirs, "catalog") {
 		s.dirs = append([]string{"catalog"}, s.dirs...)
 	}
-	log, err := storage.Inspect(s.fs, "catalog")
+	log, err := storage.Inspect(storage.Config{FS: s.fs, Dir: "catalog"})
 	if err != nil {
 		inv.catalogErr = err
 		return

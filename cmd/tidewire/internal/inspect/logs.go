@@ -175,7 +175,7 @@ func (s *Logs) Each(f func(dir string, l *storage.Log, err error) error) error {
 }
 
 func (s *Logs) open(dir string) (*storage.Log, error) {
-	l, err := storage.InspectWith(s.fs, dir, dir != "catalog")
+	l, err := storage.Inspect(storage.Config{FS: s.fs, Dir: dir, KeepCorrupt: dir != "catalog"})
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, s.lacking(dir)
