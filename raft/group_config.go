@@ -49,7 +49,7 @@ type GroupConfig struct {
 	// A replica gives up an entry only after all of them have answered. Default: the members.
 	Holders func(ctx context.Context, members []Member) ([]ServerID, error)
 	// GoodCopy returns the first offset of [from, to) of which another replica may have a good copy, or to. This one sends
-	// the corrupt records before it as lost, which older builds cannot read. It may block. Default: from.
+	// the corrupt records before it as lost. It may block. Default: from.
 	GoodCopy func(from, to storage.Offset) storage.Offset
 	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
 	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.

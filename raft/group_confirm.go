@@ -39,7 +39,7 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 			answer.Applied, err = g.confirmHere(ctx, request)
 			return err
 		}
-		return g.confirmAt(ctx, leader, request, &answer)
+		return g.call(ctx, leader, request, &answer, nil)
 	})
 	if err != nil {
 		if g.ctx.Err() != nil {
@@ -48,15 +48,6 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 		return err
 	}
 	return g.waitApplied(ctx, answer.Applied, noEntries)
-}
-
-// confirmAt sends an *rpc.ReadIndexRequest or an *rpc.ConfirmRequest to another server.
-func (g *Group) confirmAt(ctx context.Context, leader ServerID, request any, answer *rpc.ConfirmResponse) error {
-	err := g.call(ctx, leader, request, answer, nil)
-	if errors.Is(err, ErrRefused) { // an older version leads
-		err = g.call(ctx, leader, &rpc.ConfirmRequest{}, answer, nil)
-	}
-	return err
 }
 
 // confirmHere answers an *rpc.ReadIndexRequest or an *rpc.ConfirmRequest on the leader.

@@ -180,50 +180,28 @@ type doubts struct {
 	undecided atomic.Bool
 
 	mu    sync.Mutex
-	heard map[ServerID]claim
+	heard map[ServerID]bool // the senders of requests
 }
 
-// claim is what a request has told about the log of its sender.
-type claim struct {
-	end   rpc.Position
-	leads bool
-}
-
-// hear notes a request. Its sender may be in no configuration that this replica can read, or know no surveys.
+// hear notes the sender of a request, because it may be in no configuration that this replica can read.
 func (d *doubts) hear(request any) {
 	var from []byte
-	var term, index uint64
-	leads := false
 	switch r := request.(type) {
 	case *hraft.RequestVoteRequest:
 		from = r.ID
-		term = r.LastLogTerm
-		index = r.LastLogIndex
 	case *hraft.RequestPreVoteRequest:
 		from = r.ID
-		term = r.LastLogTerm
-		index = r.LastLogIndex
 	case *hraft.AppendEntriesRequest:
 		from = r.ID
-		term = r.Term
-		index = rpc.UnknownIndex
-		leads = true
 	default:
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.heard == nil {
-		d.heard = make(map[ServerID]claim)
+		d.heard = make(map[ServerID]bool)
 	}
-	d.heard[ServerID(from)] = claim{rpc.Position{Term: storage.Term(term), Index: storage.Index(index)}, leads}
-}
-
-func (d *doubts) lastHeard(server ServerID) (claim, bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	c, ok := d.heard[server]
-	return c, ok
+	d.heard[ServerID(from)] = true
 }
 
 func (d *doubts) heardFrom() []ServerID {
@@ -232,7 +210,7 @@ func (d *doubts) heardFrom() []ServerID {
 	return slices.Sorted(maps.Keys(d.heard))
 }
 
-// forget is called at each start of raft, because older claims say nothing about a new doubt.
+// forget is called at each start of raft, because earlier requests say nothing about a new doubt.
 func (d *doubts) forget() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

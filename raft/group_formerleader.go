@@ -54,8 +54,7 @@ func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 	return &rpc.LedResponse{Last: end.Index}, g.Failed()
 }
 
-// askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so. A build that
-// does not know the request refuses it.
+// askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so.
 func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
 	g := s.group
 	term := s.group.cfg.Stable.Missing().Term

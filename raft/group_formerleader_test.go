@@ -78,7 +78,7 @@ func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
 	}{
 		"it vouches":           {vouches, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, true},
 		"it cannot vouch":      {formerLeader{}, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, false},
-		"an older build":       {formerLeader{err: ErrRefused}, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, false},
+		"it refuses":           {formerLeader{err: ErrRefused}, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, false, false},
 		"torn in another term": {vouches, rpc.Position{Term: 2, Index: rpc.UnknownIndex}, false, false},
 		"a known end":          {vouches, rpc.Position{Term: 1, Index: 6}, false, false},
 		"a new replica":        {vouches, rpc.Position{Term: 1, Index: rpc.UnknownIndex}, true, false},

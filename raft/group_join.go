@@ -50,8 +50,8 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 	ctx, cancel := context.WithTimeout(g.ctx, surveyTime)
 	defer cancel()
 	var now hraft.AppendEntriesResponse
-	err := g.confirmAt(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(rpc.ConfirmResponse))
-	if err == nil { // every build answers an append of term 0 with its own term
+	err := g.call(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(rpc.ConfirmResponse), nil)
+	if err == nil { // raft answers an append of term 0 with its own term
 		probe := &hraft.AppendEntriesRequest{ProtocolVersion: hraft.ProtocolVersionMax}
 		err = g.call(ctx, ServerID(sender), probe, &now, nil)
 	}

@@ -9,7 +9,6 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"github.com/tidewire/tidewire/raft/internal/mux"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -128,21 +127,4 @@ func TestAPipelineLoadsNothingAfterItsTerm(t *testing.T) {
 	_, err := g.Deliver(successor)
 	must(t, err)
 	wantErr(t, g.loadNext(&hraft.AppendEntriesRequest{Term: 2, PrevLogEntry: 2}, 3, rpc.MaxAppendBytes), ErrNotLeader)
-}
-
-// An older build refuses to hear of a data connection, and gets the entries on the control connection.
-func TestAnOlderBuildGetsOneConnection(t *testing.T) {
-	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
-		w.mu.Lock()
-		w.refuseRoles = true
-		w.mu.Unlock()
-		w.net.cut("1.1")
-		pass(mux.RedialLimit)
-		for range 3 {
-			w.publish("1.1")
-		}
-		if n := len(w.net.open["1.1"]); n != 2 {
-			t.Errorf("the leader has %d connections to two followers", n)
-		}
-	})
 }

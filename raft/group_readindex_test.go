@@ -5,8 +5,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
 // read calls Confirm in the background, and waits until it blocks.
@@ -100,20 +98,6 @@ func TestReadsDoNotKeepALeaderWithAHungDisk(t *testing.T) {
 			}
 		}()
 		w.publish(w.successor(elections))
-	})
-}
-
-func TestReadWithALeaderOfAnOlderVersion(t *testing.T) {
-	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
-		w.mu.Lock()
-		w.alter = func(_ uint32, kind *uint8) {
-			if *kind == rpc.KindReadIndex {
-				*kind = unknownKind
-			}
-		}
-		w.mu.Unlock()
-		w.publish("1.1")
-		must(t, <-w.read("2.1"))
 	})
 }
 

@@ -22,7 +22,7 @@ type recordCopy struct {
 	group   *Group
 	server  ServerID
 	at, end storage.Offset
-	bytes   int // for the next answer; 0 if the server knows no rpc.SizedRecordsRequest
+	bytes   int // for the next answer
 }
 
 func (g *Group) copyRecords(server ServerID, from, to storage.Offset) *recordCopy {
@@ -56,18 +56,10 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 }
 
 func (c *recordCopy) ask(ctx context.Context) (a rpc.RecordsResponse, err error) {
-	req := rpc.RecordsRequest{From: c.at, To: c.end}
+	req := &rpc.SizedRecordsRequest{From: c.at, To: c.end, Bytes: c.bytes}
 	began := time.Now()
-	if c.bytes > 0 {
-		err = c.group.call(ctx, c.server, &rpc.SizedRecordsRequest{RecordsRequest: req, Bytes: c.bytes}, &a, nil)
-		c.resize(time.Since(began), err)
-		if !errors.Is(err, ErrRefused) {
-			return a, err
-		}
-	}
-	if err = c.group.call(ctx, c.server, &req, &a, nil); err == nil {
-		c.bytes = 0
-	}
+	err = c.group.call(ctx, c.server, req, &a, nil)
+	c.resize(time.Since(began), err)
 	return a, err
 }
 

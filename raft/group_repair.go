@@ -14,8 +14,8 @@ import (
 
 var errEnough = errors.New("raft: the answer is full")
 
-// entriesHere answers an rpc.EntriesRequest with the entries up to last.
-func (g *Group) entriesHere(r *rpc.EntriesRequest, last storage.Index) (*rpc.EntriesResponse, error) {
+// entriesHere returns the entries that a survey asks for, up to last.
+func (g *Group) entriesHere(r *rpc.SurveyRequest, last storage.Index) (*rpc.EntriesResponse, error) {
 	a := &rpc.EntriesResponse{Next: r.From}
 	if first := g.cfg.Log.Bounds().First; r.From < first {
 		a.Next = min(first, r.To)

@@ -167,7 +167,7 @@ func TestARestingLeaderHandsOver(t *testing.T) {
 	})
 }
 
-// Older builds refuse the request to rest. They go on getting heartbeats.
+// Followers that refuse the request to rest continue to get heartbeats.
 func TestFollowersThatCannotRest(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
 		w.mu.Lock()

@@ -23,7 +23,7 @@ import (
 // and the SHA-256 of the batches. The learner reads the batches from its Seed, compares the checksum, and puts the append together again.
 //
 // raft gets exactly the bytes that the leader has, so nothing depends on what the Seed holds. If the learner lacks the batches, the leader sends
-// the whole append. A learner without a Seed refuses the first outline, as older versions do, and gets no more in that term. Voters get no
+// the whole append. A learner without a Seed refuses the first outline, and gets no more in that term. Voters get no
 // outlines, nor do learners that are about to become voters, so commits do not wait for a Seed.
 
 // Seed is a copy of the batches of a partition. It may be incomplete or wrong. The group calls its methods one at a time.

@@ -29,8 +29,6 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 		return g.serveRecords(ctx, r, recordsBytes)
 	case *rpc.SizedRecordsRequest:
 		return g.serveRecords(ctx, &r.RecordsRequest, r.Bytes)
-	case *rpc.EntriesRequest:
-		return g.entriesHere(r, g.Applied())
 	case *rpc.SurveyRequest:
 		return g.surveyHere(r)
 	case *rpc.LedRequest:

@@ -2,7 +2,6 @@ package raft
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,7 +37,7 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	a.Start, a.Settled = b.Start, b.Settled
 	after := readableFrom(g.cfg.Log, req.To)
 	a.After = rpc.Position{Term: after.Term, Index: after.Index}
-	entries, err := g.entriesHere(&rpc.EntriesRequest{From: req.From, To: req.To}, b.Last)
+	entries, err := g.entriesHere(req, b.Last)
 	if err != nil {
 		return nil, err
 	}
@@ -122,9 +121,6 @@ func (s *survey) ask(server ServerID, req rpc.SurveyRequest) *rpc.SurveyResponse
 	defer cancel()
 	a := new(rpc.SurveyResponse)
 	err := s.group.call(ctx, server, &req, a, nil)
-	if errors.Is(err, ErrRefused) {
-		err = s.askOlder(ctx, server, req, a)
-	}
 	if err != nil || rpc.EachEntry(a.Entries, func(storage.Entry) error { return nil }) != nil {
 		s.failed[server] = true
 		delete(s.answers, server)
@@ -146,30 +142,6 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 		}
 	}()
 	return ctx, cancel
-}
-
-// askOlder asks a build that knows no surveys. It sends only committed entries, and its own requests tell where its
-// log ends. It counts as a replica in doubt.
-func (s *survey) askOlder(ctx context.Context, server ServerID, req rpc.SurveyRequest, a *rpc.SurveyResponse) error {
-	if req.From < req.To {
-		if err := s.group.call(ctx, server, &rpc.EntriesRequest{From: req.From, To: req.To}, &a.EntriesResponse, nil); err != nil {
-			return err
-		}
-	}
-	said, heard := s.group.doubts.lastHeard(server)
-	a.End = said.end
-	a.Leads = said.leads
-	a.Doubt = true
-	a.Members = s.group.Members()
-	switch {
-	case len(a.Entries) > 0:
-		a.Committed = a.Next - 1
-	case a.Next > req.From: // deleted or corrupt there
-		a.First, a.Committed = a.Next, a.Next-1
-	case !heard || req.From < req.To && req.From <= said.end.Index: // it may send the entries later
-		return ErrRefused
-	}
-	return nil
 }
 
 // askAll asks each server that may have a replica, until enough returns true. Otherwise it reports whether all of

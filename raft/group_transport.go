@@ -234,7 +234,8 @@ func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *h
 }
 
 func (t *transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse) error {
-	err := t.callBriefly(id, req, resp) // sent even if the answer must not count, because it tells older builds where this log ends
+	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one (doubts.hear).
+	err := t.callBriefly(id, req, resp)
 	return cmp.Or(t.group.mayCampaign(), err)
 }
 

@@ -28,8 +28,6 @@ type watchedTrio struct {
 	held     chan struct{}                  // requests wait until it is closed; nil: they do not
 	requests map[ServerID]requestCount      // by receiver
 	alter    func(corr uint32, kind *uint8) // changes the kind of a request, as its receiver sees it; may be nil
-
-	refuseRoles bool // the nodes do not know rpc.KindRole
 }
 
 type requestCount struct{ answered, unanswered int }
@@ -185,9 +183,6 @@ func (c watchedConn) note(corr uint32, body []byte) {
 		binary.LittleEndian.PutUint32(sum, rpc.AddSum(rpc.SumOf(corr, uint64(body[0]), *kind), payload))
 	}()
 	if *kind == rpc.KindRole {
-		if w.refuseRoles {
-			*kind = unknownKind
-		}
 		return
 	}
 	n := w.requests[c.to]

@@ -6,7 +6,7 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// A beat is sent as a request of Ask that gets no answer. Older builds refuse its kind.
+// A beat is sent as a request of Ask that gets no answer.
 const beatKind = 0
 
 // SendBeat sends a few bytes to Config.Beat of another node, if there is a connection. It does not block.

@@ -2,7 +2,6 @@ package mux
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -14,7 +13,7 @@ import (
 // A link has a control connection and two data connections. These carry the entries and records of partitions: one the
 // small appends, and one all that is large. So heartbeats, votes and the catalog never wait in a socket that is full of
 // records, and neither does a small append. The link is up as soon as it has the control connection, and it ends when
-// any of the three ends. An older build gets only one.
+// any of the three ends.
 
 // dataConns are the data connections of a link.
 type dataConns struct{ small, bulk *session }
@@ -22,11 +21,7 @@ type dataConns struct{ small, bulk *session }
 // runData adds the data connections to a control connection, and returns when one of them has ended.
 func (l *link) runData(ctx context.Context, control *session) error {
 	role, _ := rpc.EncodeRequest(0, &rpc.RoleRequest{}, nil) // fails only for other requests
-	if _, err := control.exchange(ctx, role, rpc.SendNow); errors.Is(err, rpc.ErrRefused) {
-		control.setData(dataConns{control, control})
-		<-ctx.Done()
-		return nil
-	} else if err != nil {
+	if _, err := control.exchange(ctx, role, rpc.SendNow); err != nil {
 		return err
 	}
 	control.measure()

@@ -90,12 +90,7 @@ func (l *lane) Send(ctx context.Context, req *hraft.AppendEntriesRequest) (rpc.A
 	return c.awaitAppend, nil
 }
 
-func (l *lane) RoundTrip() time.Duration {
-	if data := l.control.data.Load(); data != nil && data.small == l.control { // an older build serves appends in any order
-		return 0
-	}
-	return l.control.trips.shortest()
-}
+func (l *lane) RoundTrip() time.Duration { return l.control.trips.shortest() }
 
 func (l *lane) Crowded() bool {
 	return max(l.conns.small.smallBytes.Load(), l.conns.bulk.smallBytes.Load()) > unansweredBytes

@@ -114,7 +114,7 @@ func (s *session) start(ctx context.Context, m rpc.Message, mode rpc.SendMode) (
 	return s.begin(m, mode)
 }
 
-// NoAnswer is the Corr of a request that gets no answer. Older builds answer it, and run drops that answer.
+// NoAnswer is the Corr of a request that gets no answer.
 const NoAnswer = 0
 
 // call is a request that was sent.

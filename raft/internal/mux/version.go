@@ -7,7 +7,7 @@ import (
 )
 
 // Each end of a connection sends Config.Version ahead of its first message after a change. So no message overtakes the
-// version under which it was sent, whichever connection it takes. Older builds ignore it.
+// version under which it was sent, whichever connection it takes.
 
 // tellVersionLocked queues the version if it has changed. The frames in small are written before all others.
 func (c *muxConn) tellVersionLocked() {

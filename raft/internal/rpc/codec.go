@@ -25,7 +25,6 @@ const (
 	KindAsk            uint8 = 8
 	KindInstallRecords uint8 = 9
 	KindRecords        uint8 = 10
-	KindEntries        uint8 = 11
 	KindOutline        uint8 = 12
 	KindRest           uint8 = 13
 	KindReadIndex      uint8 = 14
@@ -135,9 +134,6 @@ func EncodeRequest(group uint64, request any, snapshot io.Reader) (Message, erro
 	case *SizedRecordsRequest:
 		m.Kind = KindSizedRecords
 		m.Head = AppendUint64s(nil, uint64(r.From), uint64(r.To), uint64(r.Bytes))
-	case *EntriesRequest:
-		m.Kind = KindEntries
-		m.Head = AppendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *SurveyRequest:
 		m.Kind = KindSurvey
 		m.Head = appendBool(AppendUint64s(nil, uint64(r.From), uint64(r.To)), r.Snapshot)
@@ -283,8 +279,6 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		r, size := RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}, d.u64()
 		request = &SizedRecordsRequest{r, int(size)}
 		d.bad = d.bad || size > MaxRecordsBytes
-	case KindEntries:
-		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
 	case KindSurvey:
 		request = &SurveyRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64()), Snapshot: d.bool()}
 	case KindLed:

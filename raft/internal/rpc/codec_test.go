@@ -67,7 +67,6 @@ var requests = []any{
 		RPCHeader: header("1.1"), SnapshotVersion: 1, Term: 7, LastLogIndex: 5, LastLogTerm: 4, Configuration: []byte("voters"), Size: 8,
 	}, LogStart: 12, Since: 1_700_000_000_000},
 	&RecordsRequest{From: 3, To: 9},
-	&EntriesRequest{From: 3, To: 9},
 	&LedRequest{Term: 7},
 	&SurveyRequest{From: 3, To: 9, Snapshot: true},
 	&RestRequest{RPCHeader: header("1.1"), Term: 7, Last: 5},

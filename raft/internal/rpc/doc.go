@@ -25,7 +25,7 @@
 //	9     install of a leader with settled records:                 as install
 //	      LogStart u64 | Since i64 | as install
 //	10    records: From u64 | To u64                                Next u64 | entries (group_records.go)
-//	11    entries: From u64 | To u64                                Next u64 | entries, as for records (group_repair.go)
+//	11    reserved
 //	12    outline of an append (group_seed.go): From u64 | To u64 |       Resume u64 | as append
 //	      SHA-256, 32 bytes | Count u32 | Count times Cut u32 |
 //	      as append, without Cut bytes after each entry's header
@@ -35,7 +35,7 @@
 //	                                                                First, Committed, Applied, Start, Settled | u8 each:
 //	                                                                Leads, Doubt, Torn, Fresh | Count u32 | Count times
 //	                                                                (Voter u8, Length u8, server) |
-//	                                                                Length u32, snapshot | Length u32, remains | as entries
+//	                                                                Length u32, snapshot | Length u32, remains | as records
 //	16    role of the connection (mux/data.go): Data u8             nothing
 //	17    records of a size: From u64 | To u64 | Bytes u64          as records
 //	18    led (group_formerleader.go): Term u64                     LastIndex u64

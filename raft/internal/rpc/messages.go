@@ -117,7 +117,7 @@ func carriesData(group uint64, request any) bool {
 		return len(r.Entries) > 0 && !IsCatalog(group)
 	case *SurveyRequest:
 		return r.From < r.To || r.Snapshot
-	case *OutlineRequest, *hraft.InstallSnapshotRequest, *InstallRecordsRequest, *RecordsRequest, *SizedRecordsRequest, *EntriesRequest:
+	case *OutlineRequest, *hraft.InstallSnapshotRequest, *InstallRecordsRequest, *RecordsRequest, *SizedRecordsRequest:
 		return true
 	}
 	return false

@@ -17,7 +17,8 @@ type InstallRecordsRequest struct {
 	Since int64
 }
 
-// RecordsRequest asks a replica for its records with offsets of [From, To). Everything below To is committed.
+// RecordsRequest asks a replica for its records with offsets of [From, To). Everything below To is committed. Only nodes
+// of 0.3.0 send it without a size, after a refusal.
 type RecordsRequest struct{ From, To storage.Offset }
 
 // SizedRecordsRequest is a RecordsRequest that says about how large the answer may be.
@@ -39,10 +40,7 @@ type RecordsResponse struct {
 	Entries []byte
 }
 
-// EntriesRequest asks a replica for its entries [From, To), as far as they are committed.
-type EntriesRequest struct{ From, To storage.Index }
-
-// EntriesResponse answers an EntriesRequest.
+// EntriesResponse is the part of a SurveyResponse with the entries.
 type EntriesResponse struct {
 	// Next is the entry after the last one in Entries. Without Entries, the replica does not have the entries before Next: they are damaged
 	// there too, or were deleted. If Next is From, the replica may get them later.
