@@ -32,7 +32,7 @@ func TestNATSSecureCluster(t *testing.T) {
 	reading := AddRules(t, nodes[0], Allow("report", auth.RightRead, "orders.>"), Allow("report", auth.RightRead, "news"))
 	token := AddToken(t, nodes[0], "report")
 	for _, n := range nodes {
-		Eventually(t, "the nodes have a route, and the rules", func() bool { return n.NATS.Server().Routes() == 1 && len(n.Guard.Rules().Rules) == 5 })
+		Eventually(t, "the nodes have a route, and the rules", func() bool { return n.NATS.Routes() == 1 && len(n.Guard.Rules().Rules) == 5 })
 	}
 	as := func(n *node.Node, certs, options string) *NatsClient {
 		c := ConnectNATS(t, n, options, NatsTLS(t, certs))

@@ -191,7 +191,7 @@ func (q *call) accountInfo() (any, error) {
 	bytes := int64(0)
 	for _, st := range streams {
 		consumers += q.server.countConsumers(ctx, st)
-		if log, err := q.server.node.Log(st.ID, 0); err == nil { // otherwise other nodes have the stream
+		if log, err := q.server.logOf(st.ID, 0); err == nil { // otherwise other nodes have the stream
 			_, _, size := log.Bounds()
 			bytes += size
 		}
@@ -230,5 +230,5 @@ func (c *conn) leftWith(e *jsapi.Error) bool {
 
 // apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
 func (s *Server) apiErrorOf(err error, number int) *jsapi.Error {
-	return jsapi.ErrorOf(err, number, s.node.WireError)
+	return jsapi.ErrorOf(err, number, s.WireError)
 }

@@ -13,7 +13,7 @@ import (
 // A client that an operator disconnects gets no -ERR, because clients give up for good after an error that they do not know.
 func (c *conn) enroll() {
 	name := strings.Join(strings.Fields(c.options.Name+" "+c.options.Lang+" "+c.options.Version), " ")
-	c.client = c.server.roster.Add(roster.NATS, c.identity, name, func() {
+	c.client = c.server.Clients.Add(roster.NATS, c.identity, name, func() {
 		c.log.Info("connection closed: an operator has disconnected the client")
 		c.hangUpSoon()
 	})

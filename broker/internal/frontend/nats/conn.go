@@ -13,6 +13,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
@@ -54,9 +56,10 @@ type conn struct {
 	metering
 	news clientNews
 
-	deciding sync.Mutex // guards rights, rules and identity
-	rights   Rights
-	rules    any // those by which rights were last looked at; errEnded if the credential has ended
+	deciding sync.Mutex // guards identity and the fields below
+	rights   rights
+	rules    *access.Rules // those by which rights were last looked at
+	expired  bool          // the credential has expired or was revoked
 
 	calls   chan struct{} // holds one item for each request to JetStream that runs
 	waiting atomic.Int64  // messages to streams without an answer
@@ -78,6 +81,10 @@ type conn struct {
 	links
 }
 
+// settleTime is how long a PING waits until what the client has sent before has taken effect. Clients wait at least five
+// seconds for a PONG.
+const settleTime = 3 * time.Second
+
 // buffers of a connection have at least and at most so many bytes, unless an operation needs more.
 const (
 	smallBuffer = 4 << 10
@@ -88,14 +95,14 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
 		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
-	c.state = s.memory.State.Open()
-	c.transit = s.memory.Transit.Open()
-	c.spare = s.memory.Transit.Open()
+	c.state = s.Memory.State.Open()
+	c.transit = s.Memory.Transit.Open()
+	c.spare = s.Memory.Transit.Open()
 	c.usual = smallBuffer
 	c.batches.memory, c.batches.dropped = c.transit, func(b *atomicBatch) { c.refund(b.charged, b.chargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
-	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
+	c.out.Init(s.countUnsent, func() { c.drop(env.ClosedConsumer, "it does not read its messages fast enough") })
 	return c
 }
 
@@ -165,7 +172,10 @@ func (c *conn) countUnserved(size int64) bool {
 	}
 	more := size - c.unserved
 	c.unserved = size
-	return more == 0 || c.server.node.Unserved(more) || more < 0
+	if more == 0 {
+		return true
+	}
+	return c.server.Inbound.Add(more) <= c.server.Config().InboundMemory || more < 0
 }
 
 // serve serves the operations in b, and returns how many bytes they have. need is how many bytes there must be before the next call.
@@ -184,7 +194,7 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 			return used, errLarge
 		}
 		if errors.Is(err, protocol.ErrShort) {
-			if o.Verb == protocol.VerbPub && c.route == nil && !c.connected.Load() && c.server.node.Secure() {
+			if o.Verb == protocol.VerbPub && c.route == nil && !c.connected.Load() && c.server.secure() {
 				return used, errAuthorization // before the buffer grows for the payload
 			}
 			*need = n
@@ -204,7 +214,7 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 
 // do serves one operation. An error ends the connection.
 func (c *conn) do(o *protocol.Operation) error {
-	if isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed; isMessage && c.server.node.CatchUp() != nil {
+	if isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed; isMessage && c.server.awaitRules() != nil {
 		c.server.sendAllAway() // otherwise subscribers would miss messages without a sign
 		return errEnded
 	}
@@ -213,7 +223,7 @@ func (c *conn) do(o *protocol.Operation) error {
 		return nil
 	}
 	if !c.connected.Load() && o.Verb != protocol.VerbConnect {
-		if c.server.node.Secure() {
+		if c.server.secure() {
 			return errAuthorization
 		}
 		c.connected.Store(true) // an open node does not have to know who the client is
@@ -231,7 +241,7 @@ func (c *conn) do(o *protocol.Operation) error {
 	case protocol.VerbPing: // clients use it to wait until the server has served all before it
 		c.flushLinks()
 		c.awaitRoutes()
-		c.awaitStored(c.server.node.Limits().Settle)
+		c.awaitStored(settleTime)
 		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
 			c.pong()
 		}
@@ -398,18 +408,17 @@ func (c *conn) recheck() {
 	c.deciding.Lock()
 	id := c.identity
 	before := c.rules
-	rules, err := c.server.node.Valid(&id)
+	expiredBefore := c.expired
+	rules, err := c.server.valid(&id)
 	c.rules = rules
-	if err != nil {
-		c.rules = errEnded
-	}
+	c.expired = err != nil
 	c.deciding.Unlock()
-	if err != nil && before != errEnded { // nats.go closes for good if it gets this error twice
+	if err != nil && !expiredBefore { // nats.go closes for good if it gets this error twice
 		c.say("-ERR 'User Authentication Expired'\r\n")
 		c.log.Info("connection closed", zap.Error(err))
 		c.hangUpSoon()
 	}
-	if err != nil || rules == before {
+	if err != nil || rules == before && !expiredBefore {
 		return
 	}
 	c.mu.Lock()
@@ -432,13 +441,16 @@ func (c *conn) ageAt(t time.Time) int64 { return max(int64(t.Sub(c.since)), 1) }
 func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heard.Load())) }
 
 // look closes the connection if the client does not do its part. It is called from time to time.
-func (c *conn) look(now time.Time, l *Limits) {
+func (c *conn) look(now time.Time, limits *env.Config) {
 	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
 	partial := c.partial.Load()
 	silent := since(c.heard.Load())
-	stall := l.Slow / 8
+	frameStalls := partial != 0 && since(partial) > limits.FrameTimeout && silent > limits.FrameTimeout/4
+	// A client gets less time if others wait for the memory of its large message.
+	frameBlocks := partial != 0 && since(partial) > limits.FrameTimeout/8 && c.upload.Hold().Blocks()
+	stall := limits.SlowConsumerTimeout / 8
 	if c.inside { // the other node may wait for memory, and it disconnects its own clients sooner
-		stall = l.Slow / 2
+		stall = limits.SlowConsumerTimeout / 2
 	}
 	if c.out.Lags(now) {
 		c.readsSlowly(diagnose.ReaderLags, "")
@@ -446,30 +458,30 @@ func (c *conn) look(now time.Time, l *Limits) {
 	switch {
 	case c.route != nil:
 		c.lookAtRoute(now)
-	case !c.connected.Load() && now.Sub(c.since) > l.Handshake:
-		c.drop(ClosedHandshake, "the client did not say who it is")
-	case c.out.Stuck(now, 2*l.Slow): // the kernel wakes a writer only when the client has taken 128 KiB
-		c.drop(ClosedUnread, "the client does not read what it gets")
-	case c.out.Blocks(now, stall, l.Slow):
-		c.drop(ClosedUnread, "the client does not read its large messages, and others wait for their memory")
+	case !c.connected.Load() && now.Sub(c.since) > limits.HandshakeTimeout:
+		c.drop(env.ClosedHandshake, "the client did not say who it is")
+	case c.out.Stuck(now, 2*limits.SlowConsumerTimeout): // the kernel wakes a writer only when the client has taken 128 KiB
+		c.drop(env.ClosedConsumer, "the client does not read what it gets")
+	case c.out.Blocks(now, stall, limits.SlowConsumerTimeout):
+		c.drop(env.ClosedConsumer, "the client does not read its large messages, and others wait for their memory")
 	case c.upload.Queued():
-	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4, partial != 0 && since(partial) > l.Frame/8 && c.upload.Hold().Blocks():
-		c.drop(ClosedFrame, "a message is incomplete")
-	case silent > l.Idle && now.Sub(c.out.Crept()) > l.Idle: // on a narrow link, the PING waits behind messages
+	case frameStalls, frameBlocks:
+		c.drop(env.ClosedFrame, "a message is incomplete")
+	case silent > limits.IdleTimeout && now.Sub(c.out.Crept()) > limits.IdleTimeout: // on a narrow link, the PING waits behind messages
 		c.say("-ERR 'Stale Connection'\r\n")
-		c.drop(ClosedIdle, "the client was silent for too long")
-	case silent > l.Idle/2 && c.pinged.CompareAndSwap(false, true):
+		c.drop(env.ClosedIdle, "the client was silent for too long")
+	case silent > limits.IdleTimeout/2 && c.pinged.CompareAndSwap(false, true):
 		c.say("PING\r\n")
 	}
 }
 
 // drop closes the connection at once, after what can be sent without waiting.
-func (c *conn) drop(cause Cause, why string) {
+func (c *conn) drop(cause env.CloseReason, why string) {
 	if c.route != nil {
 		c.log.Warn("the route to another node ends, and messages for its clients are lost until the next one: " + why)
 	} else {
-		c.server.node.Closed(cause)
-		if cause == ClosedUnread {
+		c.server.Closures[cause].Add(1)
+		if cause == env.ClosedConsumer {
 			c.counts.TooSlow()
 			c.readsSlowly(diagnose.Refused, "connection closed: "+why)
 		}
@@ -478,9 +490,13 @@ func (c *conn) drop(cause Cause, why string) {
 	c.hangUp()
 }
 
-// identify finds out who the client is, by its token.
+// identify finds out who the client is, by its token. Without a token, its certificate must have said so.
 func (c *conn) identify(token string) error {
-	ctx, cancel := context.WithTimeout(c.server.ctx, c.server.node.Limits().Handshake)
+	guard := c.server.guard
+	if token == "" {
+		return guard.Unknown(&c.identity, guard.Known(&c.identity))
+	}
+	ctx, cancel := context.WithTimeout(c.server.ctx, c.server.Config().HandshakeTimeout)
 	defer cancel()
-	return c.server.node.Identify(ctx, &c.identity, token)
+	return guard.Bearer(ctx, &c.identity, "Bearer "+token)
 }

@@ -1,121 +1,95 @@
-package nats
+package nats_test
 
 import (
 	"bufio"
-	"cmp"
-	"context"
 	"errors"
 	"io"
 	"net"
 	"net/url"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/tidewire/tidewire/broker/internal/base/failures"
-	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/base/quota"
-	"github.com/tidewire/tidewire/broker/internal/base/roster"
-	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/testing/testenv"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// fakeNode is a node without streams.
-type fakeNode struct {
-	Node     // the methods for streams are missing
-	secure   bool
-	most     int64 // bytes that may wait for a client
-	tight    bool  // no operation may be larger than a buffer
-	memory   int64 // limit of the node; 0: a GiB
-	limits   Limits
-	unsent   atomic.Int64
-	unserved atomic.Int64
-	closed   chan Cause
-	rules    atomic.Int64 // counts changes
-	cluster  *fakeCluster
-	number   uint64 // in cluster
-	may      func(action auth.Action, subjects []string) error
-}
-
-func (n *fakeNode) Publishers() *inside.Pool { return new(inside.Pool) }
-
-func (n *fakeNode) Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book) {
-	return memory.New(cmp.Or(n.memory, 1<<30)), new(roster.Roster), new(quota.Book), new(failures.Book)
-}
-func (n *fakeNode) Announced() (_, _, _ string) { return "", "", "" }
-func (n *fakeNode) Outside(net.Addr) bool       { return false }
-func (n *fakeNode) Limits() Limits              { return n.limits }
-func (n *fakeNode) Version() uint64             { return uint64(n.rules.Load()) }
-func (n *fakeNode) HeardVersion(uint64)         {}
-func (n *fakeNode) CatchUp() error              { return nil }
-func (n *fakeNode) MaxPayload() int             { return 0 }
-func (n *fakeNode) Unsent(more int64) int64 {
-	n.unsent.Add(more)
-	return n.most
-}
-func (n *fakeNode) Unserved(more int64) bool { return n.unserved.Add(more) < 10<<20 && !n.tight }
-func (n *fakeNode) Closed(c Cause)           { n.closed <- c }
-func (n *fakeNode) Secure() bool             { return n.secure }
-func (n *fakeNode) Identify(_ context.Context, id *auth.Identity, token string) error {
-	if token == "unchecked" {
-		return errLater
-	}
-	if token != "right" {
-		return errors.New("unknown")
-	}
-	id.Name = "holder"
-	return nil
-}
-func (n *fakeNode) Rights(auth.Identity) Rights {
-	return func(action auth.Action, _ string, subjects ...string) error {
-		if n.may != nil {
-			return n.may(action, subjects)
-		}
-		return nil
-	}
-}
-
-func (n *fakeNode) Valid(id *auth.Identity) (any, error) {
-	return n.rules.Load(), nil
-}
-func (n *fakeNode) Catalog() *catalog.State { return new(catalog.State) }
-
-// patience bounds every wait. A test that reaches it has failed.
-const patience = time.Minute
-
-// serve starts a server for the test.
-func serve(t *testing.T, n *fakeNode) *Server {
+// serve starts a node that serves NATS clients.
+func serve(t *testing.T, change ...func(*env.Config)) *node.Node {
 	t.Helper()
-	if n.most == 0 {
-		n.most = 1 << 20
-	}
-	if n.limits == (Limits{}) {
-		n.limits = Limits{patience, patience, patience, patience, patience}
-	}
-	n.closed = make(chan Cause, 10)
-	s := New(n, "test", zap.NewNop())
+	return checked(t, StartNode(t, t.TempDir(), append(change, ServeNATS)...))
+}
+
+// checked fails the test at its end if the front end of a node has not released all its memory.
+func checked(t *testing.T, n *node.Node) *node.Node {
 	t.Cleanup(func() {
-		s.Close(t.Context())
-		for _, b := range s.memory.Budgets() {
+		n.NATS.Stop(t.Context())
+		for _, b := range n.Memory.Budgets() {
 			if b.Used() != 0 {
 				t.Errorf("the node still counts %d bytes in %s", b.Used(), b.Name())
 			}
 		}
-		if left := n.unsent.Load(); left != 0 {
+		if left := n.Outbound.Load(); left != 0 {
 			t.Errorf("the node still counts %d unsent bytes", left)
 		}
-		if left := n.unserved.Load(); left != 0 {
+		if left := n.Inbound.Load(); left != 0 {
 			t.Errorf("the node still counts %d unserved bytes", left)
 		}
 	})
-	return s
+	return n
+}
+
+// configure changes the settings of a running node, also to values that an operator may not set.
+func configure(n *node.Node, change func(*env.Config)) {
+	cfg := *n.Config()
+	change(&cfg)
+	n.Configure(cfg)
+}
+
+// otherClosures returns how many connections a node has closed for any reason but one.
+func otherClosures(n *node.Node, but env.CloseReason) (count int64) {
+	for why := range env.CloseReasons {
+		if why != but {
+			count += n.Closures[why].Load()
+		}
+	}
+	return count
+}
+
+// awaitClosure waits until a node has closed a connection for a reason, and none for another.
+func awaitClosure(t *testing.T, n *node.Node, why env.CloseReason) {
+	t.Helper()
+	Eventually(t, "the node closes a connection: "+why.String(), func() bool { return n.Closures[why].Load() > 0 })
+	if count := otherClosures(n, why); count > 0 {
+		t.Errorf("the node has closed %d connections for other reasons than %s", count, why)
+	}
+}
+
+// authorizer decides by the subject alone.
+type authorizer func(subject string) error
+
+func (a authorizer) Authorize(_ *auth.Identity, _ auth.Action, subject []byte) error {
+	return a(string(subject))
+}
+
+// serveSecure starts a node with TLS. dial connects without a certificate, and token is that of the user holder.
+func serveSecure(t *testing.T, change ...func(*env.Config)) (n *node.Node, dial func() *talker, token string) {
+	ca := NewCA(t)
+	onlyCA := t.TempDir()
+	ca.Write(onlyCA, creds.CAFile, "CERTIFICATE", ca.Cert.Raw)
+	n = checked(t, StartSecure(t, ca, append(change, ServeNATS)...))
+	dial = func() *talker {
+		secure := NatsTLS(t, onlyCA)(talk(t, n).Conn)
+		return &talker{t, secure, bufio.NewReader(secure)}
+	}
+	return n, dial, AddToken(t, n, "holder").String()
 }
 
 // talker is a client that says its lines itself.
@@ -126,25 +100,15 @@ type talker struct {
 }
 
 // talk connects to the server, and reads its first line.
-func talk(t *testing.T, s *Server) *talker {
+func talk(t *testing.T, n *node.Node) *talker {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	client, err := net.Dial("tcp", l.Addr().String())
+	client, err := net.Dial("tcp", n.NATS.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
-	socket, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	go s.Serve(socket, auth.Identity{}, nil)
 	c := &talker{t, client, bufio.NewReader(client)}
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(Patience))
 	if line := c.line(); !strings.HasPrefix(line, "INFO {") {
 		t.Fatalf("the server begins with %q", line)
 	}
@@ -178,78 +142,77 @@ func (c *talker) expect(lines ...string) {
 
 // A client that does not read is disconnected without a word, and others are not disturbed.
 func TestSlowSubscriber(t *testing.T) {
-	n := &fakeNode{most: 256 << 10}
-	s := serve(t, n)
-	slow, other := talk(t, s), talk(t, s)
+	t.Parallel()
+	n := serve(t)
+	configure(n, func(c *env.Config) { c.OutboundMemory = 512 << 10 })
+	slow, other := talk(t, n), talk(t, n)
 	slow.say("CONNECT {\"verbose\":false}\r\nSUB a 1\r\nPING\r\n")
 	slow.expect("PONG")
 	other.say("CONNECT {\"verbose\":false}\r\nSUB a.b 1\r\n")
 	message := "PUB a 60000\r\n" + strings.Repeat("x", 60000) + "\r\n"
-	for closed := false; !closed; {
+	for n.Closures[env.ClosedConsumer].Load() == 0 {
 		other.say(message + "PING\r\n")
 		other.expect("PONG")
-		select {
-		case why := <-n.closed:
-			closed = true
-			if why != ClosedUnread {
-				t.Errorf("the connection was closed because of %d", why)
-			}
-		default:
-		}
 	}
+	awaitClosure(t, n, env.ClosedConsumer)
 	rest, _ := io.ReadAll(slow.in)
 	if strings.Contains(string(rest), "-ERR") {
 		t.Error("the slow client got an error, after which clients do not connect again")
 	}
 	other.say("PUB a.b 2\r\nhi\r\n")
 	other.expect("MSG a.b 1 2", "hi")
-	s.Close(t.Context())
-	if page, err := MonitorPage(t.Context(), s, auth.Identity{}, &url.URL{Path: "/varz"}, ""); !strings.Contains(string(page), `"slow_consumers":1,`) {
+	n.NATS.Stop(t.Context())
+	page, err := n.NATS.Monitor(t.Context(), auth.Identity{}, &url.URL{Path: "/varz"})
+	if !strings.Contains(string(page), `"slow_consumers":1,`) {
 		t.Errorf("/varz has %s (%v)", page, err)
 	}
 }
 
 func TestDeadlines(t *testing.T) {
-	const never = time.Hour
+	t.Parallel()
 	for _, c := range []struct {
-		limits Limits
-		say    string
-		want   Cause
+		limit func(*env.Config)
+		say   string
+		want  env.CloseReason
 	}{
-		{Limits{0, never, never, never, never}, "", ClosedHandshake},
-		{Limits{never, 0, never, never, never}, "PING\r\n", ClosedIdle},
-		{Limits{never, never, 0, never, never}, "PUB a 100\r\nhalf", ClosedFrame},
+		{func(c *env.Config) { c.HandshakeTimeout = 0 }, "", env.ClosedHandshake},
+		{func(c *env.Config) { c.IdleTimeout = 0 }, "PING\r\n", env.ClosedIdle},
+		{func(c *env.Config) { c.FrameTimeout = 0 }, "PUB a 100\r\nhalf", env.ClosedFrame},
 	} {
-		n := &fakeNode{limits: c.limits}
-		client := talk(t, serve(t, n))
-		client.say(c.say)
-		if got := <-n.closed; got != c.want {
-			t.Errorf("%+v: closed because of %d, want %d", c.limits, got, c.want)
-		}
-		if _, err := io.Copy(io.Discard, client.in); err != nil {
-			t.Errorf("%+v: the connection is open: %v", c.limits, err)
-		}
+		t.Run(c.want.String(), func(t *testing.T) {
+			t.Parallel()
+			n := serve(t, func(c *env.Config) { c.HandshakeTimeout = time.Hour })
+			configure(n, c.limit)
+			client := talk(t, n)
+			client.say(c.say)
+			awaitClosure(t, n, c.want)
+			if _, err := io.Copy(io.Discard, client.in); err != nil {
+				t.Errorf("the connection is open: %v", err)
+			}
+		})
 	}
 }
 
 func TestAccess(t *testing.T) {
-	n := &fakeNode{secure: true, may: func(action auth.Action, subjects []string) error {
-		if subjects[0] == "open" {
-			return nil
-		}
-		return errors.New("it's not allowed")
-	}}
-	s := serve(t, n)
+	t.Parallel()
+	_, dial, token := serveSecure(t, func(c *env.Config) {
+		c.Authorizer = authorizer(func(subject string) error {
+			if subject == "open" {
+				return nil
+			}
+			return errors.New("it's not allowed")
+		})
+	})
 	for _, first := range []string{"SUB a 1\r\n", "CONNECT {}\r\n", "CONNECT {\"auth_token\":\"wrong\"}\r\n"} {
-		c := talk(t, s)
+		c := dial()
 		c.say(first)
 		c.expect("-ERR 'Authorization Violation'")
 		if _, err := io.Copy(io.Discard, c.in); err != nil {
 			t.Errorf("after %q the connection is open: %v", first, err)
 		}
 	}
-	c := talk(t, s)
-	c.say("CONNECT {\"verbose\":false,\"pass\":\"right\"}\r\nSUB a 1\r\nPUB a 0\r\n\r\nSUB open 2\r\nPUB open 2\r\nhi\r\n")
+	c := dial()
+	c.say(`CONNECT {"verbose":false,"pass":"` + token + "\"}\r\nSUB a 1\r\nPUB a 0\r\n\r\nSUB open 2\r\nPUB open 2\r\nhi\r\n")
 	c.expect(`-ERR 'Permissions Violation for Subscription to "a": its not allowed'`, `-ERR 'Permissions Violation for Publish to "a": its not allowed'`,
 		"MSG open 2 2", "hi")
 	c.say("SUB _INBOX.abcdefghijklmnopqrstuv.* 3\r\nPUB _INBOX.abcdefghijklmnopqrstuv.1 0\r\n\r\n")
@@ -258,28 +221,24 @@ func TestAccess(t *testing.T) {
 
 // A client whose right is withdrawn loses its subscription, and stays connected.
 func TestWithdrawnRight(t *testing.T) {
-	var withdrawn atomic.Bool
-	n := &fakeNode{secure: true, may: func(auth.Action, []string) error {
-		if withdrawn.Load() {
-			return errors.New("not any more")
-		}
-		return nil
-	}}
-	n.rules.Store(1)
-	c := talk(t, serve(t, n))
-	c.say("CONNECT {\"verbose\":false,\"pass\":\"right\"}\r\nSUB a 1\r\nPING\r\n")
+	t.Parallel()
+	n, dial, token := serveSecure(t)
+	rules := AddRules(t, n, Allow("holder", auth.RightRead, "a"))
+	c := dial()
+	c.say(`CONNECT {"verbose":false,"pass":"` + token + "\"}\r\nSUB a 1\r\nPING\r\n")
 	c.expect("PONG")
-	withdrawn.Store(true)
-	n.rules.Store(2)
-	c.expect(`-ERR 'Permissions Violation for Subscription to "a": not any more'`)
+	RemoveRules(t, n, rules)
+	if got := c.line(); !strings.HasPrefix(got, `-ERR 'Permissions Violation for Subscription to "a": `) {
+		t.Errorf("the server says %q", got)
+	}
 	c.say("PING\r\n")
 	c.expect("PONG")
 }
 
 // A message that is larger than the buffer arrives whole, and its memory is given back.
 func TestLargeMessages(t *testing.T) {
-	n := &fakeNode{most: 8 << 20}
-	c := talk(t, serve(t, n))
+	t.Parallel()
+	c := talk(t, serve(t))
 	c.say("CONNECT {\"verbose\":false}\r\nSUB a 1\r\n")
 	for _, size := range []int{protocol.MaxPayload, 0, 70000, 10} {
 		c.say("PUB a " + string(protocol.AppendCount(nil, size)) + "\r\n" + strings.Repeat("x", size) + "\r\n")
@@ -291,64 +250,64 @@ func TestLargeMessages(t *testing.T) {
 
 // Messages that end a subscription by their number are the last, also when several come at once.
 func TestUnsubscribeAfter(t *testing.T) {
-	c := talk(t, serve(t, new(fakeNode)))
+	t.Parallel()
+	c := talk(t, serve(t))
 	c.say("CONNECT {\"verbose\":false}\r\nSUB a 1\r\nUNSUB 1 2\r\nPUB a 1\r\n1\r\nPUB a 1\r\n2\r\nPUB a 1\r\n3\r\nUNSUB 1\r\nPING\r\n")
 	c.expect("MSG a 1 1", "1", "MSG a 1 1", "2", "PONG")
 }
 
+// pipe is an end of a net.Pipe as a socket.
+type pipe struct{ net.Conn }
+
+func (pipe) CloseWrite() error { return errors.ErrUnsupported }
+
 // Empty lines need no memory, however many there are, and answers to a client that does not read them have the same limit as messages.
 func TestEndlessInput(t *testing.T) {
-	n := &fakeNode{most: 4 << 10, tight: true}
-	s := serve(t, n)
+	t.Parallel()
+	n := serve(t)
+	configure(n, func(c *env.Config) {
+		c.OutboundMemory = 8 << 10
+		c.InboundMemory = 0 // no operation may be larger than a buffer
+	})
 	client, socket := net.Pipe() // has no buffer that would have to fill first
 	defer client.Close()
-	_ = client.SetDeadline(time.Now().Add(patience))
-	go s.Serve(socket, auth.Identity{}, nil)
+	_ = client.SetDeadline(time.Now().Add(Patience))
+	go n.NATS.ServeClient(pipe{socket})
 	c := &talker{t, client, bufio.NewReader(client)}
 	c.line()
-	c.say(strings.Repeat("\r\n", largeBuffer) + "PING\r\n")
+	c.say(strings.Repeat("\r\n", nats.LargeBuffer) + "PING\r\n")
 	c.expect("PONG")
 	for err := error(nil); err == nil; {
 		_, err = io.WriteString(c, "PING\r\n")
 	}
-	select {
-	case why := <-n.closed: // another goroutine tells the node, maybe after the socket is closed
-		if why != ClosedUnread {
-			t.Errorf("the connection was closed because of %d", why)
-		}
-	case <-time.After(patience):
-		t.Error("the client was not disconnected for what it has left unread")
-	}
+	awaitClosure(t, n, env.ClosedConsumer)
 }
 
-var errLater = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, Message: "try again"}
-
 func TestPostponedCheckIsNoViolation(t *testing.T) {
-	s := serve(t, &fakeNode{secure: true, may: func(auth.Action, []string) error { return errLater }})
-	for token, want := range map[string]string{"unchecked": "-ERR 'try again'\r\n", "right": ""} {
-		c := talk(t, s)
-		c.say(`CONNECT {"verbose":false,"pass":"` + token + "\"}\r\nSUB a 1\r\nPING\r\n")
-		if got, _ := c.in.ReadString('\n'); got != want {
-			t.Errorf("%s: got %q, want %q", token, got, want)
-		}
+	t.Parallel()
+	later := &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, Message: "try again"}
+	_, dial, token := serveSecure(t, func(c *env.Config) { c.Authorizer = authorizer(func(string) error { return later }) })
+	c := dial()
+	c.say(`CONNECT {"verbose":false,"pass":"` + token + "\"}\r\nSUB a 1\r\nPING\r\n")
+	if got, _ := c.in.ReadString('\n'); got != "" {
+		t.Errorf("got %q, want the end of the connection", got)
 	}
 }
 
 func TestConnectionForgetsPurgedStreams(t *testing.T) {
-	c := newConn(serve(t, new(fakeNode)), nil, auth.Identity{})
-	defer c.spare.Close()
-	c.capturing.linked = map[uint64]bool{7: true}
-	if c.target([]byte("a")); len(c.capturing.linked) > 0 {
+	t.Parallel()
+	if serve(t).NATS.LinkedAfterPublish(7) > 0 {
 		t.Error("the connection remembers a stream that the catalog does not have")
 	}
 }
 
 func TestStepOfTheWallClockIsNoSilence(t *testing.T) {
-	s := serve(t, &fakeNode{most: 256 << 10})
-	c := talk(t, s)
+	t.Parallel()
+	n := serve(t)
+	c := talk(t, n)
 	c.say("CONNECT {\"verbose\":false}\r\nPING\r\n")
 	c.expect("PONG")
-	s.all()[0].look(testenv.Stepped(t, time.Now(), 24*60*60), &Limits{Idle: time.Hour, Slow: time.Hour})
+	n.NATS.LookAtAll(testenv.Stepped(t, time.Now(), 24*60*60))
 	c.say("PING\r\n")
 	c.expect("PONG")
 }

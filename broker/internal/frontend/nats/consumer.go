@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 )
 
@@ -38,7 +39,7 @@ type consumer struct {
 	config     *jsapi.ConsumerConfig
 	ledger     *ledger.Ledger
 	pace       ledger.Pace
-	reader     Reader              // stops at large records
+	reader     streamrules.Reader  // stops at large records
 	turn       large.Turn          // for the next large record
 	ahead      []*messages.Message // was read and not delivered yet; ascending
 	through    uint64              // where the reader is: it has passed all records below this offset, and no others
@@ -64,8 +65,8 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 	name := s.log.Stream().Name
 	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
-	k.state = s.server.memory.State.Open().For(unowned)
-	k.transit = s.server.memory.Transit.Open()
+	k.state = s.server.Memory.State.Open().For(unowned)
+	k.transit = s.server.Memory.Transit.Open()
 	k.mailbox = newMailbox()
 	if known.Maker != nil {
 		k.ownAccounts(known.Maker.Name)
@@ -104,7 +105,7 @@ func (k *consumer) wake() { k.mailbox.signal() }
 func (k *consumer) run() {
 	defer close(k.stopped)
 	defer k.stop()
-	defer k.stream.log.Follow(k.wake)()
+	defer k.stream.log.part.Followers.Add(k.wake)()
 	k.noteUse()
 	defer k.stream.kept().watch(k.name, &k.use)()
 	timer := time.NewTimer(time.Hour)
@@ -162,7 +163,7 @@ const leaderChanged = "409 Leadership Change"
 // deleted reports whether a consumer that has ended is gone for good.
 func (k *consumer) deleted() bool {
 	s := k.stream
-	return k.removed.Load() || s.server.node.Catalog().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().state(k.name) == nil
+	return k.removed.Load() || s.server.Catalog.State().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().state(k.name) == nil
 }
 
 // release tells a client that wants records of a consumer that has ended.
@@ -298,7 +299,7 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 		} else {
 			r, err = k.read(o.Offset)
 		}
-		switch lost := errors.Is(err, ErrLost); {
+		switch lost := errors.Is(err, streamrules.ErrLost); {
 		case err == large.ErrWaits:
 			k.ledger.GiveBack(o.Offset)
 			return nil, m
@@ -348,7 +349,7 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 		k.ahead = nil
 	}
 	if offset >= k.lost.Start && offset < k.lost.End {
-		return nil, ErrLost
+		return nil, streamrules.ErrLost
 	}
 	passed := 0
 	for passed < len(k.ahead) && k.ahead[passed].Offset < offset {
@@ -367,7 +368,7 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	}
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
-	if r.TTL > 0 && k.storedAt(r).UnixMilli()+r.TTL <= k.stream.log.ExpiryTime() { // the log says what is left of it
+	if r.TTL > 0 && k.storedAt(r).UnixMilli()+r.TTL <= k.stream.log.part.ExpiryTime() { // the log says what is left of it
 		return k.single(offset)
 	}
 	return r, nil
@@ -398,13 +399,13 @@ func (k *consumer) fill(offset uint64) error {
 	k.aheadBytes = 0
 	for k.through <= offset {
 		before := k.through
-		next, err := k.reader.Next(func(r *Record) {
+		next, err := k.reader.Next(func(r *streamrules.Record) {
 			if r.Offset >= offset && k.ledger.Matches(string(r.Subject)) {
 				k.ahead = append(k.ahead, messages.CopyOf(r))
 				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
 			}
 		})
-		if errors.Is(err, ErrLost) && next > before {
+		if errors.Is(err, streamrules.ErrLost) && next > before {
 			k.through = next
 			k.lost = subjectindex.Loss{Start: before, End: next}
 			if offset < next {

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
@@ -97,7 +98,7 @@ func (s *stream) consumer(name string) (*consumer, error) {
 		return nil, err
 	}
 	if state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
-		if s.log.CatchUp(s.server.ctx) != nil {
+		if s.awaitSettings(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
 		}
 		known = cs.settings(name, state)
@@ -110,10 +111,10 @@ func (s *stream) consumer(name string) (*consumer, error) {
 
 // resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
 func (s *Server) resume(st *catalog.Stream) {
-	if _, here := s.node.Leader(st.ID); !here {
+	if _, here := s.replicas.LeaderOf(st.ID); !here {
 		return
 	}
-	log, err := s.node.Log(st.ID, 0)
+	log, err := s.logOf(st.ID, 0)
 	if err != nil {
 		return
 	}
@@ -240,14 +241,14 @@ func (q *call) createConsumer() (any, error) {
 	if r.Position != nil && st.Mirror == nil {
 		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", name)
 	}
-	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
+	if other := q.server.Catalog.State().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
 		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
 	}
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return nil, err
 	}
-	maker := q.acting().ToStore()
+	maker := q.server.guard.AsCreator(q.who())
 	if err := s.prepare(c, r.Position); err != nil {
 		return nil, err
 	}
@@ -340,10 +341,10 @@ func (q *call) changed(k *consumer, what string, err error) error {
 func (k *consumer) change(f func() error) error {
 	err := k.stream.held.ConsumersChange(streamrules.End)
 	if err == nil && !k.mailbox.ask(func() {
-		if err = ErrMoved; !k.over {
+		if err = external.ErrMoved; !k.over {
 			err = f()
 		}
-	}) || errors.Is(err, ErrMoved) {
+	}) || errors.Is(err, external.ErrMoved) {
 		return k.errEnded()
 	}
 	return err
@@ -436,7 +437,10 @@ func (k *consumer) pause(until time.Time) error {
 
 // PauseConsumer does for an operator what CONSUMER.PAUSE does. stream is a name in the catalog. This node must lead it.
 func (s *Server) PauseConsumer(stream, name string, until time.Time) error {
-	if st := s.node.Catalog().Stream(stream); st != nil {
+	if !s.started.Load() {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "it is a NATS consumer, and its leader serves no NATS clients"}
+	}
+	if st := s.Catalog.State().Stream(stream); st != nil {
 		stream = jsapi.NameOf(st)
 	}
 	opened, err := s.streamNamed(stream)
@@ -484,7 +488,7 @@ func (k *consumer) reset(offset uint64) error {
 		return err
 	}
 	if !k.storeNow() || len(k.advisories) > 0 { // the acks and the dead letters from before count
-		return ErrMoved
+		return external.ErrMoved
 	}
 	if id := k.id.Load(); id != 0 {
 		id, err := k.stream.kept().restart(k.name, id, k.ledger.NotDeleted(offset))
@@ -534,7 +538,10 @@ func (s *stream) names() []string {
 
 // countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.
 func (s *Server) countConsumers(ctx context.Context, st *catalog.Stream) int {
-	if n, err := s.node.CountConsumers(ctx, st); err == nil {
+	if p, err := s.replicas.FindLed(st.ID, 0); err == nil { // account info asks for every stream, so this must be cheap
+		return len(consume.Of(p).Notes())
+	}
+	if n, err := consume.CountOfDoor(ctx, s.replicas, st); err == nil {
 		return n
 	}
 	return len(jsapi.KeptConsumers(st))

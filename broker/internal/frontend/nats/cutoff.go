@@ -22,9 +22,15 @@ func (s *Server) sendAllAway() {
 	}
 }
 
-// Lost tells the server that the node at an address cannot be reached. The server ends the links to that node, also those that it is
-// making, so that requests go to the next leader.
-func (s *Server) Lost(address string) {
+// LinkLost tells the server that the node at an address cannot be reached. It does not block.
+func (s *Server) LinkLost(address string) {
+	if s.started.Load() {
+		s.tasks.Go(func() { s.endLinksTo(address) })
+	}
+}
+
+// endLinksTo ends the links to a node, also those that are being dialled, so that requests go to the next leader.
+func (s *Server) endLinksTo(address string) {
 	for _, c := range s.all() {
 		c.linking.Lock()
 		l := c.to[address]
@@ -48,7 +54,7 @@ func (c *conn) sendAway() {
 
 // needsStreams reports whether the client has sent something to a stream or to JetStream, or subscribes to subjects of a stream.
 func (c *conn) needsStreams() bool {
-	streams := c.server.node.Catalog().Living()
+	streams := c.server.Catalog.State().Living()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.subs {

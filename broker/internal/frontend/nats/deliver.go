@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
 // message is a message on its way to subscribers. Nobody keeps its bytes, except by sharing hold.
@@ -54,7 +55,7 @@ func (s *subscription) wants(m *message) bool {
 }
 
 // passNew gives a new record of a stream to its subscribers. It reports whether much waits for one of them.
-func (r *router) passNew(from *tail, rec *Record, hold *large.Hold) (ahead bool) {
+func (r *router) passNew(from *tail, rec *streamrules.Record, hold *large.Hold) (ahead bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
 	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
 		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value

@@ -3,8 +3,10 @@ package nats
 import (
 	"net"
 	"slices"
+	"strconv"
 	"sync/atomic"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
@@ -13,52 +15,48 @@ import (
 // Each ping on a route carries the addresses of its sender: in Data the one for inside clients, and in Head the one for
 // outside clients. An empty field means that the sender has none.
 
-// Side says which addresses a client learns.
-type Side int
-
-const (
-	insideClients Side = iota
-	outsideClients
-	sides
-)
-
-// AnnouncingNode is the part of nats.Node that knows the addresses of the node.
-type AnnouncingNode interface {
-	// Announced returns the name of the cluster, and the addresses for inside and outside clients. Each may be empty.
-	Announced() (cluster, inside, outside string)
-	// Outside reports whether a connection with this local address is that of an outside client.
-	Outside(local net.Addr) bool
-}
-
 // ownAddresses is what a node announces. If it has no address for a side, it tells those clients of no other node either.
 type ownAddresses struct {
 	cluster string
-	address [sides]string
-	node    AnnouncingNode
+	address [env.Sides]string
 }
 
-// AddressesOf asks a node what it announces.
-func AddressesOf(node AnnouncingNode) (s ownAddresses) {
-	s.node = node
-	s.cluster, s.address[insideClients], s.address[outsideClients] = node.Announced()
-	return s
-}
-
-// sideOf returns the side of a client's connection.
-func (s *ownAddresses) sideOf(c net.Conn) Side {
-	if s.node.Outside(c.LocalAddr()) {
-		return outsideClients
+// announced returns what this node announces. A lone node announces nothing.
+func (s *Server) announced() (own ownAddresses) {
+	if !s.Clustered {
+		return own
 	}
-	return insideClients
+	own.cluster = "tidewire-" + s.Identity.ClusterHex[:8]
+	if s.listener != nil {
+		own.address[env.Inside] = advertised(s.Config().NATSAdvertise, s.listener.Addr().(*net.TCPAddr), s.Address)
+	}
+	if s.external != nil {
+		own.address[env.Outside] = s.Config().NATSExternalAdvertise
+	}
+	return own
+}
+
+// advertised returns the address at which clients reach a listener; empty if they shall not learn it. own is the address that other nodes use.
+func advertised(setting string, bound *net.TCPAddr, own string) string {
+	switch {
+	case setting == env.NotAdvertised:
+		return ""
+	case setting != "":
+		return setting
+	case bound.IP.IsUnspecified():
+		host, _, _ := net.SplitHostPort(own)
+		return net.JoinHostPort(host, strconv.Itoa(bound.Port))
+	}
+	return bound.String()
 }
 
 // ping returns a ping for another node.
 func (s *ownAddresses) ping() *protocol.Operation {
-	return &protocol.Operation{Verb: protocol.VerbPing, Data: []byte(s.address[insideClients]), Head: []byte(s.address[outsideClients])}
+	return &protocol.Operation{Verb: protocol.VerbPing, Data: []byte(s.address[env.Inside]), Head: []byte(s.address[env.Outside])}
 }
 
 // addressLists has the addresses for each side.
-type addressLists [sides][]string
+type addressLists [env.Sides][]string
 
 // lists returns the addresses of the peers in order, and then those of this node unless it is leaving.
 func (s *ownAddresses) lists(peers []*peerAddresses, leaving bool) (lists addressLists) {
@@ -82,11 +80,13 @@ func (s *ownAddresses) lists(peers []*peerAddresses, leaving bool) (lists addres
 }
 
 // peerAddresses is what another node has announced on one route. It is safe for concurrent use.
-type peerAddresses struct{ address [sides]atomic.Pointer[string] }
+type peerAddresses struct {
+	address [env.Sides]atomic.Pointer[string]
+}
 
 // heard notes the addresses in a ping.
 func (p *peerAddresses) heard(ping *protocol.Operation) {
-	for side, address := range [sides][]byte{insideClients: ping.Data, outsideClients: ping.Head} {
+	for side, address := range [env.Sides][]byte{env.Inside: ping.Data, env.Outside: ping.Head} {
 		if len(address) > 0 {
 			p.address[side].Store(new(string(address)))
 		}
@@ -95,7 +95,7 @@ func (p *peerAddresses) heard(ping *protocol.Operation) {
 
 // clientNews is what a client knows of the cluster. Once wanted is set, only the goroutine that calls update uses addresses and payload.
 type clientNews struct {
-	side      Side
+	side      env.Side
 	wanted    atomic.Bool // the client has finished connecting, and understands a later INFO
 	addresses []string    // of its last INFO
 	payload   int         // max_payload of its last INFO

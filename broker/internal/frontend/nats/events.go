@@ -23,7 +23,7 @@ func (s *Server) tellSubscribers(e *jsapi.Event) {
 
 // captures reports whether a stream stores the event.
 func (s *Server) captures(e *jsapi.Event) bool {
-	return protocol.Stored([]byte(e.Subject)) && s.node.Catalog().StreamOf(e.Subject) != nil && wire.ValidSubject(e.Subject) == nil
+	return protocol.Stored([]byte(e.Subject)) && s.Catalog.State().StreamOf(e.Subject) != nil && wire.ValidSubject(e.Subject) == nil
 }
 
 // announce publishes an advisory, and calls then. If a stream captures the advisory, it calls then only after the stream has stored it.
@@ -72,7 +72,7 @@ func (k *consumer) storeAdvisory() {
 func (s *Server) publishEvent(e *jsapi.Event, id wire.ID) error {
 	ctx, cancel := s.bounded()
 	defer cancel()
-	stored, err := s.node.StoreEvent(ctx, e.Subject, e.JSON(), id)
+	stored, err := s.engine.StoreEvent(ctx, e.Subject, e.JSON(), id)
 	if !stored && err == nil {
 		s.tellSubscribers(e)
 	}

@@ -22,7 +22,7 @@ import (
 // refused counts an error that the client gets. Before CONNECT, only the reading goroutine may call it.
 func (c *conn) refused(reason, words string, about wire.About) {
 	if c.route == nil {
-		c.server.failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, words, about))
+		c.server.Failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, words, about))
 	}
 }
 
@@ -69,10 +69,10 @@ func (c *conn) countEnd(err error) {
 	}
 	c.mu.Unlock()
 	if subscribes && errors.Is(err, io.EOF) {
-		c.server.failures.CutIfOld(&c.identity, c.lastHeard(),
+		c.server.Failures.CutIfOld(&c.identity, c.lastHeard(),
 			fmt.Sprintf("The NATS subscriber %q was idle when its connection closed, and misses messages until it reconnects.", c.client.Name()))
 	}
-	c.server.failures.ClientEnded(&c.identity, c.since, err)
+	c.server.Failures.ClientEnded(&c.identity, c.since, err)
 }
 
 // readsSlowly counts a client that does not keep up with its messages. Any goroutine may call it.
@@ -80,14 +80,14 @@ func (c *conn) readsSlowly(kind, words string) {
 	if c.enrolled.Load() {
 		f := failures.Refusal(roster.NATS, &c.identity, c.client.Name(), diagnose.ReasonSlowReader, words, wire.About{})
 		f.Kind = kind
-		c.server.failures.Add(f)
+		c.server.Failures.Add(f)
 	}
 }
 
 // failed counts a failure of the consumer.
 func (k *consumer) failed(kind, words string, detail wire.Detail) {
 	st := k.stream.log.Stream()
-	k.stream.server.failures.Add(diagnose.Failure{Words: words,
+	k.stream.server.Failures.Add(diagnose.Failure{Words: words,
 		Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name), About: wire.About{Detail: detail}})
 }
 

@@ -2,9 +2,11 @@ package nats
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/url"
 	"strconv"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
@@ -19,7 +21,7 @@ func (c *conn) pong() {
 		c.say("PONG\r\n")
 		return
 	}
-	c.say("PONG\r\n" + c.info(c.server.node.Secure(), c.news.addresses, false))
+	c.say("PONG\r\n" + c.info(c.news.addresses, false))
 	c.news.wanted.Store(true)
 }
 
@@ -32,13 +34,24 @@ func (s *Server) addresses(leaving bool) addressLists {
 	return s.self.lists(peers, leaving)
 }
 
-// MonitorPage returns a monitoring page for a client, as JSON. It leaves out the figures that have not come when ctx ends.
-// It is no method, because package broker/nats exports those.
-func MonitorPage(ctx context.Context, s *Server, id auth.Identity, page *url.URL, catalogLeader string) ([]byte, error) {
-	m := monitor.Server{Info: s.info(), Counts: s.counts, Routes: s.Routes(), CatalogLeader: catalogLeader}
+// monitorTime is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
+const monitorTime = 2 * time.Second
+
+// Monitor returns a monitoring page of nats-server, such as /jsz, for a client, as JSON. It leaves out the figures that
+// do not come in time.
+func (s *Server) Monitor(ctx context.Context, id auth.Identity, page *url.URL) ([]byte, error) {
+	if !s.started.Load() {
+		return nil, errors.New("this node serves no NATS clients right now: it is starting, or nats.listen is not set")
+	}
+	ctx, cancel := context.WithTimeout(ctx, monitorTime)
+	defer cancel()
+	m := monitor.Server{Info: s.info(), Counts: s.counts, Routes: len(s.mesh.all())}
+	if node := s.NodeOf(s.Catalog.Group().Leader()); node != 0 {
+		m.CatalogLeader = nameOf(node)
+	}
 	m.Connect = func() net.Conn {
 		mine, its := net.Pipe()
-		go s.ServeInside(its, id) // Close waits for it
+		go s.serveInside(its, id) // Stop waits for it
 		return mine
 	}
 	m.Led = func(name string) bool {
@@ -46,7 +59,7 @@ func MonitorPage(ctx context.Context, s *Server, id auth.Identity, page *url.URL
 		if st == nil {
 			return false
 		}
-		address, here := s.node.Leader(st.ID)
+		address, here := s.replicas.LeaderOf(st.ID)
 		return here || address != ""
 	}
 	return m.Page(ctx, page)
@@ -64,17 +77,17 @@ func (c *conn) holds() (subscriptions int, unsent int64) {
 func (s *Server) info() *protocol.Info {
 	return &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire",
 		Headers: true, MaxPayload: s.maxPayload(), JetStream: true, Cluster: s.self.cluster,
-		AuthRequired: s.node.Secure()} // some clients send their token only then
+		AuthRequired: s.secure()} // some clients send their token only then
 }
 
 // info returns the line INFO. leaving says that the node stops.
-func (c *conn) info(secure bool, addresses []string, leaving bool) string {
+func (c *conn) info(addresses []string, leaving bool) string {
 	i := c.server.info()
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
 	i.Port, _ = strconv.Atoi(port)
 	i.Host = host
 	i.ClientID = c.id
-	i.TLSRequired = secure
+	i.TLSRequired = c.server.secure()
 	i.Addresses = addresses
 	i.Leaving = leaving
 	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())

@@ -8,11 +8,12 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
-	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
@@ -21,20 +22,19 @@ import (
 // The Note of such a consumer is its NATS name, a space, and jsapi.Kept as JSON. Stored data may also have consumers whose
 // JSON is a note of the stream in the catalog. That JSON moves to the partition when the settings change.
 
-// KeptLog is the part of nats.Log that stores consumers.
-type KeptLog interface {
-	Stream() *catalog.Stream
-	ConsumerStore() external.ConsumerStore
-	// ForgetConsumer removes a consumer. It is no error if there is none.
-	ForgetConsumer(name string) error
-}
-
 // keptConsumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
 type keptConsumers struct {
-	log       KeptLog
-	partition external.ConsumerStore
-	change    func(catalog.Notes) error // changes notes of the stream
+	server    *Server
+	log       partitionLog
+	partition *consume.Partition
 }
+
+// keptIn returns the stored consumers of a stream.
+func (s *Server) keptIn(log partitionLog) keptConsumers {
+	return keptConsumers{server: s, log: log, partition: consume.Of(log.part)}
+}
+
+func (s *stream) kept() keptConsumers { return s.server.keptIn(s.log) }
 
 // storedName returns the name of a consumer in the partition.
 func (cs keptConsumers) storedName(name string) string {
@@ -147,7 +147,10 @@ func (cs keptConsumers) dropNote(name string) error {
 	if streamnotes.NATSConsumers.Of(name).In(cs.log.Stream().Notes) == "" {
 		return nil
 	}
-	return cs.change(streamnotes.NATSConsumers.Of(name).Set(nil, ""))
+	ctx, cancel := cs.server.bounded()
+	defer cancel()
+	_, err := cs.server.engine.Note(ctx, cs.log.Stream().Name, streamnotes.NATSConsumers.Of(name).Set(nil, ""))
+	return err
 }
 
 // store stores the progress of a consumer. Error: external.ErrMoved.
@@ -167,8 +170,10 @@ func (cs keptConsumers) watch(name string, use *atomic.Pointer[external.Use]) (s
 
 // forget removes a consumer. It is no error if there is none.
 func (cs keptConsumers) forget(name string) error {
-	if err := cs.log.ForgetConsumer(cs.storedName(name)); err != nil { // first: without its note, it would pass for a native queue
-		return err
+	if stored, ok := cs.partition.Stored(cs.storedName(name)); ok { // first: without its note, it would pass for a native queue
+		if err := cs.partition.Command(func(c *consumers.Commands) { c.Remove(stored.ID) }); err != nil {
+			return err
+		}
 	}
 	return cs.dropNote(name)
 }

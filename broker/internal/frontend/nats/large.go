@@ -18,7 +18,7 @@ var (
 )
 
 // maxPayload returns how many bytes a message of a client may have.
-func (s *Server) maxPayload() int { return max(s.node.MaxPayload(), protocol.MaxPayload) }
+func (s *Server) maxPayload() int { return max(int(s.Config().NATSMaxPayload), protocol.MaxPayload) }
 
 // serveLarge waits for the memory of a large message, and then reads and serves it. begun has its first bytes.
 func (c *conn) serveLarge(begun []byte) error {
@@ -66,7 +66,7 @@ func (c *conn) parseLarge(b []byte, o *protocol.Operation) (n int, err error) {
 		return protocol.ParseFrame(b, o)
 	case c.inside:
 		return protocol.ParseUpTo(b, o, protocol.MaxLargePayload)
-	case !c.connected.Load() && c.server.node.Secure():
+	case !c.connected.Load() && c.server.secure():
 		return 0, errAuthorization
 	}
 	most := c.server.maxPayload()

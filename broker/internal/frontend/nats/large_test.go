@@ -70,7 +70,7 @@ func TestLargeMessagesInCluster(t *testing.T) {
 		}
 	})
 	for _, n := range nodes {
-		Eventually(t, "the nodes have their routes", func() bool { return n.NATS.Server().Routes() == 2 })
+		Eventually(t, "the nodes have their routes", func() bool { return n.NATS.Routes() == 2 })
 	}
 	ctx, value := t.Context(), noise(3<<20)
 	nc, js := natsGo(t, nodes[1])

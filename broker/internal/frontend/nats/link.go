@@ -16,10 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
-// same client: the client's rights hold there, and a client that reads slowly slows down its consumers, and nobody else.
-type link = relay[*subscription]
-
 // links are the links of a connection.
 type links struct {
 	linking    sync.Mutex       // guards to, dialing and abort
@@ -45,7 +41,7 @@ func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err
 		if st == nil || jsapi.Served(st) != nil {
 			return false, nil
 		}
-		address, here := c.server.node.Leader(st.ID)
+		address, here := c.server.replicas.LeaderOf(st.ID)
 		if here {
 			return false, nil
 		}
@@ -91,12 +87,12 @@ func (c *conn) link(address string) (*link, error) {
 	c.dialing = address
 	c.abort = cancel
 	c.linking.Unlock()
-	socket, err := c.server.node.Dial(ctx, address, c.identity)
+	socket, err := c.server.dialLink(ctx, address, c.identity)
 	if err != nil {
 		c.state.Add(-linkBytes)
 		return nil, err
 	}
-	l = newRelay[*subscription](socket, c.options.NoResponders, c.options.Hops+1, requestTime)
+	l = newLink(socket, c.options.NoResponders, c.options.Hops+1, requestTime)
 	c.linking.Lock()
 	if c.to == nil {
 		c.to = make(map[string]*link)

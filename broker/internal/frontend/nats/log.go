@@ -2,40 +2,37 @@ package nats
 
 import (
 	"context"
-	"errors"
+	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
-	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
 )
 
-// ErrStarting is the error of Node.Log if the partition is about to serve.
-var ErrStarting = errors.New("nats: the partition is starting")
-
-// ErrLost is in the error of Log.At and Reader.Next if records are damaged, and no replica has a good copy.
-var ErrLost = streamrules.ErrLost
-
-// Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
-type Log interface {
-	messages.Log
-	KeptLog
-	TailLog
-	// Rules lends what the node knows of the records that the stream holds.
-	Rules() *streamrules.Stream
-	// CatchUp waits for a moment until Stream has all changes that were acknowledged before the call.
-	CatchUp(ctx context.Context) error
-	// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if none can expire.
-	ExpiryTime() int64
+// partitionLog is this node's replica of a partition. Its methods are safe for concurrent use, and may read the disk.
+type partitionLog struct {
+	upkeep.Log
+	part *replica.Partition
 }
 
-// Reader is streamrules.Reader.
-type Reader = streamrules.Reader
+// logOf returns this node's replica of a partition. Errors: those of replica.Replicas.Find.
+func (s *Server) logOf(stream uint64, partition uint32) (partitionLog, error) {
+	p, err := s.replicas.Find(stream, partition)
+	if err != nil {
+		return partitionLog{}, err
+	}
+	return partitionLog{s.engine.Jobs().LogOf(p), p}, nil
+}
 
-// Record is streamrules.Record.
-type Record = streamrules.Record
+// Confirm implements messages.Log.
+func (l partitionLog) Confirm(ctx context.Context) error { return l.part.Confirm(ctx) }
 
-// Replica is a node with a copy of a Log.
-type Replica struct {
-	Name      string // as in New
-	Leads, Up bool
-	Lag       uint64 // entries that it lacks
+// CommittedBefore implements messages.Log.
+func (l partitionLog) CommittedBefore(t time.Time) uint64 { return l.part.Commits.Before(t) }
+
+// awaitSettings waits for a moment until the stream has all changes that were acknowledged before the call.
+func (s *stream) awaitSettings(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	return s.server.replicas.CatchUp(ctx, s.log.Stream().ID)
 }

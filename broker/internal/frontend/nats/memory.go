@@ -68,7 +68,7 @@ func (s *Server) backlogOf(stream uint64) *backlog {
 
 func (s *Server) forgetBacklogs() {
 	for stream := range s.backlogs.Range {
-		if s.node.Catalog().Streams[stream.(uint64)] == nil {
+		if s.Catalog.State().Streams[stream.(uint64)] == nil {
 			s.backlogs.Delete(stream)
 		}
 	}
@@ -108,7 +108,7 @@ func (s *Server) throttles(t *target, waited time.Duration) bool {
 
 // rateLimit returns the current rate limit of a stream, or 0.
 func (s *Server) rateLimit(t *target) uint64 {
-	catalog := s.node.Catalog()
+	catalog := s.Catalog.State()
 	return catalog.RateLimit(cmp.Or(catalog.Streams[t.stream.ID], t.stream))
 }
 
@@ -116,7 +116,7 @@ func (s *Server) rateLimit(t *target) uint64 {
 // At a rate limit, a connection that holds little may go up to twice that. So the backlog of another one leaves it room.
 func (c *conn) tryTransit(t *target, bytes int64) error {
 	to := t.backlog
-	budget := &c.server.memory.Transit
+	budget := &c.server.Memory.Transit
 	if held, most := to.bytes.Load(), budget.Free()-bytes; held > 0 && held+bytes > most {
 		modest := c.transit.Held() <= budget.Limit()/64 && held+bytes <= 2*most
 		if !modest || c.server.rateLimit(t) == 0 {

@@ -60,7 +60,7 @@ func TestSubscriptionsOfOneClientLeaveRoom(t *testing.T) {
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3, ServeNATS, smallNode)
 	for _, n := range nodes {
-		Eventually(t, "the nodes have their routes", func() bool { return n.NATS.Server().Routes() == 2 })
+		Eventually(t, "the nodes have their routes", func() bool { return n.NATS.Routes() == 2 })
 	}
 	subscribe := func(h holder, sid int) bool {
 		h.Say(fmt.Sprintf("SUB %s%s s%d\r\nPING\r\n", h.Inbox, strings.Repeat(".x", 1000), sid))

@@ -48,17 +48,17 @@ func (m *mesh) init(s *Server) {
 	m.subs = make(map[*subscription][]byte)
 }
 
-// KeepRoutes has the server keep a route to each other node until it is closed. self is the number of this node. Only nodes that listen for clients
-// call it, so a cluster without such nodes has no routes. Call it before ServeRoute.
-func (s *Server) KeepRoutes(self uint64) {
+// keepRoutes has the server keep a route to each other node until it stops. Only nodes that listen for clients call it, so
+// a cluster without such nodes has no routes. Call it before serveRoute.
+func (s *Server) keepRoutes() {
 	s.mesh.mu.Lock()
-	s.mesh.self = self
+	s.mesh.self = s.Identity.Node
 	s.mesh.mu.Unlock()
 	s.done.Go(s.mesh.keep)
 }
 
-// ServeRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route of the one with the lower number counts.
-func (s *Server) ServeRoute(socket net.Conn, from uint64) {
+// serveRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route of the one with the lower number counts.
+func (s *Server) serveRoute(socket net.Conn, from uint64) {
 	s.mesh.mu.Lock()
 	self := s.mesh.self
 	s.mesh.mu.Unlock()
@@ -72,15 +72,12 @@ func (s *Server) ServeRoute(socket net.Conn, from uint64) {
 	}
 }
 
-// Routes returns to how many other nodes the server has a route.
-func (s *Server) Routes() int { return len(s.mesh.all()) }
-
 // keep dials the nodes to which there is no route.
 func (m *mesh) keep() {
 	tick := time.NewTicker(redial)
 	defer tick.Stop()
 	for {
-		others := m.server.node.Others()
+		others := m.server.otherNodes()
 		m.mu.Lock()
 		for _, node := range others {
 			if _, busy := m.dialing[node]; !busy && m.routes[node] == nil {
@@ -110,7 +107,7 @@ func (m *mesh) dial(node uint64) {
 		defer m.mu.Unlock()
 		delete(m.dialing, node)
 	}()
-	socket, err := m.server.node.Route(m.server.ctx, node)
+	socket, err := m.server.dialRoute(m.server.ctx, node)
 	if err != nil {
 		m.server.log.Debug("there is no route to another node", zap.Uint64("node", node), zap.Error(err))
 		return
@@ -214,7 +211,7 @@ func (m *mesh) awaitRoutes() {
 	for i, c := range routes {
 		pongs[i] = c.ping()
 	}
-	late := time.After(m.server.node.Limits().Settle)
+	late := time.After(settleTime)
 	for i, c := range routes {
 		select {
 		case <-pongs[i]:

@@ -1,87 +1,42 @@
-package nats
+package nats_test
 
 import (
 	"bufio"
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 )
 
-// fakeCluster has servers whose routes are pipes.
-type fakeCluster struct {
-	mu      sync.Mutex
-	servers map[uint64]*Server
-}
-
-func (n *fakeNode) Others() (all []uint64) {
-	n.cluster.mu.Lock()
-	defer n.cluster.mu.Unlock()
-	for id := range n.cluster.servers {
-		if id != n.number {
-			all = append(all, id)
-		}
+// startMesh starts three nodes, and waits for their routes.
+func startMesh(t *testing.T) []*node.Node {
+	nodes := StartCluster(t, 3, ServeNATS)
+	for _, n := range nodes {
+		checked(t, n)
 	}
-	return all
+	awaitRoutes(t, 2, nodes...)
+	return nodes
 }
 
-func (n *fakeNode) Route(_ context.Context, node uint64) (net.Conn, error) {
-	n.cluster.mu.Lock()
-	defer n.cluster.mu.Unlock()
-	s := n.cluster.servers[node]
-	if s == nil {
-		return nil, errors.New("no such node")
-	}
-	mine, its := net.Pipe()
-	go s.ServeRoute(its, n.number)
-	return mine, nil
-}
-
-// start starts a server as a node of the cluster, in the place of an earlier one with this number.
-func (c *fakeCluster) start(t *testing.T, number uint64) *Server {
-	s := serve(t, &fakeNode{cluster: c, number: number})
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.servers[number] = s
-	s.KeepRoutes(number)
-	return s
-}
-
-// startMesh starts three servers, and waits for their routes.
-func startMesh(t *testing.T) (*fakeCluster, []*Server) {
-	c := &fakeCluster{servers: make(map[uint64]*Server)}
-	all := []*Server{c.start(t, 1), c.start(t, 2), c.start(t, 3)}
-	awaitRoutes(t, 2, all...)
-	return c, all
-}
-
-func awaitRoutes(t *testing.T, count int, servers ...*Server) {
+func awaitRoutes(t *testing.T, count int, nodes ...*node.Node) {
 	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	late := time.After(patience)
-	for _, s := range servers {
-		for s.Routes() != count {
-			select {
-			case <-tick.C:
-			case <-late:
-				t.Fatalf("a server has %d routes, want %d", s.Routes(), count)
-			}
-		}
+	for _, n := range nodes {
+		Eventually(t, fmt.Sprintf("a node has %d routes", count), func() bool { return n.NATS.Routes() == count })
 	}
 }
 
 // join connects a client, which says the lines and waits until they have taken effect.
-func join(t *testing.T, s *Server, lines string) *talker {
+func join(t *testing.T, at *node.Node, lines string) *talker {
 	t.Helper()
-	c := talk(t, s)
+	c := talk(t, at)
 	c.say("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n" + lines + "PING\r\n")
 	c.expect("PONG")
 	return c
@@ -99,7 +54,8 @@ func (c *talker) until() (data []string) {
 
 // Each plain subscriber gets a message once, and one member of each group does, at whichever node they are.
 func TestMeshDelivers(t *testing.T) {
-	_, nodes := startMesh(t)
+	t.Parallel()
+	nodes := startMesh(t)
 	plain := []*talker{join(t, nodes[1], "SUB a.* 1\r\nSUB end 2\r\n"), join(t, nodes[1], "SUB a.> 1\r\nSUB end 2\r\n"), join(t, nodes[2], "SUB a.b 1\r\nSUB end 2\r\n")}
 	var members []*talker
 	for i, filter := range []string{"a.b", "a.*", "a.>"} {
@@ -119,7 +75,8 @@ func TestMeshDelivers(t *testing.T) {
 	seen, count := make(map[string]bool), 0
 	for i, c := range members {
 		got := c.until()
-		if count += len(got); len(got) == 0 {
+		count += len(got)
+		if len(got) == 0 {
 			t.Errorf("the member at node %d got nothing", i+1)
 		}
 		for _, data := range got {
@@ -133,7 +90,8 @@ func TestMeshDelivers(t *testing.T) {
 
 // An answer finds an inbox that is only as old as its request. After the last responder has gone, requests have none.
 func TestMeshRequests(t *testing.T) {
-	_, nodes := startMesh(t)
+	t.Parallel()
+	nodes := startMesh(t)
 	responder, asker := join(t, nodes[0], "SUB service 1\r\n"), join(t, nodes[2], "")
 	for i := range 20 {
 		asker.say(fmt.Sprintf("SUB inbox.%d %d\r\nUNSUB %[2]d 1\r\nHPUB service inbox.%[1]d 17 19\r\nNATS/1.0\r\nA:b\r\n\r\nhi\r\n", i, i))
@@ -149,17 +107,18 @@ func TestMeshRequests(t *testing.T) {
 
 // A node that starts again learns the subscriptions of the others, and they forget those that it had.
 func TestMeshRestart(t *testing.T) {
-	cluster, nodes := startMesh(t)
+	t.Parallel()
+	nodes := startMesh(t)
 	stays := join(t, nodes[1], "SUB a 1\r\n")
 	for _, i := range []int{0, 2} { // one that dials, and one that is dialled
 		join(t, nodes[i], "SUB gone 1\r\n")
-		nodes[i].Close(t.Context())
+		StopNode(t, nodes[i])
 		awaitRoutes(t, 1, nodes[1])
 		asker := join(t, nodes[1], "SUB inbox 1\r\n")
 		asker.say("PUB gone inbox 0\r\n\r\n")
 		asker.expect("HMSG inbox 1 36 36", "NATS/1.0 503")
 
-		nodes[i] = cluster.start(t, uint64(i+1))
+		nodes[i] = checked(t, StartNode(t, nodes[i].Disk.Data.Dir, ServeNATS, InCluster(nodes[1])))
 		awaitRoutes(t, 2, nodes...)
 		join(t, nodes[i], "SUB b 1\r\n").say("PUB a 2\r\nhi\r\n") // the PONG has come after the subscriptions of the others
 		stays.expect("MSG a 1 2", "hi")
@@ -174,13 +133,13 @@ type otherNode struct {
 }
 
 // dialRoute connects as another node, which subscribes. It returns when the server knows that.
-func dialRoute(t *testing.T, s *Server, number uint64, filter, queue string) *otherNode {
+func dialRoute(t *testing.T, at *node.Node, number uint64, filter, queue string) *otherNode {
 	mine, its := net.Pipe()
 	t.Cleanup(func() { _ = mine.Close() })
-	_ = mine.SetDeadline(time.Now().Add(patience))
-	go s.ServeRoute(its, number)
+	_ = mine.SetDeadline(time.Now().Add(Patience))
+	go at.NATS.ServeRoute(its, number)
 	n := &otherNode{t, mine, bufio.NewReader(mine)}
-	if b, err := n.in.ReadByte(); b != accepted {
+	if b, err := n.in.ReadByte(); b != nats.RouteAccepted {
 		t.Fatalf("the route begins with %q, %v", b, err)
 	}
 	n.send(&protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(filter), Queue: []byte(queue), SID: []byte("1")})
@@ -218,8 +177,9 @@ func (n *otherNode) next(want protocol.Verb) (o protocol.Operation) {
 
 // A message for a member that has just left goes to one at another node, but only once.
 func TestMeshPassesOn(t *testing.T) {
-	s := serve(t, new(fakeNode))
-	sender, third := dialRoute(t, s, 1, "other", ""), dialRoute(t, s, 3, "jobs", "workers")
+	t.Parallel()
+	n := serve(t)
+	sender, third := dialRoute(t, n, 1, "other", ""), dialRoute(t, n, 3, "jobs", "workers")
 	for _, v := range []protocol.Verb{protocol.VerbPassed, protocol.VerbPub} {
 		sender.send(&protocol.Operation{Verb: v, Subject: []byte("jobs"), Queue: []byte("workers"), Data: []byte{byte(v)}})
 	}
@@ -230,17 +190,18 @@ func TestMeshPassesOn(t *testing.T) {
 
 // A node that does not read loses its route. The publisher goes on, and serve checks that the memory is given back.
 func TestMeshSlowNode(t *testing.T) {
-	n := new(fakeNode)
-	s := serve(t, n)
-	dialRoute(t, s, 2, "a", "")
-	publisher := join(t, s, "")
+	t.Parallel()
+	n := serve(t)
+	configure(n, func(c *env.Config) { c.OutboundMemory = 2 << 20 })
+	dialRoute(t, n, 2, "a", "")
+	publisher := join(t, n, "")
 	large := fmt.Sprintf("PUB a %d\r\n%s\r\nPING\r\n", protocol.MaxPayload, strings.Repeat("x", protocol.MaxPayload))
-	for range routeUnsent/protocol.MaxPayload + 3 {
+	for range nats.RouteUnsent/protocol.MaxPayload + 3 {
 		publisher.say(large)
 		publisher.expect("PONG")
-		if held := n.unsent.Load(); held > routeUnsent+2*protocol.MaxPayload {
+		if held := n.Outbound.Load(); held > nats.RouteUnsent+2*protocol.MaxPayload {
 			t.Fatalf("%d bytes wait for the other node", held)
 		}
 	}
-	awaitRoutes(t, 0, s)
+	awaitRoutes(t, 0, n)
 }

@@ -23,10 +23,10 @@ type metering struct {
 
 // countConnection returns an error if a quota of the client has no room for the connection. Clients know its first words, and try again later.
 func (c *conn) countConnection() (err error) {
-	m := c.server.usage.Meter(c.identity.Principal())
+	m := c.server.Usage.Meter(c.identity.Principal())
 	c.disconnect, err = m.Open(auth.Connections)
 	if err != nil {
-		return protocol.Error("maximum connections exceeded: " + c.server.node.WireError(err).Message)
+		return protocol.Error("maximum connections exceeded: " + c.server.WireError(err).Message)
 	}
 	c.meter = m
 	c.paced.Meter.Store(m)
@@ -82,7 +82,7 @@ func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *u
 	if keep {
 		return s.start(q.conn, known, nil, true, position)
 	}
-	uncount, err := q.server.usage.Meter(q.identity.Principal()).Open(auth.Subscriptions)
+	uncount, err := q.server.Usage.Meter(q.identity.Principal()).Open(auth.Subscriptions)
 	if err != nil {
 		return nil, err
 	}

@@ -34,3 +34,8 @@ func (c *conn) write() {
 	c.paced.Ctx = c.server.ctx
 	c.out.Write(c.socket, c.paced.Next, c.spare)
 }
+
+// countUnsent notes that more bytes wait for clients, or fewer. It returns how many may wait for one of them.
+func (s *Server) countUnsent(more int64) (most int64) {
+	return s.Config().MostUnsent(s.Outbound.Add(more))
+}

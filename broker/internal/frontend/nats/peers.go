@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/issuers"
@@ -18,33 +19,24 @@ import (
 //
 // The routes of the mesh are connections between nodes too, one for each pair. Raft has connections of its own, so it never waits for either kind.
 
-// Leader implements Node.
-func (a natsNode) Leader(stream uint64) (address string, here bool) {
-	return a.np.replicas.LeaderOf(stream)
-}
-
-// Spread implements Node. A node that does not know a new stream yet would take its messages for ones that nobody stores.
-func (a natsNode) Spread(ctx context.Context) { a.np.engine.Spread(ctx) }
-
-// Others implements Node.
-func (a natsNode) Others() (all []uint64) {
-	for id := range a.np.Catalog.State().Nodes {
-		if id != a.np.Identity.Node {
+// otherNodes returns the numbers of the other nodes of the cluster.
+func (s *Server) otherNodes() (all []uint64) {
+	for id := range s.Catalog.State().Nodes {
+		if id != s.Identity.Node {
 			all = append(all, id)
 		}
 	}
 	return all
 }
 
-// Route implements Node.
-func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
-	np := a.np
-	m := np.Catalog.State().Nodes[node]
-	if m == nil || !np.peers.IsUp(m.Server()) { // Raft finds out when the node is back
+// dialRoute connects to another node for the mesh.
+func (s *Server) dialRoute(ctx context.Context, node uint64) (net.Conn, error) {
+	m := s.Catalog.State().Nodes[node]
+	if m == nil || !s.peers.IsUp(m.Server()) { // Raft finds out when the node is back
 		return nil, fmt.Errorf("node %d cannot be reached", node)
 	}
-	address := np.peers.AddressOfServer(m.Server())
-	c, theirs, err := np.peers.Reach(ctx, address, peer.ForNATSRoute)
+	address := s.peers.AddressOfServer(m.Server())
+	c, theirs, err := s.peers.Reach(ctx, address, peer.ForNATSRoute)
 	if err == nil && theirs.Node != node {
 		_ = c.Close()
 		return nil, fmt.Errorf("node %d answers at %s, which was the address of node %d", theirs.Node, address, node)
@@ -52,63 +44,63 @@ func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 	return c, err
 }
 
-// natsRoute serves a route that another node has dialled.
-func (np *Port) natsRoute(c net.Conn, theirs *peer.Claim) {
-	if s := np.server.Load(); s != nil {
-		s.ServeRoute(c, theirs.Node)
-	}
-}
-
-// LinkLost is called when the link to the node at an address has broken. It does not block.
-func (np *Port) LinkLost(address string) {
-	if s := np.server.Load(); s != nil {
-		np.done.Go(func() { s.Lost(address) })
-	}
-}
-
-// Dial implements Node.
-func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (net.Conn, error) {
-	np := a.np
-	if !np.Clustered {
+// dialLink connects to another node as a client of this one.
+func (s *Server) dialLink(ctx context.Context, address string, id auth.Identity) (net.Conn, error) {
+	if !s.Clustered {
 		return nil, errors.New("this node is alone")
 	}
-	c := np.peers.Claim(peer.ForNATS)
+	c := s.peers.Claim(peer.ForNATS)
 	c.Client = new(issuers.Relayed(id))
-	conn, _, err := np.peers.ReachAs(ctx, address, c)
+	conn, _, err := s.peers.ReachAs(ctx, address, c)
 	if we, ok := errors.AsType[*wire.Error](err); ok && we.Code == wire.CodeNotLeader {
-		np.replicas.Avoid(address)
+		s.replicas.Avoid(address)
 	}
 	return conn, err
 }
 
-// natsClient serves a client of another node.
-func (np *Port) natsClient(c net.Conn, theirs *peer.Claim) {
-	if s := np.server.Load(); s != nil && theirs.Client != nil {
-		s.ServeInside(c, *theirs.Client)
+// acceptRoute serves a route that another node has dialled.
+func (s *Server) acceptRoute(c net.Conn, theirs *peer.Claim) {
+	if s.started.Load() {
+		s.serveRoute(c, theirs.Node)
 	}
 }
 
-// Replicas tells package nats which nodes have a stream. Only its leader knows how far the others are.
-func (a natsNode) Replicas(st *catalog.Stream) (all []Replica) {
-	np := a.np
-	address, here := np.replicas.LeaderOf(st.ID)
-	if !np.Clustered {
-		return []Replica{{Name: natsName(np.Identity.Node), Leads: true, Up: true}}
+// acceptLink serves a client of another node.
+func (s *Server) acceptLink(c net.Conn, theirs *peer.Claim) {
+	if s.started.Load() && theirs.Client != nil {
+		s.serveInside(c, *theirs.Client)
 	}
-	p, _ := np.replicas.FindLed(st.ID, 0)
+}
+
+// nameOf is the name of a node for clients of NATS.
+func nameOf(node uint64) string { return fmt.Sprintf("tidewire-%d", node) }
+
+// replicasOf returns the nodes of a stream. Only its leader knows their lag.
+func (s *Server) replicasOf(st *catalog.Stream) *jsapi.Cluster {
+	c := &jsapi.Cluster{Name: s.self.cluster}
+	if !s.Clustered {
+		c.Leader = s.name
+		return c
+	}
+	address, here := s.replicas.LeaderOf(st.ID)
+	p, _ := s.replicas.FindLed(st.ID, 0)
 	for _, id := range st.Partitions[0].Nodes {
-		r := Replica{Name: natsName(id), Leads: here, Up: true}
-		if m := np.Catalog.State().Nodes[id]; id != np.Identity.Node {
-			r.Up = m != nil && np.peers.IsUp(m.Server())
+		r := jsapi.Replica{Name: nameOf(id)}
+		leads := here
+		if id != s.Identity.Node {
+			m := s.Catalog.State().Nodes[id]
+			r.Offline = m == nil || !s.peers.IsUp(m.Server())
 			if m != nil && p != nil {
 				r.Lag = p.LagOf(m.Server())
 			}
-			r.Leads = r.Up && !here && np.peers.AddressOfServer(m.Server()) == address
+			leads = !r.Offline && !here && s.peers.AddressOfServer(m.Server()) == address
 		}
-		all = append(all, r)
+		r.Current = !r.Offline && r.Lag == 0
+		if leads {
+			c.Leader = r.Name
+		} else {
+			c.Replicas = append(c.Replicas, r)
+		}
 	}
-	return all
+	return c
 }
-
-// natsName is the name of a node for clients of NATS.
-func natsName(node uint64) string { return fmt.Sprintf("tidewire-%d", node) }

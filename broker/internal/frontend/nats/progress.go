@@ -8,25 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
-	"github.com/tidewire/tidewire/internal/catalog"
 )
-
-// ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
-var ErrMoved = external.ErrMoved
-
-// keptIn returns the stored consumers of a stream.
-func (s *Server) keptIn(log Log) keptConsumers {
-	cs := keptConsumers{log: log, partition: log.ConsumerStore()}
-	cs.change = func(notes catalog.Notes) error {
-		ctx, cancel := s.bounded()
-		defer cancel()
-		_, err := s.node.Note(ctx, log.Stream().Name, notes)
-		return err
-	}
-	return cs
-}
-
-func (s *stream) kept() keptConsumers { return s.server.keptIn(s.log) }
 
 // keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
 const keepInterval = 200 * time.Millisecond
@@ -93,7 +75,7 @@ func (k *consumer) store() {
 }
 
 func (k *consumer) stored(u *ledger.Update, err error) {
-	if errors.Is(err, ErrMoved) { // the next request finds it at its new place
+	if errors.Is(err, external.ErrMoved) { // the next request finds it at its new place
 		k.over = true
 	} else if k.progress.failed = err != nil; err != nil {
 		k.log.Warn("a consumer's acks could not be stored", zap.Error(err))

@@ -38,7 +38,7 @@ type publishing struct {
 }
 
 func (p *publishing) init(s *Server) {
-	p.from.HasRoom = s.memory.Transit.HasRoomToWait
+	p.from.HasRoom = s.Memory.Transit.HasRoomToWait
 	p.from.Patience = leaderTime
 	p.storing = shared.WithPublisher(s.ctx, &p.from)
 }
@@ -74,7 +74,7 @@ func (c *conn) target(subject []byte) *target {
 	if !protocol.Stored(subject) {
 		return nil
 	}
-	if now := c.server.node.Catalog(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
+	if now := c.server.Catalog.State(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
 		c.capturing.catalog = now
 		maps.DeleteFunc(c.capturing.linked, func(id uint64, _ bool) bool { return now.Streams[id] == nil })
 		c.forgetTargets()
@@ -143,7 +143,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		p.delivered = true
 	}
 	if err == nil && c.server.cutOff.Load() {
-		if _, here := c.server.node.Leader(t.stream.ID); !here {
+		if _, here := c.server.replicas.LeaderOf(t.stream.ID); !here {
 			err = jsapi.ErrCutOff
 		}
 	}
@@ -234,7 +234,7 @@ func (p *publication) publish(e jsapi.Expectations, looks bool) {
 
 // storeElsewhere does what elsewhere does, for a message. Later messages to the stream take the same way, so that they stay in order.
 func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, err error) {
-	if _, here := c.server.node.Leader(t.stream.ID); !here {
+	if _, here := c.server.replicas.LeaderOf(t.stream.ID); !here {
 		c.awaitStored(leaderTime)
 	}
 	if passed, err = c.elsewhere(t.config.Name, o); passed {
@@ -337,7 +337,7 @@ func (p *publication) handOver(ctx context.Context, condition client.Condition, 
 
 // streamLives reports whether the stream for which the message was meant still has its name.
 func (p *publication) streamLives() bool {
-	st := p.conn.server.node.Catalog().Stream(p.target.stream.Name)
+	st := p.conn.server.Catalog.State().Stream(p.target.stream.Name)
 	return st != nil && st.ID == p.target.stream.ID
 }
 

@@ -158,7 +158,7 @@ func TestNATSNodesAreAnnounced(t *testing.T) {
 }
 
 func TestNATSAdvertisedAddress(t *testing.T) {
-	if got := nats.NATSAdvertised("", &net.TCPAddr{IP: net.IPv4zero, Port: 4222}, "node-1.test:7420"); got != "node-1.test:4222" {
+	if got := nats.Advertised("", &net.TCPAddr{IP: net.IPv4zero, Port: 4222}, "node-1.test:7420"); got != "node-1.test:4222" {
 		t.Errorf("a node that listens at 0.0.0.0 announces %q", got)
 	}
 }

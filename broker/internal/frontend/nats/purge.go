@@ -1,9 +1,15 @@
 package nats
 
 import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -45,7 +51,7 @@ func (q *call) deleteMessage() (any, error) {
 	if s.config().DenyDelete {
 		return nil, jsapi.ErrNoDelete
 	}
-	return jsapi.Success{Success: true}, s.messages().Delete(q.acting(), &r)
+	return jsapi.Success{Success: true}, s.messages().Delete(eraser{q.server, q.acting()}, &r)
 }
 
 func (q *call) purgeStream() (any, error) {
@@ -63,9 +69,35 @@ func (q *call) purgeStream() (any, error) {
 	if s.config().DenyPurge {
 		return nil, jsapi.Refuse(500, 10110, "stream purge not permitted")
 	}
-	purged, err := s.messages().Purge(q.acting(), &r)
+	purged, err := s.messages().Purge(eraser{q.server, q.acting()}, &r)
 	if err == nil {
 		s.purged(r.Filter)
 	}
 	return jsapi.Purged{Success: err == nil, Purged: purged}, err
+}
+
+// eraser implements messages.Eraser for a client.
+type eraser struct {
+	server *Server
+	caller *engine.Caller
+}
+
+func (e eraser) Erase(stream uint64, filter string, below uint64) error {
+	p, err := e.server.replicas.Find(stream, 0)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(e.server.Ctx, env.RequestTimeout)
+	defer cancel()
+	_, err = e.caller.Erase(ctx, api.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
+		Before: &wire.Start{From: wire.FromOffset, Value: below}})
+	return err
+}
+
+func (e eraser) Remove(stream uint64, filter, details string, records offsets.Set, erase bool) error {
+	p, err := e.server.replicas.Find(stream, 0)
+	if err != nil {
+		return err
+	}
+	return e.caller.Remove(e.server.Ctx, p, filter, details, records, erase)
 }

@@ -23,7 +23,7 @@ type push struct {
 	asked    string    // the reply subject of a flow control request without an answer; empty: there is none
 	askedFor int       // unread when it was sent
 	early    bool      // its maker has no answer yet, and may want to prepare its subscription first
-	rights   Rights    // of the client that made the consumer; nil: it needs none
+	rights   rights    // of the client that made the consumer; nil: it needs none
 	halted   string    // why they do not suffice; empty: they do
 }
 
@@ -44,11 +44,11 @@ func (k *consumer) pushed(head []byte) *message {
 }
 
 // lastingRights returns the rights of the maker of a push consumer.
-func (s *Server) lastingRights(maker *auth.Identity) Rights {
+func (s *Server) lastingRights(maker *auth.Identity) rights {
 	if maker == nil {
 		return nil
 	}
-	return s.node.LastingRights(*maker)
+	return s.lastingRightsOf(*maker)
 }
 
 // halts reports whether the maker of the consumer lacks a right.

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -26,16 +26,16 @@ func TestNATSReadKeepsErasures(t *testing.T) {
 	leader := LeaderOf(t, nodes, st)
 	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]) // so that the erasure stays unfinished
 	p := leader.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	log, err := leader.NATS.NATSNode().Log(st.ID, 0)
+	log, err := leader.NATS.LogOf(st.ID)
 	if err != nil {
 		t.Fatal(err)
 	}
 	Publish(t, leader, st, Message{Subject: "users", Key: "alice", Value: Secret}, Message{Subject: "users", Key: "bob", Value: "stays"})
-	if err := leader.NATS.NATSNode().As(auth.Identity{}).Erase(st.ID, "users", 1); err != nil {
+	if err := leader.NATS.EraserFor(auth.Identity{}).Erase(st.ID, "users", 1); err != nil {
 		t.Fatal(err)
 	}
 	for _, offset := range []uint64{1, 0} {
-		if found, err := log.At(offset, func(*nats.Record) {}); err != nil || found != (offset == 1) {
+		if found, err := log.At(offset, func(*streamrules.Record) {}); err != nil || found != (offset == 1) {
 			t.Errorf("offset %d: found %t, %v", offset, found, err)
 		}
 	}

@@ -12,8 +12,12 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// relay is safe for concurrent use. S is a subscription of the client.
-type relay[S comparable] struct {
+// link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it
+// is another connection of the same client: the client's rights hold there, and a client that reads slowly slows down its
+// consumers, and nobody else.
+//
+// This type is the sending side. It is safe for concurrent use.
+type link struct {
 	socket net.Conn
 
 	patience time.Duration
@@ -21,33 +25,33 @@ type relay[S comparable] struct {
 
 	mu      sync.Mutex // guards the fields below
 	unsent  []byte
-	mirrors map[S]*mirroredSub[S]
-	bySID   map[string]*mirroredSub[S]
+	mirrors map[*subscription]*mirroredSub
+	bySID   map[string]*mirroredSub
 	sids    uint64 // the last one
 }
 
 // mirroredSub is a subscription of the client that the other node has too, because answers come on it.
-type mirroredSub[S any] struct {
-	of     S
+type mirroredSub struct {
+	of     *subscription
 	name   string // its sid on the link
 	pulled string // the reply subject of the last request for records; empty: there was none
 }
 
-// newRelay returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
-func newRelay[S comparable](socket net.Conn, noResponders bool, hops int, patience time.Duration) *relay[S] {
-	return &relay[S]{socket: socket, patience: patience, mirrors: make(map[S]*mirroredSub[S]), bySID: make(map[string]*mirroredSub[S]),
+// newLink returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
+func newLink(socket net.Conn, noResponders bool, hops int, patience time.Duration) *link {
+	return &link{socket: socket, patience: patience, mirrors: make(map[*subscription]*mirroredSub), bySID: make(map[string]*mirroredSub),
 		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops)}
 }
 
 // mirror has the next flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
 // records, or empty.
-func (l *relay[S]) mirror(s S, filter, queue, pulled string) {
+func (l *link) mirror(s *subscription, filter, queue, pulled string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.mirrors[s]
 	if m == nil {
 		l.sids++
-		m = &mirroredSub[S]{of: s, name: strconv.FormatUint(l.sids, 36)}
+		m = &mirroredSub{of: s, name: strconv.FormatUint(l.sids, 36)}
 		l.mirrors[s], l.bySID[m.name] = m, m
 		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.name)
 	}
@@ -57,7 +61,7 @@ func (l *relay[S]) mirror(s S, filter, queue, pulled string) {
 }
 
 // publish adds a copy of a message to what the next flush sends.
-func (l *relay[S]) publish(o *protocol.Operation) {
+func (l *link) publish(o *protocol.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	size := len(o.Head) + len(o.Data)
@@ -66,14 +70,14 @@ func (l *relay[S]) publish(o *protocol.Operation) {
 }
 
 // pong has the next flush answer a PING.
-func (l *relay[S]) pong() {
+func (l *link) pong() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unsent = append(l.unsent, "PONG\r\n"...)
 }
 
 // forget has the next flush end the mirror of a subscription, if there is one.
-func (l *relay[S]) forget(s S) {
+func (l *link) forget(s *subscription) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.mirrors[s]; m != nil {
@@ -84,7 +88,7 @@ func (l *relay[S]) forget(s S) {
 }
 
 // find returns the subscription that has a sid on the link.
-func (l *relay[S]) find(sid []byte) (s S, found bool) {
+func (l *link) find(sid []byte) (s *subscription, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.bySID[string(sid)]; m != nil {
@@ -94,10 +98,10 @@ func (l *relay[S]) find(sid []byte) (s S, found bool) {
 }
 
 // pulls returns the reply subject of the last request for records, for each subscription that has had one.
-func (l *relay[S]) pulls() map[S]string {
+func (l *link) pulls() map[*subscription]string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := make(map[S]string)
+	all := make(map[*subscription]string)
 	for s, m := range l.mirrors {
 		if m.pulled != "" {
 			all[s] = m.pulled
@@ -107,7 +111,7 @@ func (l *relay[S]) pulls() map[S]string {
 }
 
 // flush sends what waits. If that fails, the link ends.
-func (l *relay[S]) flush() {
+func (l *link) flush() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	l.mu.Lock()
@@ -124,7 +128,7 @@ func (l *relay[S]) flush() {
 }
 
 // finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
-func (l *relay[S]) finish() {
+func (l *link) finish() {
 	_ = l.socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
 	if half, ok := l.socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
 		_ = l.socket.Close()

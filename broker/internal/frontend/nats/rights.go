@@ -3,8 +3,11 @@ package nats
 import (
 	"errors"
 	"slices"
+	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/issuers"
@@ -18,7 +21,7 @@ func (c *conn) mayNameReply(reply []byte) error {
 	switch {
 	case protocol.ForJetStream(reply):
 		return errReply
-	case c.open || len(reply) == 0, protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.node.Catalog().StreamOf(string(reply)) == nil):
+	case c.open || len(reply) == 0, protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.Catalog.State().StreamOf(string(reply)) == nil):
 		return nil
 	}
 	return c.may(auth.Publish, "", string(reply))
@@ -57,8 +60,8 @@ func (s *subscription) revoked() bool {
 	if c.open || c.inside || c.route != nil {
 		return false
 	}
-	if now := c.server.node.Version() + 1; s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
-		if _, err := c.server.node.Valid(&c.identity); err != nil || c.maySubscribe(s.filter) != nil {
+	if now := c.server.guard.Version() + 1; s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
+		if _, err := c.server.valid(&c.identity); err != nil || c.maySubscribe(s.filter) != nil {
 			return true
 		}
 		s.validBy.Store(now)
@@ -115,9 +118,68 @@ func (s *subscription) withheld() {
 	}
 }
 
-// acting returns the node as this client.
-func (c *conn) acting() Caller {
+// acting returns the engine as this client.
+func (c *conn) acting() *engine.Caller { return c.server.engine.As(c.who()) }
+
+// who returns the identity of the client.
+func (c *conn) who() auth.Identity {
 	c.deciding.Lock()
 	defer c.deciding.Unlock()
-	return c.server.node.As(c.identity)
+	return c.identity
+}
+
+// rights returns an error if a client may not do something. resource is the name of a stream, or empty. Only one
+// goroutine at a time may call it.
+type rights func(action auth.Action, resource string, subjects ...string) error
+
+// allowsAll reports whether every client may do everything.
+func (s *Server) allowsAll() bool {
+	_, standard := s.Config().Authorizer.(auth.AllowClients)
+	return standard && !s.secure()
+}
+
+// secure reports whether clients have to prove who they are.
+func (s *Server) secure() bool { return s.Certs != nil }
+
+// rightsOf returns the rights of a client, or nil if every client may do everything.
+func (s *Server) rightsOf(id auth.Identity) rights {
+	if s.allowsAll() {
+		return nil
+	}
+	return s.engine.As(id).May
+}
+
+// lastingRightsOf is rightsOf for the creator of a push consumer.
+func (s *Server) lastingRightsOf(id auth.Identity) rights {
+	if s.allowsAll() {
+		return nil
+	}
+	return s.engine.As(id).MayWhileValid
+}
+
+// valid returns an error if the credential of a client has expired or was revoked. It also returns the current ACLs and
+// tokens, so that the caller can see when they have changed.
+func (s *Server) valid(id *auth.Identity) (*access.Rules, error) {
+	rules := s.guard.Rules()
+	if rules == nil {
+		return nil, nil
+	}
+	return rules, s.guard.Unknown(id, s.guard.Valid(id, time.Now()))
+}
+
+// messagePatience is how long a message waits for newer ACLs. Unlike a record, it cannot be read again elsewhere. It
+// outlasts an election, and ends before the other node gives the route up.
+const messagePatience = 7 * time.Second
+
+// awaitRules waits for the ACLs and tokens that other nodes have announced; see access.Guard.CatchUp.
+func (s *Server) awaitRules() error {
+	if !s.guard.Behind() {
+		return nil
+	}
+	for began := time.Now(); ; {
+		err := s.guard.CatchUp()
+		if err == nil || time.Since(began) > messagePatience || !s.Pause(100*time.Millisecond) {
+			return err
+		}
+	}
 }

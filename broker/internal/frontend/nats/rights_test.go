@@ -45,7 +45,7 @@ func TestNATSRightsOfOthers(t *testing.T) {
 	AddRules(t, nodes[0], Allow("app", auth.RightRead, ">"), denied, deniedToo, Allow("app", auth.RightPublish, "svc.>"), Allow("other", auth.RightRead, "other"),
 		Allow("async", auth.RightRead, "other"), Allow("async", auth.RightPublish, "open"))
 	for _, n := range nodes {
-		Eventually(t, "the nodes have routes, and the rules", func() bool { return n.NATS.Server().Routes() == 2 && len(n.Guard.Rules().Rules) == 8 })
+		Eventually(t, "the nodes have routes, and the rules", func() bool { return n.NATS.Routes() == 2 && len(n.Guard.Rules().Rules) == 8 })
 	}
 	certs := map[string]string{"admin": ca.Client("admin"), "app": ca.Client("app"), "other": ca.Client("other"), "async": ca.Client("async")}
 	as := func(t *testing.T, n *node.Node, who string, filters ...string) *NatsClient {

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/auth"
@@ -47,7 +48,7 @@ func (c *conn) routed(o *protocol.Operation) {
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
 		c.route.peer.heard(o)
-		c.server.node.HeardVersion(pingVersion(o))
+		c.server.guard.HeardVersion(pingVersion(o))
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
 		c.route.pings.pong()
@@ -70,7 +71,7 @@ func (c *conn) routed(o *protocol.Operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
-	if !c.route.pings.told(c.server.node.Version()) { // the message must not overtake a revocation
+	if !c.route.pings.told(c.server.guard.Version()) { // the message must not overtake a revocation
 		c.ping()
 	}
 	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
@@ -89,13 +90,13 @@ func (c *conn) frame(o *protocol.Operation) {
 
 // ping returns a channel that is closed when the other node has served all frames so far.
 func (c *conn) ping() <-chan struct{} {
-	return c.route.pings.send(c.server.self.ping(), c.server.node.Version(), c.frame)
+	return c.route.pings.send(c.server.self.ping(), c.server.guard.Version(), c.frame)
 }
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.
 func (c *conn) lookAtRoute(now time.Time) {
 	if now.Sub(c.lastHeard()) > routeSilence && !c.upload.Queued() || c.out.Stuck(now, routeSilence) {
-		c.drop(ClosedIdle, "the other node does not answer")
+		c.drop(env.ClosedIdle, "the other node does not answer")
 		return
 	}
 	c.ping()

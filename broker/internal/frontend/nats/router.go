@@ -24,7 +24,7 @@ type subscription struct {
 	got     atomic.Int64 // messages that were delivered
 	tails   tailFollower
 	noted   atomic.Pointer[[]byte] // "STREAM.CONSUMER." of the consumer that the roster has last been told of
-	rights  Rights                 // of the client of another node, guarded by conn.deciding; nil: that node alone decides
+	rights  rights                 // of the client of another node, guarded by conn.deciding; nil: that node alone decides
 	owner   string                 // on a route: the name of the client
 	told    atomic.Bool            // see withheld
 

@@ -13,50 +13,62 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/base/failures"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/base/quota"
-	"github.com/tidewire/tidewire/broker/internal/base/roster"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
+	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/monitor"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
+	"github.com/tidewire/tidewire/broker/internal/frontend/port"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Server serves the clients of one node.
+// Server is the NATS front end of a node. It needs a port of its own, because the server speaks first.
 type Server struct {
-	node     Node
-	log      *zap.Logger
-	name     string // of the node
-	ctx      context.Context
-	cancel   context.CancelFunc
-	ids      atomic.Uint64
-	cutOff   atomic.Bool // see SetCutOff
-	router   router
-	roster   *roster.Roster
-	usage    *quota.Book
-	failures *failures.Book
-	counts   *monitor.Counts
-	done     sync.WaitGroup
+	*env.Env
+	guard    *access.Guard
+	peers    *peer.Peers
+	replicas *replica.Replicas
+	engine   *engine.Engine
+	port     *port.Port
+	loopback *inside.Loopback
 
-	memory            *memory.Memory
+	started atomic.Bool // Listen has set the fields below
+	cutOff  atomic.Bool // see SetCutOff
+
+	log      *zap.Logger
+	name     string       // of the node
+	listener sys.Listener // nil: the node only serves clients of other nodes
+	external sys.Listener // for outside clients; nil if there is none
+	self     ownAddresses
+	ids      atomic.Uint64
+	router   router
+	mesh     mesh
+	tails    *tailSet
+	counts   *monitor.Counts
+
 	largeIn, largeOut *large.Pool     // messages from clients, and to them
 	backlogs          sync.Map        // *backlog, by the id of the stream
 	resuming          *memory.Account // stored consumers that wait for their start
+	publishers        *inside.Pool
 
-	self  ownAddresses
-	quiet context.Context // ends after ctx, when the consumers have told their clients
-	hush  context.CancelFunc
-	alive context.Context // ends with Disconnect
-	die   context.CancelFunc
+	ctx    context.Context // ends with Stop
+	cancel context.CancelFunc
+	quiet  context.Context // ends after ctx, when the consumers have told their clients
+	hush   context.CancelFunc
+	alive  context.Context // ends with Disconnect
+	die    context.CancelFunc
 
-	mesh       mesh
-	tails      *tailSet
-	publishers *inside.Pool
-	queueing   sync.WaitGroup // the goroutines of conn.serveQueue, which end with publishers
+	tasks    env.Tasks      // the goroutines of the listeners and their clients, and of LinkLost
+	queueing sync.WaitGroup // those of conn.serveQueue, which end with publishers
+	done     sync.WaitGroup // all others, and the connections
 
 	mu      sync.Mutex // guards the fields below
 	conns   map[*conn]struct{}
@@ -65,67 +77,73 @@ type Server struct {
 	ended   bool
 }
 
-// New returns a server. name is what clients show as the name of the server.
-func New(node Node, name string, log *zap.Logger) *Server {
-	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
-		pushing: make(map[*consumer]struct{}), counts: monitor.NewCounts()}
-	s.memory, s.roster, s.usage, s.failures = node.Shared()
-	s.largeIn = large.NewPool(&s.memory.LargeTransit)
-	s.largeOut = large.NewPool(&s.memory.LargeOut)
-	s.tails = newTailSet(TailServer{Catalog: node.Catalog, Pass: s.router.passNew, Pause: pause, Large: s.largeOut, Done: &s.done, Logger: log,
-		Log: func(stream uint64, partition uint32) (TailLog, error) { return node.Log(stream, partition) }})
-	s.resuming = s.memory.State.Open()
-	s.alive, s.die = context.WithCancel(context.Background())
-	s.publishers = node.Publishers()
-	s.mesh.init(s)
-	s.self = AddressesOf(node)
-	s.quiet, s.hush = context.WithCancel(context.Background())
-	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.done.Go(s.watch)
-	s.done.Go(s.tend)
+// New returns the Server of a node. It starts nothing.
+func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port,
+	loopback *inside.Loopback) *Server {
+	s := &Server{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, loopback: loopback,
+		conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream), pushing: make(map[*consumer]struct{})}
+	ps.Offer(peer.ForNATS, s.acceptLink)
+	ps.Offer(peer.ForNATSRoute, s.acceptRoute)
 	return s
 }
 
-// Secured is a connection after its TLS handshake, with the identity that the client's certificate gives.
-type Secured func() (net.Conn, auth.Identity, error)
+// start needs the identity of the node, and the listeners.
+func (s *Server) start() {
+	s.log = s.Log.Named("nats")
+	s.name = nameOf(s.Identity.Node)
+	s.self = s.announced()
+	s.mesh.init(s)
+	s.tails = newTailSet(s)
+	s.counts = monitor.NewCounts()
+	s.largeIn = large.NewPool(&s.Memory.LargeTransit)
+	s.largeOut = large.NewPool(&s.Memory.LargeOut)
+	s.resuming = s.Memory.State.Open()
+	s.publishers = s.loopback.NewPool(native.NATSClientName)
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.quiet, s.hush = context.WithCancel(context.Background())
+	s.alive, s.die = context.WithCancel(context.Background())
+	s.done.Go(s.watch)
+	s.done.Go(s.tend)
+	if s.listener != nil && s.Clustered {
+		s.keepRoutes()
+	}
+	s.started.Store(true)
+}
 
-// Serve serves a client until its connection ends, and closes the connection. secure makes the TLS handshake, which comes after the first line of
-// the server; it is nil in a node without TLS.
-func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
-	c := newConn(s, socket, id)
-	s.failures.WatchLink(socket, id)
-	c.news.side = s.self.sideOf(socket)
-	c.news.addresses, c.news.payload = s.addresses(false)[c.news.side], s.maxPayload()
-	info := c.info(secure != nil, c.news.addresses, false)
-	if secure != nil {
-		if _, err := io.WriteString(socket, info); err != nil {
-			_ = socket.Close()
-			return
+// serveClient serves a client until its connection ends, and closes the connection.
+func (s *Server) serveClient(socket sys.Conn) {
+	c := newConn(s, socket, access.Anonymous(socket.RemoteAddr()))
+	s.Failures.WatchLink(socket, c.identity)
+	c.news.side = s.SideOf(socket.LocalAddr())
+	c.news.addresses = s.addresses(false)[c.news.side]
+	c.news.payload = s.maxPayload()
+	info := c.info(c.news.addresses, false)
+	if s.secure() { // the TLS handshake comes after the first line of the server
+		_, err := io.WriteString(socket, info)
+		if err == nil {
+			c.socket, c.identity, err = s.shakeHands(socket)
 		}
-		var err error
-		c.socket, c.identity, err = secure()
 		if err != nil {
 			_ = socket.Close()
 			return
 		}
-	}
-	c.rights = s.node.Rights(c.identity)
-	c.open = c.rights == nil
-	if secure == nil {
+	} else {
 		c.out.Begin([]byte(info), 0)
 	}
+	c.rights = s.rightsOf(c.identity)
+	c.open = c.rights == nil
 	s.run(c)
 }
 
-// ServeInside serves a client of another node, which has found out who it is.
-func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
+// serveInside serves a client of another node, which has found out who it is.
+func (s *Server) serveInside(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
 	c.inside = true
-	c.rights = s.node.Rights(id)
-	c.state = s.memory.State.OpenForPeer()
+	c.rights = s.rightsOf(id)
+	c.state = s.Memory.State.OpenForPeer()
 	c.open = c.rights == nil
 	c.ownAccounts()
-	c.paced.Meter.Store(s.usage.Meter(id.Principal()))
+	c.paced.Meter.Store(s.Usage.Meter(id.Principal()))
 	c.connected.Store(true)
 	s.run(c)
 }
@@ -153,6 +171,14 @@ func (s *Server) run(c *conn) {
 // errAuthorization refuses a client that the node does not know.
 const errAuthorization = protocol.Error("Authorization Violation")
 
+// refusalOfUnknown returns what a client is told if the node cannot identify it.
+func refusalOfUnknown(err error) protocol.Error {
+	if later := env.Retriable(err); later != nil { // clients stop reconnecting after errAuthorization
+		return protocol.Error(later.Message)
+	}
+	return errAuthorization
+}
+
 // connect serves CONNECT.
 func (c *conn) connect(given []byte) error {
 	o := protocol.Options{Verbose: true, Echo: true}
@@ -169,19 +195,16 @@ func (c *conn) connect(given []byte) error {
 	}
 	c.options = o
 	c.headers.Store(o.Headers)
-	if c.server.node.Secure() && !c.connected.Load() {
+	if c.server.secure() && !c.connected.Load() {
 		c.deciding.Lock()
 		defer c.deciding.Unlock()
 		if err := c.identify(token); err != nil {
 			c.refusedWith("Connect", wire.About{}, err)
 			c.log.Info("a client is not known", zap.Error(err))
-			if later := env.Retriable(err); later != nil { // clients stop reconnecting after errAuthorization
-				return protocol.Error(later.Message)
-			}
-			return errAuthorization
+			return refusalOfUnknown(err)
 		}
 		c.ownAccounts()
-		c.rights = c.server.node.Rights(c.identity)
+		c.rights = c.server.rightsOf(c.identity)
 		if err := c.countConnection(); err != nil {
 			c.refused(wire.CodeLimit.String(), err.Error(), wire.About{})
 			return err
@@ -195,7 +218,15 @@ func (c *conn) connect(given []byte) error {
 }
 
 // StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
+// It does not block.
 func (s *Server) StreamsChanged() {
+	if s.started.Load() {
+		s.Requests.Go(s.followStreams)
+	}
+}
+
+// followStreams has the tails and the consumers look at their streams again.
+func (s *Server) followStreams() {
 	s.tails.changed()
 	s.mu.Lock()
 	streams := slices.Collect(maps.Values(s.streams))
@@ -224,14 +255,19 @@ func (s *Server) tend() {
 		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.held.Stale() })
 		s.mu.Unlock()
 		s.forgetBacklogs()
-		for _, st := range s.node.Catalog().Living() {
+		for _, st := range s.Catalog.State().Living() {
 			s.resume(st)
 		}
 	}
 }
 
-// Disconnect closes all connections without a word, and takes no more. Messages on their way to streams may be lost. Close must follow.
+// Disconnect closes the listeners and all connections, and tells the clients nothing. Messages on their way to streams may
+// be lost. Stop must follow.
 func (s *Server) Disconnect() {
+	if !s.started.Load() {
+		return
+	}
+	s.closeListeners()
 	s.mu.Lock()
 	s.ended = true
 	s.mu.Unlock()
@@ -271,15 +307,15 @@ func (s *Server) watch() {
 	for {
 		select {
 		case now := <-tick.C:
-			limits := s.node.Limits()
+			limits := s.Config()
 			lists := s.addresses(false)
 			payload := s.maxPayload()
 			for _, c := range s.all() {
 				if c.news.update(lists, payload) {
-					c.say(c.info(s.node.Secure(), c.news.addresses, false))
+					c.say(c.info(c.news.addresses, false))
 				}
 				c.batches.forget(now.Add(-batchPatience))
-				c.look(now, &limits)
+				c.look(now, limits)
 				c.recheck()
 				c.releaseIdlePublisher()
 				if s.cutOff.Load() && c.needsStreams() {
@@ -292,8 +328,13 @@ func (s *Server) watch() {
 	}
 }
 
-// Close disconnects all clients. What they have published is answered before, if that does not take longer than ctx.
-func (s *Server) Close(ctx context.Context) {
+// Stop disconnects all clients. It first answers what they have published, until ctx ends. It may be called again.
+func (s *Server) Stop(ctx context.Context) {
+	if !s.started.Load() {
+		return
+	}
+	s.closeListeners()
+	defer s.tasks.End()
 	defer s.queueing.Wait()
 	defer s.publishers.Close()
 	s.mu.Lock()
@@ -303,7 +344,7 @@ func (s *Server) Close(ctx context.Context) {
 	others := s.addresses(true)
 	for _, c := range s.all() {
 		if c.news.wanted.Swap(false) {
-			c.say(c.info(s.node.Secure(), others[c.news.side], true))
+			c.say(c.info(others[c.news.side], true))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/messages"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 	client "github.com/tidewire/tidewire/client/go"
@@ -22,7 +23,7 @@ import (
 type stream struct {
 	server *Server
 	name   string // for NATS clients
-	log    Log
+	log    partitionLog
 	held   *streamrules.Stream
 	// followed is set if this node was seen to follow. Then its consumers end, and the node makes another stream when it leads.
 	followed atomic.Bool
@@ -56,7 +57,9 @@ func (s *stream) config() *jsapi.StreamConfig {
 }
 
 // named returns the stream that NATS clients know by a name, or nil. The catalog may have another name for it.
-func (s *Server) named(name string) *catalog.Stream { return jsapi.StreamNamed(s.node.Catalog(), name) }
+func (s *Server) named(name string) *catalog.Stream {
+	return jsapi.StreamNamed(s.Catalog.State(), name)
+}
 
 // startTime is how long a request waits for a new stream.
 const startTime = 5 * time.Second
@@ -72,10 +75,10 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	if known != nil && !known.held.Stale() && known.log.Rules() == known.held && !(known.followed.Load() && known.log.Leads()) {
 		return known, nil
 	}
-	log, err := s.node.Log(st.ID, 0)
-	for end := time.Now().Add(startTime); errors.Is(err, ErrStarting) && time.Now().Before(end) && s.ctx.Err() == nil; { // it was just created
+	log, err := s.logOf(st.ID, 0)
+	for end := time.Now().Add(startTime); replica.IsStarting(err) && time.Now().Before(end) && s.ctx.Err() == nil; { // it was just created
 		time.Sleep(startTime / 1000)
-		log, err = s.node.Log(st.ID, 0)
+		log, err = s.logOf(st.ID, 0)
 	}
 	if err != nil {
 		return nil, err
@@ -92,19 +95,6 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
 	return now, nil
-}
-
-// replicasOf returns the nodes of a stream.
-func (s *Server) replicasOf(st *catalog.Stream) *jsapi.Cluster {
-	c := &jsapi.Cluster{Name: s.self.cluster}
-	for _, r := range s.node.Replicas(st) {
-		if r.Leads {
-			c.Leader = r.Name
-		} else {
-			c.Replicas = append(c.Replicas, jsapi.Replica{Name: r.Name, Current: r.Up && r.Lag == 0, Offline: !r.Up, Lag: r.Lag})
-		}
-	}
-	return c
 }
 
 // bounded returns a context for what a request asks of the cluster.

@@ -38,7 +38,7 @@ func (q *call) createStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	state := q.server.node.Catalog()
+	state := q.server.Catalog.State()
 	st := state.Stream(name)
 	made := false
 	if st == nil {
@@ -46,9 +46,9 @@ func (q *call) createStream() (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		st, err = q.acting().CreateStream(ctx, spec)
+		st, err = q.acting().CreateStream(ctx, spec, false)
 		if errors.Is(err, catalog.ErrStreamExists) { // another client was faster
-			st = q.server.node.Catalog().Stream(name)
+			st = q.server.Catalog.State().Stream(name)
 		} else if err != nil {
 			return nil, err
 		}
@@ -62,9 +62,9 @@ func (q *call) createStream() (any, error) {
 			return nil, err
 		}
 	}
-	q.server.StreamsChanged()
+	q.server.followStreams()
 	if made { // this node may have no replica of it
-		q.server.node.Spread(ctx)
+		q.server.engine.Spread(ctx) // a node that does not know the stream would not store its messages
 		return jsapi.Created{StreamInfo: q.server.infoOf(st, jsapi.StreamState{}), DidCreate: true}, nil
 	}
 	info, err := q.overview(ctx, st)
@@ -87,7 +87,7 @@ func (q *call) updateStream() (any, error) {
 		return nil, err
 	}
 	policy := jsapi.ConfigOf(st).Retention
-	change, err := c.Update(q.server.node.Catalog(), st, q.server.maxPayload())
+	change, err := c.Update(q.server.Catalog.State(), st, q.server.maxPayload())
 	if err == nil && change.Uncompact {
 		var s *stream
 		if s, err = q.server.openStream(st); err == nil {
@@ -99,11 +99,12 @@ func (q *call) updateStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	if st, err = q.acting().UpdateStream(ctx, st.Name, change); err != nil {
+	st, err = q.acting().UpdateStream(ctx, st.Name, change, false)
+	if err != nil {
 		return nil, err
 	}
-	q.server.StreamsChanged()
-	q.server.node.Spread(ctx)
+	q.server.followStreams()
+	q.server.engine.Spread(ctx)
 	if s, err := q.server.openStream(st); err == nil && c.Retention != policy {
 		_ = s.held.ConsumersChange(0) // the stream may keep messages by interest from now on; after an error, tend does this
 	}
@@ -120,10 +121,10 @@ func (q *call) deleteStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	if err := q.acting().DeleteStream(ctx, st.Name); err != nil {
+	if _, err := q.acting().DeleteStream(ctx, st.Name, false); err != nil {
 		return nil, err
 	}
-	q.server.node.Spread(ctx)
+	q.server.engine.Spread(ctx)
 	return jsapi.Success{Success: true}, nil
 }
 
@@ -159,8 +160,8 @@ func (q *call) streamInfo() (any, error) {
 
 // listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
 func (q *call) listed(subject string) (all []*catalog.Stream) {
-	sees := q.acting().Sees()
-	for _, st := range q.server.node.Catalog().Living() {
+	sees := q.server.guard.Sees(new(q.who()))
+	for _, st := range q.server.Catalog.State().Living() {
 		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
 			sees(st) {
 			all = append(all, st)

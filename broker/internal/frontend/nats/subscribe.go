@@ -31,7 +31,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
 	if c.route != nil {
 		if id, named := c.route.got.decode(o.Head); named {
-			s.rights = c.server.node.Rights(id)
+			s.rights = c.server.rightsOf(id)
 			s.owner = id.Name
 		}
 	}
@@ -91,7 +91,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 // reserve counts a subscription in the quotas and in memory, until release. The connection has so many others.
 func (c *conn) reserve(s *subscription, others int) (err error) {
 	if c.route != nil {
-		return c.route.accounts.take(&c.server.memory.State, s.owner, s.size())
+		return c.route.accounts.take(&c.server.Memory.State, s.owner, s.size())
 	}
 	if others >= mostSubscriptions {
 		return errSubscriptions
@@ -107,7 +107,7 @@ func (c *conn) reserve(s *subscription, others int) (err error) {
 
 func (c *conn) release(s *subscription) {
 	if c.route != nil {
-		_ = c.route.accounts.take(&c.server.memory.State, s.owner, -s.size())
+		_ = c.route.accounts.take(&c.server.Memory.State, s.owner, -s.size())
 		return
 	}
 	c.state.Add(-s.size())

@@ -1,4 +1,4 @@
-package nats
+package nats_test
 
 import (
 	"fmt"
@@ -6,8 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
-	"github.com/tidewire/tidewire/internal/auth"
 )
 
 // subscribeLong makes subscriptions with many tokens, and returns how many were refused.
@@ -33,12 +34,12 @@ func heapBytes() int64 {
 
 // The subscriptions of one client take no more than they count, and leave room for those of another client.
 func TestSubscriptionsCount(t *testing.T) {
-	s := serve(t, &fakeNode{memory: 128 << 20})
-	greedy, modest := talk(t, s), talk(t, s)
+	n := serve(t, func(c *env.Config) { c.MemoryLimit = 128 << 20 })
+	greedy, modest := talk(t, n), talk(t, n)
 	greedy.say("CONNECT {\"verbose\":false}\r\n")
 	before := heapBytes()
 	refused := greedy.subscribeLong(100)
-	if has, counted := heapBytes()-before, s.memory.State.Used(); refused == 0 || has > counted || counted > s.memory.State.Limit() {
+	if has, counted := heapBytes()-before, n.Memory.State.Used(); refused == 0 || has > counted || counted > n.Memory.State.Limit() {
 		t.Errorf("%d were refused; the others have %d bytes, and count %d", refused, has, counted)
 	}
 	modest.say("CONNECT {\"verbose\":false}\r\nSUB a" + strings.Repeat(".b", 100) + " 1\r\nPING\r\n")
@@ -49,12 +50,13 @@ func TestSubscriptionsCount(t *testing.T) {
 
 // Subscriptions count on every node. So the clients of all nodes together cannot make one node keep more than its budget.
 func TestSubscriptionsCountOnOtherNodes(t *testing.T) {
-	_, all := startMesh(t)
+	t.Parallel()
+	all := startMesh(t)
 	c := talk(t, all[0])
 	c.say("CONNECT {\"verbose\":false}\r\n")
 	c.subscribeLong(3)
-	for i, s := range all {
-		if got, want := s.memory.State.Used(), int64(3*1000*levelBytes); got < want {
+	for i, n := range all {
+		if got, want := n.Memory.State.Used(), int64(3*1000*nats.LevelBytes); got < want {
 			t.Errorf("node %d counts %d bytes, want at least %d", i+1, got, want)
 		}
 	}
@@ -62,10 +64,10 @@ func TestSubscriptionsCountOnOtherNodes(t *testing.T) {
 
 // A message counts from the moment that it waits, also if it is the only one.
 func TestFirstMessageCounts(t *testing.T) {
-	n := &fakeNode{most: 8 << 20}
-	c := newConn(serve(t, n), nil, auth.Identity{})
-	c.message("1", &message{subject: []byte("a"), data: make([]byte, protocol.MaxPayload)})
-	if got := n.unsent.Swap(0); got < protocol.MaxPayload {
+	t.Parallel()
+	n := serve(t)
+	n.NATS.QueueMessage(make([]byte, protocol.MaxPayload))
+	if got := n.Outbound.Swap(0); got < protocol.MaxPayload {
 		t.Errorf("%d bytes count", got)
 	}
 }

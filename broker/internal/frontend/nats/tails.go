@@ -12,7 +12,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -22,27 +21,9 @@ import (
 // Every replica follows its log, but passes on only the records that it has received itself, as the leader. So exactly one node passes on a record,
 // to the subscribers of all nodes, also while the leadership moves. If that node dies before, they miss the record.
 
-// TailLog is this node's replica of a partition.
-type TailLog interface {
-	streamrules.Log
-	// Follow has wake called when there are new records. wake must not block.
-	Follow(wake func()) (stop func())
-}
-
-// TailServer is what the tails need of the NATS server.
-type TailServer struct {
-	Catalog func() *catalog.State
-	Log     func(stream uint64, partition uint32) (TailLog, error)
-	Pass    func(*tail, *streamrules.Record, *large.Hold) (ahead bool) // gives a record to the subscribers
-	Pause   time.Duration                                              // after a read in which Pass was far ahead of a subscriber
-	Large   *large.Pool
-	Done    *sync.WaitGroup
-	Logger  *zap.Logger
-}
-
 // tailSet has the tails of one node. Its methods are safe for concurrent use.
 type tailSet struct {
-	server TailServer
+	server *Server
 	mu     sync.Mutex                 // guards the fields below
 	subs   map[*tailFollower]struct{} // those that may match the subjects of streams
 	open   map[partitionKey]*tail
@@ -51,7 +32,7 @@ type tailSet struct {
 }
 
 // newTailSet returns a set without subscriptions.
-func newTailSet(s TailServer) *tailSet {
+func newTailSet(s *Server) *tailSet {
 	return &tailSet{server: s, subs: make(map[*tailFollower]struct{}), open: make(map[partitionKey]*tail), known: make(map[partitionKey]knownReplica)}
 }
 
@@ -84,13 +65,13 @@ type partitionKey struct {
 
 // knownReplica is a partition of this node, and the revision of its stream at the last look.
 type knownReplica struct {
-	log      TailLog
+	log      partitionLog
 	revision uint64
 }
 
 // tail follows one partition, from its end on.
 type tail struct {
-	log     TailLog
+	log     partitionLog
 	reader  streamrules.Reader
 	wake    chan struct{}
 	stop    chan struct{}
@@ -158,13 +139,13 @@ func (t *tailSet) lookLocked() {
 			delete(t.open, key)
 		}
 	}
-	for _, st := range t.server.Catalog().Living() {
+	for _, st := range t.server.Catalog.State().Living() {
 		for i := range st.Partitions {
 			key := partitionKey{st.ID, uint32(i)}
 			r, known := t.known[key]
 			if !known {
 				var err error
-				r.log, err = t.server.Log(key.stream, key.number)
+				r.log, err = t.server.logOf(key.stream, key.number)
 				if err != nil { // this node has no replica, or not yet
 					continue
 				}
@@ -180,7 +161,7 @@ func (t *tailSet) lookLocked() {
 }
 
 // followLocked has a subscription get the new records of a partition, if they can match. older says that the subscription is older than the replica.
-func (t *tailSet) followLocked(key partitionKey, log TailLog, s *tailFollower, older bool) {
+func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollower, older bool) {
 	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
 	}
@@ -206,7 +187,7 @@ func (t *tailSet) followLocked(key partitionKey, log TailLog, s *tailFollower, o
 	s.state.Add(followBytes * int64(len(all)-s.follows()))
 	s.begins.Store(&all)
 	if first {
-		t.server.Done.Go(func() { one.run(t.server) })
+		t.server.done.Go(func() { one.run(t.server) })
 	}
 }
 
@@ -230,23 +211,23 @@ func (t *tailSet) close() {
 }
 
 // run passes on records until stop is closed.
-func (t *tail) run(s TailServer) {
+func (t *tail) run(s *Server) {
 	defer t.reader.Close()
-	turn := large.Turn{Pool: s.Large, Wake: func() {
+	turn := large.Turn{Pool: s.largeOut, Wake: func() {
 		select {
 		case t.wake <- struct{}{}:
 		default:
 		}
 	}}
 	defer turn.Close()
-	defer t.log.Follow(turn.Wake)()
+	defer t.log.part.Followers.Add(turn.Wake)()
 	for {
 		_, end, _ := t.log.Bounds()
 		ahead := false
 		next := uint64(0)
 		hold, err := turn.Read(func(hold *large.Hold) (err error) {
 			t.reader.Allow(hold.Entry())
-			next, err = t.reader.Next(func(r *streamrules.Record) { ahead = s.Pass(t, r, hold) || ahead })
+			next, err = t.reader.Next(func(r *streamrules.Record) { ahead = s.router.passNew(t, r, hold) || ahead })
 			return err
 		})
 		if hold != nil {
@@ -255,7 +236,7 @@ func (t *tail) run(s TailServer) {
 			hold.Release()
 		}
 		if ahead {
-			time.Sleep(s.Pause)
+			time.Sleep(pause)
 		}
 		retry := (<-chan time.Time)(nil)
 		switch {
@@ -265,7 +246,7 @@ func (t *tail) run(s TailServer) {
 		case errors.Is(err, streamrules.ErrLost): // the node has logged it, and plain subscribers cannot be told
 			continue
 		case err != nil:
-			s.Logger.Warn("new records of a stream cannot be read for subscribers; the node tries again", zap.String("stream", t.log.Stream().Name), zap.Error(err))
+			s.log.Warn("new records of a stream cannot be read for subscribers; the node tries again", zap.String("stream", t.log.Stream().Name), zap.Error(err))
 			retry = time.After(time.Second)
 		case next < end:
 			select {

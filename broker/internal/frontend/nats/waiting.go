@@ -54,7 +54,7 @@ func (c *conn) serveQueue(stream string) {
 	ctx := context.WithoutCancel(c.storing) // a node that stops still stores what it has read, for a moment
 	for m, found := c.queues.next(stream); found; m, found = c.queues.next(stream) {
 		var err error = client.ErrUnknownStream
-		if c.server.node.Catalog().StreamOf(m.Subject) != nil { // otherwise the native client searches for seconds each time
+		if c.server.Catalog.State().StreamOf(m.Subject) != nil { // otherwise the native client searches for seconds each time
 			err = m.handOver(ctx, m.condition, m.answered)
 		}
 		if err != nil {

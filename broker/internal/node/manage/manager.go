@@ -46,7 +46,7 @@ type Manager struct {
 	port      *port.Port
 	server    *native.Server
 	loopback  *inside.Loopback
-	nats      *nats.Port
+	nats      *nats.Server
 	recorder  *recorder.Recorder
 
 	gate         *calls.Gate
@@ -66,7 +66,7 @@ type Manager struct {
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *nats.Port, rec *recorder.Recorder) *Manager {
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *nats.Server, rec *recorder.Recorder) *Manager {
 	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, loopback: lb, nats: np, recorder: rec}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil

@@ -1,0 +1,22 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume/letters"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// StoreEvent stores a message of the node itself in the stream that captures its subject, once for each id. It returns
+// false if no stream captures the subject.
+func (en *Engine) StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) (stored bool, err error) {
+	if en.Catalog.State().StreamOf(subject) == nil {
+		return false, nil
+	}
+	batch, err := letters.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
+	if err == nil {
+		err = en.Forward(ctx, subject, nil, batch, id[:])
+	}
+	return err == nil, err
+}
