@@ -43,6 +43,7 @@ func (f *fixture) checkTimeline() {
 		{"stream-changed", "anonymous@127.0.0.1 changed stream metered: max_publish_rate from 1MiB to 500KiB"},
 		{"stream-created", "anonymous@127.0.0.1 created stream ledger: " +
 			"partitions 1, replicas 1, standby yes, subjects ledger ledger.>"},
+		{"node-stopped", "node 1 began to shut down"},
 	}
 	got := decode[struct{ Events []event }](f, "events", "--since", "2027-01-09T14:46:03Z", "--until", "2027-01-09T14:46:05Z")
 	f.same("events", got.Events, want)
