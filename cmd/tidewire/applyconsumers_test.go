@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/text/problem"
@@ -74,20 +73,4 @@ func TestApplyToConsumerWithoutStream(t *testing.T) {
 	if r := c.run("export"); r.out != exported.out || r.err != "" {
 		t.Errorf("%+v", r)
 	}
-}
-
-func TestApplyBeforeFormat21(t *testing.T) {
-	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), MaxFormat: 19})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { clitest.StopNode(t, n) })
-	c := newCLI(t, n)
-	c.typing("streams: {a: }\nconsumers: {mail: {kind: queue, filter: *.x, from: next}}").ok(applying()...)
-	const changed = "streams: {a: , b: }\nconsumers: {mail: {kind: queue, filter: *.x, ack_wait: 1m}}"
-	c.typing(changed).ok(applying()...)
-	if got := c.typing(changed).ok(applying()...); got != "nothing to change\n" {
-		t.Errorf("a second run: %s", got)
-	}
-	c.typing("consumers: {mail: {kind: queue, filter: [a.y, *.x]}}").fails(problem.ExitError, applying(), "tidewire cluster upgrade")
 }

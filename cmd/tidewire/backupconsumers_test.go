@@ -215,20 +215,6 @@ func TestBackupOfBusyWorkQueue(t *testing.T) {
 	s.says("backup restore "+store+" --stream JOBS --as early --until 2001-01-01T00:00:00Z", "cannot run again")
 }
 
-func TestBackupWithHeldBackFormat(t *testing.T) {
-	t.Parallel()
-	n := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, MaxFormat: 14}))
-	t.Cleanup(func() { clitest.StopNode(t, n) })
-	c, store := newCLI(t, n), t.TempDir()
-	c.pubs("jobs", "a")
-	c.works("jobs", "a")
-	c.says("backup create "+store, "lacks the consumers", "cluster.max-format")
-	c.says("backup restore "+store+" --stream jobs --as copy", "may lack consumers")
-	if format := newestBackup(store).Format; format != 1 {
-		t.Errorf("format %d", format)
-	}
-}
-
 func TestRestoreConsumersUntil(t *testing.T) {
 	t.Parallel()
 	s, two, one := newSite(t, ""), t.TempDir(), t.TempDir()

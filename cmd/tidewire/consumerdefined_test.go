@@ -9,9 +9,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
@@ -105,52 +103,25 @@ func TestConsumerWhosePartitionsAreDown(t *testing.T) {
 	p.says("consumer ls", "first")
 }
 
-// importedGroups upgrades two groups with one name, whose filters both reach a third stream.
+// importedGroups restores two groups with one name, whose filters both reach a third stream.
 func (p *patient) importedGroups() {
-	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = p.t.TempDir(), catalog.FormatUpgrade-1 })
-	p.do("stream create c --subject a.2 --subject b.2", "stream rm c --yes") // it can return
+	store := p.t.TempDir()
 	p.typing("streams: {a: {subjects: [a.1]}, b: {subjects: [b.1]}}\nconsumers: {billing: [{filter: a.*}, {filter: b.*}]}").ok(applying()...)
-	p.restart(func(c *broker.Config) { c.MaxFormat = 0 })
-	p.do("cluster upgrade --yes")
+	p.do("backup create " + store)
+	p.restart(func(c *broker.Config) { c.DataDir = p.t.TempDir() })
+	p.do("stream create c --subject a.2 --subject b.2", "stream rm c --yes") // it can return
+	p.do("backup restore " + store)
 	waitFor(p.t, "the import", func() bool { return strings.Contains(p.run("consumer", "ls").err, "import note for billing") })
 	p.says("consumer show billing", "import note", "another consumer")
 	p.says("consumer show billing --json", `"import_note"`)
 	before := p.ok("export")
+	if got := p.typing(before).ok(applying()...); got != "nothing to change\n" {
+		p.t.Errorf("apply says %q to the export", got)
+	}
 	p.then = func(string) {
 		if now := p.ok("export"); now != before {
 			p.t.Errorf("the settings were\n%s\nand are\n%s", before, now)
 		}
 		p.says("consumer confirm billing", "has no import note")
-	}
-}
-
-// The application has narrowed its filter, and left a copy with the old one in the stream logs.
-func TestImportedStaleCopyBlocksNoStream(t *testing.T) {
-	t.Parallel()
-	p := &patient{shell: newCLI(t, nil)}
-	p.grow(1)
-	p.restart(func(c *broker.Config) { c.DataDir, c.MaxFormat = t.TempDir(), catalog.FormatUpgrade-1 })
-	p.do("stream create logs", "stream create eu --subject orders.eu", "pub logs 1", "pub orders.eu 1", "sub > --as app --count 2")
-	join := func(filter string) {
-		if err := sure(p.connect().Consumer(t.Context(), "app", filter, client.JoinAll())).Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	join("orders.>")
-	p.restart(func(c *broker.Config) { c.MaxFormat = 0 })
-	p.do("cluster upgrade --yes")
-	waitFor(t, "the import", func() bool { return strings.Contains(p.run("consumer", "ls").err, "import note for app") })
-	exported := p.run("export")
-	if got := p.typing(exported.out).ok(applying()...); exported.err != "" || got != "nothing to change\n" {
-		t.Errorf("apply says %q to %+v", got, exported)
-	}
-	p.do("stream create asia --subject orders.asia", "pub orders.asia east", "pub logs later")
-	p.says("sub orders.> --as app --count 1", "east")
-
-	join(">") // the two become one, with the offsets of both
-	p.says("sub > --as app --count 1", "later")
-	var shown struct{ Lag struct{ Records int } }
-	if err := json.Unmarshal([]byte(p.ok("consumer", "show", "app", "--json")), &shown); err != nil || shown.Lag.Records != 0 {
-		t.Errorf("%+v, %v", shown, err)
 	}
 }

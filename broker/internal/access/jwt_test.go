@@ -319,14 +319,6 @@ func TestLocalAdministratorStays(t *testing.T) {
 	}
 }
 
-func TestJWTNeedsTheUpgrade(t *testing.T) {
-	f := federate(t, 1, BeforeUpgrade)
-	err := f.nodes[0].Guard.Bearer(t.Context(), new(auth.Identity), "Bearer "+f.Sign(nil))
-	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Detail != wire.DetailNeedsUpgrade || !strings.Contains(e.Message, "cluster upgrade") {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestQuotaOfAGroup(t *testing.T) {
 	f := federate(t, 1)
 	n := f.nodes[0]

@@ -137,7 +137,7 @@ func (a *Partition) InCatalog(name string) bool {
 }
 
 func (a *Partition) inCatalogLocked(c *consumers.Consumer) bool {
-	defined := c.Definition != 0 || a.consumers.Catalog.State().Consumers != nil && !a.localLocked(c)
+	defined := c.Definition != 0 || !a.localLocked(c)
 	return defined && !a.part.Stream().Standby()
 }
 

@@ -259,13 +259,13 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 func TestCededStreamReturns(t *testing.T) {
 	t.Parallel()
 	remove := func(n *node.Node, id uint64, streams ...uint64) error {
-		_, err := n.Consumers.InCatalog.Change(t.Context(), &api.ConsumerChange{Name: "w", ID: id, Remove: true, Streams: streams}, Operator(n).Applicant())
+		_, err := n.Consumers.Definer.Change(t.Context(), &api.ConsumerChange{Name: "w", ID: id, Remove: true, Streams: streams}, Operator(n).Applicant())
 		return err
 	}
 	update := func(n *node.Node, id uint64, filter string, expire time.Duration) error {
 		q, who := &wire.Consume{Consumer: "w", ID: id, Config: Positions(filter)}, Operator(n).Applicant()
 		q.Config.Expire, who.Intent = expire, scope.ToUpdate
-		return n.Consumers.InCatalog.Declare(t.Context(), nil, q, who)
+		return n.Consumers.Definer.Declare(t.Context(), nil, q, who)
 	}
 	for name, giveUp := range map[string]func(*node.Node, consume.State) error{
 		"removal":       func(n *node.Node, b consume.State) error { return remove(n, b.Definition) },

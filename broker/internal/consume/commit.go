@@ -120,7 +120,7 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 		return err
 	}
 	if misfit {
-		answer.Changed, err = a.consumers.InCatalog.FitKafka(ctx, r.Name, a.part.Stream())
+		answer.Changed, err = a.consumers.Definer.FitKafka(ctx, r.Name, a.part.Stream())
 		if err != nil {
 			return err
 		}

@@ -25,9 +25,8 @@ type Consumers struct {
 	Readers          func(consumer string) []Reader                   // of the groups that this node coordinates; "": of all
 	MayRead          func(id *auth.Identity, filters []string) bool   // that it may not is no refusal
 
-	InCatalog CatalogDefiner
-	Legacy    LegacyDefiner
-	Strays    chan struct{} // gets an item when Partition.Strays may return something
+	Definer Definer
+	Strays  chan struct{} // gets an item when Partition.Strays may return something
 
 	catalogChanged chan struct{}
 	lastChanges    atomic.Pointer[tableChanges]

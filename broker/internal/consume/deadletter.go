@@ -11,7 +11,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -142,9 +141,6 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	st := a.part.Stream()
 	origin := letters.Origin(rec, st.Name, a.part.Number, c.Name, d)
 	batches, err := letters.Batches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
-	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
-		err = a.consumers.UseFormat(catalog.FormatLetterParts)
-	}
 	ctx, cancel := context.WithTimeout(copying, link.AllowRecord(len(rec.Value), env.RequestTimeout))
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {

@@ -19,54 +19,49 @@ import (
 )
 
 func TestCreateAndUpdateConsumer(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format, func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
-		a, ctx := s.admin, s.ctx
-		want := admin.Consumer{Name: "workers", Queue: true, Filters: []string{"orders.new"}, AckWait: time.Minute,
-			MaxDeliveries: 3, DeadLetter: "dead", ExpireAfter: time.Hour}
-		has := func(lag uint64) {
-			t.Helper()
-			if got, err := a.ConsumerInfo(ctx, "workers"); err != nil || !reflect.DeepEqual(got.Consumer, want) || got.Lag != lag {
-				t.Fatalf("%+v, %v; want %+v with lag %d", got, err, want, lag)
-			}
+	s := openShop(t, func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
+	a, ctx := s.admin, s.ctx
+	want := admin.Consumer{Name: "workers", Queue: true, Filters: []string{"orders.new"}, AckWait: time.Minute,
+		MaxDeliveries: 3, DeadLetter: "dead", ExpireAfter: time.Hour}
+	has := func(lag uint64) {
+		t.Helper()
+		if got, err := a.ConsumerInfo(ctx, "workers"); err != nil || !reflect.DeepEqual(got.Consumer, want) || got.Lag != lag {
+			t.Fatalf("%+v, %v; want %+v with lag %d", got, err, want, lag)
 		}
-		s.put("orders.new", 1, "a")
-		s.is(a.CreateConsumer(ctx, want), client.ErrNoDeadLetters)
-		s.is(a.UpdateConsumer(ctx, want), admin.ErrUnknownConsumer)
-		s.is(a.CreateOrUpdateStream(ctx, admin.Stream{Name: "dead"}), nil)
-		s.is(a.CreateOrUpdateStream(ctx, admin.Stream{Name: "refunds"}), nil)
-		s.is(a.CreateConsumer(ctx, want), nil)
-		s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "workers", Queue: true, Filters: want.Filters, FromNext: true}), nil)
-		s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "workers", Queue: true, Filters: want.Filters, MaxDeliveries: 4}), client.ErrConsumerExists)
-		s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "workers", Filters: want.Filters}), client.ErrConsumerExists)
-		s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "other"}), client.ErrMalformed)
-		s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "other", Filters: want.Filters, MaxDeliveries: 1}), client.ErrMalformed)
-		s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "other", Filters: []string{"none"}}), client.ErrUnknownStream)
-		has(1)
+	}
+	s.put("orders.new", 1, "a")
+	s.is(a.CreateConsumer(ctx, want), client.ErrNoDeadLetters)
+	s.is(a.UpdateConsumer(ctx, want), admin.ErrUnknownConsumer)
+	s.is(a.CreateOrUpdateStream(ctx, admin.Stream{Name: "dead"}), nil)
+	s.is(a.CreateOrUpdateStream(ctx, admin.Stream{Name: "refunds"}), nil)
+	s.is(a.CreateConsumer(ctx, want), nil)
+	s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "workers", Queue: true, Filters: want.Filters, FromNext: true}), nil)
+	s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "workers", Queue: true, Filters: want.Filters, MaxDeliveries: 4}), client.ErrConsumerExists)
+	s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "workers", Filters: want.Filters}), client.ErrConsumerExists)
+	s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "other"}), client.ErrMalformed)
+	s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "other", Filters: want.Filters, MaxDeliveries: 1}), client.ErrMalformed)
+	s.is(a.CreateConsumer(ctx, admin.Consumer{Name: "other", Filters: []string{"none"}}), client.ErrUnknownStream)
+	has(1)
 
-		q, err := s.Queue(ctx, "workers", "orders.new", client.JoinAll())
-		s.is(err, nil)
-		s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", ExpireAfter: admin.None}), nil)
-		want.ExpireAfter = 0
-		wider := admin.Consumer{Name: "workers", Filters: []string{"refunds", "orders.new"}}
-		s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", Filters: []string{"orders.old"}}), client.ErrConsumerExists)
-		if s.nodes[0].Catalog.State().Consumers == nil {
-			s.is(a.UpdateConsumer(ctx, wider), client.ErrConsumerExists)
-		}
-		has(1)
+	q, err := s.Queue(ctx, "workers", "orders.new", client.JoinAll())
+	s.is(err, nil)
+	s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", ExpireAfter: admin.None}), nil)
+	want.ExpireAfter = 0
+	wider := admin.Consumer{Name: "workers", Filters: []string{"refunds", "orders.new"}}
+	s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", Filters: []string{"orders.old"}}), client.ErrConsumerExists)
+	has(1)
 
-		s.is(q.Close(), nil)
-		s.put("refunds", 0, "b c")
-		s.is(a.UpdateConsumer(ctx, wider), nil)
-		want.Filters = []string{"refunds"}
-		s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", Filters: want.Filters}), nil)
-		has(2)
-		s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", DeadLetter: admin.NoDeadLetter, MaxDeliveries: admin.None}), nil)
-		want.DeadLetter, want.MaxDeliveries = "", 0
-		has(2)
-		s.is(a.DeleteConsumer(ctx, "workers"), nil)
-		s.is(a.DeleteConsumer(ctx, "workers"), admin.ErrUnknownConsumer)
-	})
+	s.is(q.Close(), nil)
+	s.put("refunds", 0, "b c")
+	s.is(a.UpdateConsumer(ctx, wider), nil)
+	want.Filters = []string{"refunds"}
+	s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", Filters: want.Filters}), nil)
+	has(2)
+	s.is(a.UpdateConsumer(ctx, admin.Consumer{Name: "workers", DeadLetter: admin.NoDeadLetter, MaxDeliveries: admin.None}), nil)
+	want.DeadLetter, want.MaxDeliveries = "", 0
+	has(2)
+	s.is(a.DeleteConsumer(ctx, "workers"), nil)
+	s.is(a.DeleteConsumer(ctx, "workers"), admin.ErrUnknownConsumer)
 }
 
 func TestAdminUsesCredentialsOfClient(t *testing.T) {

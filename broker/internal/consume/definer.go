@@ -8,12 +8,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Definer creates and changes consumers. Package define does that in the catalog. Until the cluster uses format 21,
-// package legacy does it in each partition.
+// Definer creates and changes consumers in the catalog. Package define implements it.
 type Definer interface {
 	// Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before
 	// Partition.Join. Whichever runs last sets q.ID to the consumer that the client may join.
@@ -21,19 +19,14 @@ type Definer interface {
 	// Configure creates or changes the consumer, if needed. If it has tried to change one that exists, changed says how,
 	// in words. It must not be called on a loop.
 	Configure(ctx context.Context, a *Partition, q *wire.Consume, who Applicant) (changed string, err error)
-	// Declare creates or updates a consumer of these streams without joining it. It is idempotent.
+	// Declare creates or updates a consumer without joining it. It is idempotent. An update names its consumer by q.ID, and
+	// keeps the filters if q has none. Without an ID, it means the local consumer that the streams have.
 	Declare(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who Applicant) error
 	// Holders returns the consumers that hold the name of q in a stream, also if no partition there has them.
 	Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume, who Applicant) ([]wire.ConsumerConfig, error)
 	// MayCapture returns an error if a stream with these added subjects would make one consumer of two.
 	MayCapture(ctx context.Context, st *catalog.Stream, added []string) error
-}
-
-// CatalogDefiner is the Definer of package define.
-type CatalogDefiner interface {
-	Definer
-	// DeclareWaiting is Configure for a member whose filters match no stream. Before format 21, the result has no ID, and
-	// the member declares its consumer in its first partition.
+	// DeclareWaiting is Configure for a member whose filters match no stream.
 	DeclareWaiting(ctx context.Context, q *wire.Consume, who Applicant) (_ wire.Stored, changed string, err error)
 	// Change seeks, pauses or removes the consumer with c.ID. After a seek, it returns the partitions that have answered.
 	Change(ctx context.Context, c *api.ConsumerChange, who Applicant) ([]api.ConsumerState, error)
@@ -43,45 +36,14 @@ type CatalogDefiner interface {
 	FitKafka(ctx context.Context, name string, st *catalog.Stream) (changed string, err error)
 }
 
-// LegacyDefiner is the Definer of package legacy.
-type LegacyDefiner interface {
-	Definer
-	// Attach returns what the definer remembers of a partition.
-	Attach() LegacyMemory
-	// Settings answers Consumers.AskSettings for the partitions that this node leads.
-	Settings(name string) []State
-}
-
-// LegacyMemory learns what happens in a partition. Its methods may be called with Partition.mu.
-type LegacyMemory interface {
-	LeaderChanged()
-	Expired(c *consumers.Consumer)
-	Moved(name string, removed bool)
-}
-
-// Definer is the gate between the two. local says that the consumer exists, and stays out of the catalog in any format.
-func (cs *Consumers) Definer(local bool) Definer {
-	if local || cs.Catalog.State().Consumers == nil {
-		return cs.Legacy
-	}
-	return cs.InCatalog
-}
-
 // Prepare is Definer.Prepare.
 func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
-	return a.definer(q.Consumer).Prepare(a, q, who)
+	return a.consumers.Definer.Prepare(a, q, who)
 }
 
 // Configure is Definer.Configure.
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
-	return a.definer(q.Consumer).Configure(ctx, a, q, who)
-}
-
-func (a *Partition) definer(name string) Definer {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c := a.state.Consumer(name)
-	return a.consumers.Definer(c != nil && ofDoor(a.part.Stream(), c))
+	return a.consumers.Definer.Configure(ctx, a, q, who)
 }
 
 // MayCapture is Definer.MayCapture for all subjects that a stream is to have.
@@ -90,7 +52,7 @@ func (cs *Consumers) MayCapture(ctx context.Context, st *catalog.Stream, subject
 	if len(added) == 0 {
 		return nil
 	}
-	return cs.Definer(false).MayCapture(ctx, st, added)
+	return cs.Definer.MayCapture(ctx, st, added)
 }
 
 // Applicant is a client that asks to use a consumer.

@@ -59,20 +59,12 @@ func TestDelay(t *testing.T) {
 // The node refuses a delay that it cannot keep. The records that were published at the same time are stored.
 func TestDelayRefused(t *testing.T) {
 	t.Parallel()
-	nodes := StartUpgradedCluster(t, 2)
+	nodes := StartCluster(t, 2)
 	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs", Retention: wire.Retention{MaxAge: time.Hour}})
 	j := connectJobs(t, nodes[0])
 	header := func(value string) []client.Header {
 		return []client.Header{{Name: wire.DelayHeader, Value: []byte(value)}}
 	}
-	Announce(t, nodes, catalog.FormatDelays-1)
-	if _, err := j.Publish(j.ctx, client.Message{Subject: "jobs", Delay: time.Minute}); !errors.Is(err, client.ErrUnsupported) {
-		t.Errorf("with an older node: %v", err)
-	}
-	if _, err := nodes[0].Catalog.UpdateStream(j.ctx, "jobs", catalog.StreamUpdate{IDWindow: new(time.Hour)}); !errors.Is(err, catalog.ErrUnsupported) {
-		t.Errorf("a window for ids with an older node: %v", err)
-	}
-	Announce(t, nodes, catalog.FormatDelays)
 	cases := []struct {
 		m    client.Message
 		want string

@@ -44,9 +44,6 @@ func (j *jobs) add(key, value string, delay time.Duration) {
 	if _, err := j.Publish(j.ctx, client.Message{Subject: "jobs", Key: []byte(key), Value: []byte(value), Delay: delay}); err != nil {
 		j.t.Fatal(err)
 	}
-	if delay > 0 {
-		Eventually(j.t, "the catalog knows that there are delays", func() bool { return j.node.Catalog.State().Uses(catalog.FormatDelays) })
-	}
 }
 
 func (j *jobs) join(options ...client.QueueOption) {

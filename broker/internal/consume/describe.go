@@ -26,7 +26,7 @@ type consumersRequest struct {
 	Name   string              `json:"name,omitempty"` // empty: all
 	Change *api.ConsumerChange `json:"change,omitempty"`
 
-	// Range limits a request for all consumers. Older versions ignore it.
+	// Range limits a request for all consumers.
 	Range   api.ConsumerRange `json:"range,omitzero"`
 	through string            // see lastOfPage
 
@@ -34,16 +34,14 @@ type consumersRequest struct {
 	// Routine asks for less exact counts, as every node asks all the time.
 	Routine bool `json:"routine,omitempty"`
 
-	// Settings asks only for the settings of the consumer Name, once for each stream. Older versions answer with its states.
-	Settings bool `json:"settings,omitempty"`
-	// Redriven, with Settings, names a queue that has no dead letters left.
+	// Redriven names a queue that has no dead letters left. The answer has no states.
 	Redriven *api.Redrive `json:"redriven,omitempty"`
 
 	// Watched leaves out most idle Kafka groups, and InUse names those with members; see idle.go.
 	Watched bool     `json:"watched,omitempty"`
 	InUse   []string `json:"in_use,omitempty"`
 
-	// Groups asks only for what Consumers.Groups returns. Older versions answer with all states.
+	// Groups asks only for what Consumers.Groups returns.
 	Groups bool `json:"groups,omitempty"`
 
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
@@ -63,12 +61,7 @@ type State struct {
 
 	Definition uint64 `json:",omitempty"` // the ID of the consumer in the catalog; 0: only its partitions know it
 
-	// These are only in the answer to Settings; see package legacy.
-	Since     int64 `json:",omitempty"` // for the other partitions of the stream
-	MadeSince int64 `json:",omitempty"` // for the streams in MadeFor
-
-	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
-	// ignore this element, since its stream does not exist, and do not send one.
+	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads.
 	Leads []uint64 `json:",omitzero"`
 	// Through and Coordinated are only in that element too.
 	Through     string   `json:",omitempty"` // see api.ConsumerPage
@@ -108,9 +101,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	}
 	if r.Redriven != nil {
 		cs.forgetDeadLetters(r.Redriven)
-	}
-	if r.Settings {
-		return cs.Legacy.Settings(r.Name), nil
+		return nil, nil
 	}
 	if r.Groups {
 		return cs.groupsHere(r.Name), nil
@@ -155,20 +146,17 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		all = append(append(all, states...), idle...)
 	}
 	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.PauseUntil == nil && c.Partition == nil {
-		cs.NoteMoved(c.Name, c.Streams, c.Remove)
+		cs.NoteMoved(c.Name, c.Streams)
 	}
 	return all, nil
 }
 
 // NoteMoved is called at all nodes when an operator has moved or removed a consumer, and so has dealt with its failures.
-func (cs *Consumers) NoteMoved(name string, streams []uint64, removed bool) {
+func (cs *Consumers) NoteMoved(name string, streams []uint64) {
 	cs.Failures.Forget(func(f *diagnose.Cause) bool {
 		own := f.Consumer == name && f.Kind != diagnose.Rewound
 		return (own || f.Kind == diagnose.Matched) && slices.Contains(streams, f.Stream)
 	})
-	for _, p := range cs.replicas.Partitions.All() {
-		Of(p).Legacy.Moved(name, removed)
-	}
 }
 
 // consumersAndLeads is consumersHere, and says for which partitions it answers.
@@ -203,7 +191,7 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 		}
 	}
 	last := State{Leads: leads, Through: r.through}
-	if !r.Settings && !r.Groups {
+	if !r.Groups {
 		last.Coordinated = cs.Readers(r.Name)
 	}
 	return append(states, last), err
@@ -281,7 +269,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		if ofDoor(p.Stream(), c) {
 			s.addDoor(StoredScope(p.Stream(), c), a.uses[c.Name])
 		} else {
-			s.delays = c.Config.Kind == wire.KindQueue && a.consumers.Catalog.State().Uses(catalog.FormatDelays)
+			s.delays = c.Config.Kind == wire.KindQueue
 		}
 		all = append(all, s)
 	}
@@ -353,12 +341,6 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 			for _, group := range r.Reply[last].Leads {
 				answered[group] = true
 			}
-		} else { // an older version does not say what it leads
-			for _, st := range state.Streams {
-				for _, p := range st.Partitions {
-					answered[p.Group] = answered[p.Group] || slices.Contains(p.Nodes, r.Node)
-				}
-			}
 		}
 		got.states = slices.Grow(got.states, len(r.Reply))
 		for _, s := range r.Reply {
@@ -372,12 +354,6 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 		}
 	}
 	return got, err
-}
-
-// AskSettings asks all nodes for the settings of a consumer; see askEveryone.
-func (cs *Consumers) AskSettings(ctx context.Context, name string, enough func(answered map[uint64]bool) bool) []State {
-	got, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Settings: true}, enough)
-	return got.states
 }
 
 // Consumers implements admin.Consumers.
@@ -463,16 +439,6 @@ func (cs *Consumers) CheckRoom(st *catalog.Stream, c *api.ConsumerChange) error 
 
 // ChangeConsumer implements admin.Consumers.
 func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
-	if change.Reject != nil { // an older version would move the consumer
-		if err := cs.Catalog.State().AllRead(catalog.FormatReject); err != nil {
-			return nil, err
-		}
-	}
-	if change.PauseUntil != nil { // an older version would move it too
-		if err := cs.Catalog.State().AllRead(catalog.FormatPauses); err != nil {
-			return nil, err
-		}
-	}
 	got, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {
 		return nil, external.CannotPause(change.Name)

@@ -32,11 +32,3 @@ func (g *group) Unreadable(err error) bool   { return g.unreadable(err, nil) }
 func (m *Member) Parked() bool { return m.parked }
 
 const MostPosted = prefetch.MostUnsent
-
-func (a *Partition) ForgetReach() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if len(a.state.Consumers()) > 0 { // the others tell nobody
-		a.Legacy = a.consumers.Legacy.Attach()
-	}
-}

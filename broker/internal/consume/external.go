@@ -55,7 +55,7 @@ func (a *Partition) StoreLoss(name string, id uint64, lost consumers.Range, coun
 		out.Done(id, consumers.Range{End: lost.End})
 		a.noteLostLocked(c, lost, count)
 		if told > 0 {
-			a.noteToldLocked(id, told)
+			a.commands.Told(id, told)
 		}
 	})
 }
@@ -128,9 +128,6 @@ func (a *Partition) TakesNotes() error {
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
 // there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
-	if err := a.consumers.UseFormat(catalog.FormatConsumerNotes); err != nil {
-		return 0, err
-	}
 	defer a.Changed(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
@@ -142,7 +139,7 @@ func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConf
 	if err := a.Command(keep); err != nil {
 		return 0, err
 	}
-	if err := a.consumers.InCatalog.Leave(a.consumers.Ctx, name, a.part.Stream()); err != nil {
+	if err := a.consumers.Definer.Leave(a.consumers.Ctx, name, a.part.Stream()); err != nil {
 		return 0, err
 	}
 	return a.idOf(name)
@@ -171,13 +168,10 @@ func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consu
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
 func (a *Partition) Store(name string, id uint64, p *external.Progress) error {
-	if err := a.consumers.UseFormat(catalog.FormatConsumerNotes); err != nil {
-		return err
-	}
 	return a.commandFor(name, id, func(c *consumers.Consumer, out *consumers.Commands) {
 		a.noteLostLocked(c, consumers.Range{Start: p.Lost.Start, End: p.Lost.End}, p.Lost.Count)
 		if p.Told > 0 {
-			a.noteToldLocked(id, p.Told)
+			a.commands.Told(id, p.Told)
 		}
 		for _, r := range p.Done {
 			out.Done(id, r)

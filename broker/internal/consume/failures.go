@@ -67,7 +67,7 @@ func (g *group) countExitLocked(m *Member, lost bool) {
 func (cs *Consumers) NoteRedriven(ctx context.Context, r api.Redrive) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	request := consumersRequest{Name: r.Consumer, Settings: true, Redriven: &r}
+	request := consumersRequest{Name: r.Consumer, Redriven: &r}
 	for range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(cs.Catalog.State()), peer.AskConsumers, request) {
 	}
 }

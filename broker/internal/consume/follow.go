@@ -15,7 +15,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Since format 21, the catalog defines consumer groups and queues, and the leader of each partition follows it: it creates,
+// The catalog defines consumer groups and queues, and the leader of each partition follows it: it creates,
 // moves and removes their progress, whether they have members or not. This file decides when, and bind.go how.
 
 // follower is how far a leader has followed the catalog. Partition.mu guards it.

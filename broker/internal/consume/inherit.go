@@ -11,12 +11,11 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// inheritance is how a partition that a stream has got later takes over the stream's consumers. Partition.mu guards it.
+// inheritance is how a partition that is added to a stream takes over the stream's Kafka groups. Partition.mu guards it.
 //
-// Each partition has its own state of a consumer. Usually a member makes it when it joins. But perhaps no member of the consumer runs when the
-// stream gets the partition. The next one may ask to begin with new records only, and would miss what was published there meanwhile. So the
-// first leader of the partition makes all consumers that partition 0 has, and they begin with the first record.
-// Since format 21, only Kafka groups need this.
+// A group may have no client when the stream gets the partition. Its next client may begin with new records only, and
+// would miss what was published there meanwhile. So the first leader of the partition creates all groups that partition 0
+// has, and they begin with the first record.
 type inheritance struct {
 	open       bool // the partition's log can be written
 	inheriting bool // the partition may lack consumers of the stream, so no member makes one
@@ -79,9 +78,7 @@ func (a *Partition) inheritNow() error {
 	var found []State
 	st := a.part.Stream()
 	err := a.consumers.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
-	if a.consumers.Catalog.State().Consumers != nil {
-		found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Definition != 0 || a.Has(s.Name) })
-	}
+	found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Definition != 0 || a.Has(s.Name) })
 	if err != nil || len(found) == 0 {
 		return err
 	}
@@ -91,10 +88,10 @@ func (a *Partition) inheritNow() error {
 	return a.Command(func(c *consumers.Commands) {
 		for i := range found {
 			c.Configure(found[i].Name, 0, &found[i].Config)
-			if found[i].Committed {
-				c.Commit(found[i].Name, 0, "")
+			c.Commit(found[i].Name, 0, "")
+			if found[i].PausedUntil != 0 {
+				c.Pause(found[i].Name, found[i].PausedUntil)
 			}
-			a.InheritPause(c, &found[i].ConsumerState)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,9 +22,7 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	}
 	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
-	if a.consumers.UseFormat(catalog.FormatLosses) == nil {
-		a.commands.Lost(c.ID, r, count)
-	}
+	a.commands.Lost(c.ID, r, count)
 }
 
 // sum is consumers.Sum for deleted ranges, without the offsets that a recovery has skipped.
@@ -41,14 +38,7 @@ func (a *Partition) sum(ranges []consumers.Range) (all consumers.Range, count ui
 func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
 	if lost, count := a.sum(c.Left(0, start)); count > 0 {
 		a.noteLostLocked(c, lost, count)
-		a.noteToldLocked(c.ID, lost.End)
-	}
-}
-
-// noteToldLocked notes that somebody knows of the lost records below an offset.
-func (a *Partition) noteToldLocked(id, below uint64) {
-	if a.consumers.UseFormat(catalog.FormatLosses) == nil {
-		a.commands.Told(id, below)
+		a.commands.Told(c.ID, lost.End)
 	}
 }
 
@@ -130,7 +120,7 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 func (g *group) notedLocked(m *Member, below uint64) {
 	g.partition.tombstones[g.consumer.ID].noted(m, below)
 	if g.told == m {
-		g.partition.noteToldLocked(g.consumer.ID, below)
+		g.partition.commands.Told(g.consumer.ID, below)
 	}
 }
 

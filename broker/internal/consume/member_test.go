@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -327,32 +326,30 @@ func TestConsumersAreMoved(t *testing.T) {
 
 // A consumer without members is forgotten when its time is over.
 func TestConsumersExpire(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		n := StartNode(t, t.TempDir(), format)
-		p := ConnectConsumer(t, n)
-		st := p.StreamOf("jobs")
-		config := queueOf("jobs")
-		config.Expire = time.Hour
-		corr := p.Consume(st, 0, "workers", "a", config)
-		part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-		known := func() bool { return len(consume.Of(part).States("workers")) > 0 }
-		expire := func(now time.Time) {
-			n.Consumers.ExpireConsumers(now)
-			n.Definer.Sweep(now)
-		}
-		now := time.Now()
-		expire(now)
-		expire(now.Add(2 * time.Hour))
-		p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
-		p.Want(wire.OpOK)
-		expire(now)
-		expire(now.Add(time.Minute))
-		if !known() {
-			t.Fatal("the consumer was forgotten too early")
-		}
-		expire(now.Add(2 * time.Hour))
-		Eventually(t, "the consumer is forgotten", func() bool { return !known() })
-	})
+	n := StartNode(t, t.TempDir())
+	p := ConnectConsumer(t, n)
+	st := p.StreamOf("jobs")
+	config := queueOf("jobs")
+	config.Expire = time.Hour
+	corr := p.Consume(st, 0, "workers", "a", config)
+	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+	known := func() bool { return len(consume.Of(part).States("workers")) > 0 }
+	expire := func(now time.Time) {
+		n.Consumers.ExpireConsumers(now)
+		n.Definer.Sweep(now)
+	}
+	now := time.Now()
+	expire(now)
+	expire(now.Add(2 * time.Hour))
+	p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
+	p.Want(wire.OpOK)
+	expire(now)
+	expire(now.Add(time.Minute))
+	if !known() {
+		t.Fatal("the consumer was forgotten too early")
+	}
+	expire(now.Add(2 * time.Hour))
+	Eventually(t, "the consumer is forgotten", func() bool { return !known() })
 }
 
 // A consumer passes over records that are damaged everywhere.
@@ -549,15 +546,5 @@ func TestSlowMembers(t *testing.T) {
 	}
 	if got, _ := slow.Delivered(corr, count+1); len(got) != count+1 {
 		t.Errorf("%d records", len(got))
-	}
-}
-
-func TestJoinRemovesNoFilterBeforeTheUpgrade(t *testing.T) {
-	n := StartNode(t, OldDir(t))
-	st := CreateOn(t, n, catalog.StreamSpec{Name: "orders", Subjects: []string{"orders.*"}})
-	ConnectConsumer(t, n).Consume(wire.StreamInfo{ID: st.ID}, 0, "billing", "m", Positions("orders.new", "orders.paid"))
-	fewer := &wire.Consume{Stream: st.ID, Consumer: "billing", Member: "m", Config: Positions("orders.new"), Credit: 1 << 20}
-	if code := ConnectConsumer(t, n).Ask(fewer); code != wire.CodeConsumerExists {
-		t.Errorf("a join with fewer filters gets %v", code)
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -24,7 +23,7 @@ func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	if !m.Notices {
 		return false
 	}
-	held := a.notesHolders() && g.consumer.Holder() == m.Name
+	held := g.consumer.Holder() == m.Name
 	if held && g.paused && g.owner == nil { // it may have a batch to commit; the recall follows at once
 		g.grantLocked(m)
 	}
@@ -33,11 +32,6 @@ func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 		return false
 	}
 	return true
-}
-
-// notesHolders reports whether every leader of the partition notes who gets it. All versions can read these notes.
-func (a *Partition) notesHolders() bool {
-	return a.consumers.Catalog.State().AllRead(catalog.FormatHolders) == nil
 }
 
 // grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when the commits of the
@@ -49,9 +43,7 @@ func (g *group) grantLocked(m *Member) {
 	g.stalled = time.Time{}
 	g.grants++
 	grant := g.grants
-	if a := g.partition; a.notesHolders() {
-		a.commands.Grant(g.consumer.ID, m.Name)
-	}
+	g.partition.commands.Grant(g.consumer.ID, m.Name)
 	g.afterLocked(func() {
 		if g.grants != grant || g.owner != m {
 			return

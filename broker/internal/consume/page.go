@@ -35,9 +35,6 @@ func (a *answers) fit(state *catalog.State, silent []api.SilentPartition) []api.
 		if s.Definition == 0 || st.Standby() {
 			return false
 		}
-		if state.Consumers == nil {
-			return true
-		}
 		c := state.Consumers.Reading(s.Name, st.ForConsumers())
 		replaced := c != nil && !c.Owns(s.Definition)
 		if p := (api.SilentPartition{Stream: st, Partition: s.Partition}); replaced && !slices.Contains(silent, p) {

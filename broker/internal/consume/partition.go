@@ -20,7 +20,6 @@ import (
 type Partition struct {
 	consumers *Consumers
 	part      *replica.Partition
-	Legacy    LegacyMemory
 
 	// A request claims a name to create, change, move or remove its consumer here. The state has a command only after Raft
 	// has applied it. So without a claim, two requests could both be authorized against the state from before either.
@@ -62,7 +61,7 @@ type Partition struct {
 
 // Attach returns the consumers of a partition that is being opened.
 func (cs *Consumers) Attach(p *replica.Partition) replica.Attachment {
-	return &Partition{consumers: cs, part: p, Legacy: cs.Legacy.Attach()}
+	return &Partition{consumers: cs, part: p}
 }
 
 // Of returns the consumers of a partition.
@@ -131,7 +130,6 @@ func (a *Partition) Lead(leads bool) {
 	a.leads = leads
 	a.fences = nil
 	a.follower.confirmed = false
-	a.Legacy.LeaderChanged()
 	if leads {
 		a.earlier = holdersOf(&a.state)
 		a.takeover = time.Now()
@@ -228,7 +226,6 @@ func (a *Partition) expire(now time.Time) {
 		unused[c.ID] = since
 		if now.Sub(since) >= c.Config.Expire {
 			a.commands.Remove(c.ID)
-			a.Legacy.Expired(c)
 		}
 	}
 	a.unused = unused

@@ -1,11 +1,9 @@
 package consume
 
 import (
-	"cmp"
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -31,16 +29,11 @@ func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 // does nothing; see pauseExternal.
 func (a *Partition) pause(name string, until int64) error {
 	defer a.Changed(name)
-	var refused error
-	err := a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if c.PausedUntil == until || ofDoor(a.part.Stream(), c) {
-			return
-		}
-		if refused = a.consumers.UseFormat(catalog.FormatPauses); refused == nil {
+	return a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if c.PausedUntil != until && !ofDoor(a.part.Stream(), c) {
 			out.Pause(name, until)
 		}
 	})
-	return cmp.Or(err, refused)
 }
 
 // pauseExternal is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.
@@ -60,13 +53,6 @@ func (a *Partition) pauseExternal(name string, until int64) error {
 		end = time.UnixMilli(until)
 	}
 	return a.consumers.PauseExternal(st.Name, notedSettings(note).Name, end)
-}
-
-// InheritPause adds the command that gives a new consumer the pause that it has in another partition.
-func (a *Partition) InheritPause(out *consumers.Commands, from *api.ConsumerState) {
-	if from.PausedUntil != 0 && a.consumers.UseFormat(catalog.FormatPauses) == nil {
-		out.Pause(from.Name, from.PausedUntil)
-	}
 }
 
 // pauseCheck is how often a paused group looks whether its pause has ended. The end is a time of the wall clock, which

@@ -10,14 +10,12 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
 	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -59,81 +57,28 @@ func (s *shop) savesPause(st *catalog.Stream, want int64) {
 
 // The pause also covers a partition that no worker has joined yet.
 func TestPauseOfQueueEnds(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		s.put("orders.new", 0, "a")
-		st := s.nodes[0].Catalog.State().Stream("orders")
-		PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "workers", queueOf("orders.new"))
-		s.is(s.admin.PauseConsumer(s.ctx, "workers"), nil)
-		s.put("orders.new", 1, "b")
-		q, err := s.Queue(s.ctx, "workers", "orders.new", client.JoinAll())
-		s.is(err, nil)
-		if got, err := q.Fetch(s.ctx, 1, 300*time.Millisecond); len(got) > 0 || err != nil {
-			t.Fatal(got, err)
-		}
-		s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 0), client.ErrMalformed)
-		s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
-		fetchJobs(t, q, 2)
-		s.savesPause(st, 0)
-	})
-}
-
-// The first member was killed before it had joined all partitions.
-func TestPauseAndUpdateChooseNoStart(t *testing.T) {
-	s := openShop(t, BeforeUpgrade)
-	s.put("orders.new", 1, "old")
+	s := openShop(t)
+	s.put("orders.new", 0, "a")
 	st := s.nodes[0].Catalog.State().Stream("orders")
-	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "billing", Positions("*.new"))
-	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
-	s.is(s.admin.UpdateConsumer(s.ctx, admin.Consumer{Name: "billing", ExpireAfter: time.Hour}), client.ErrUnsupported)
-	s.is(s.admin.CreateConsumer(s.ctx, admin.Consumer{Name: "billing", Filters: []string{"*.new"}, FromNext: true}), nil)
-	s.is(s.admin.PauseConsumerFor(s.ctx, "billing", time.Millisecond), nil)
-	s.put("orders.new", 1, "new")
-	s.reads(s.join(), "new")
+	PutConsumer(t, LeaderOf(t, s.nodes, st), st.ID, "workers", queueOf("orders.new"))
+	s.is(s.admin.PauseConsumer(s.ctx, "workers"), nil)
+	s.put("orders.new", 1, "b")
+	q, err := s.Queue(s.ctx, "workers", "orders.new", client.JoinAll())
+	s.is(err, nil)
+	if got, err := q.Fetch(s.ctx, 1, 300*time.Millisecond); len(got) > 0 || err != nil {
+		t.Fatal(got, err)
+	}
+	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 0), client.ErrMalformed)
+	s.is(s.admin.PauseConsumerFor(s.ctx, "workers", 200*time.Millisecond), nil)
+	fetchJobs(t, q, 2)
+	s.savesPause(st, 0)
 }
 
-func TestNewStreamWaitsForPause(t *testing.T) {
-	s := startTeams(t, BeforeUpgrade)
-	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("*.new"))
-	if _, err := adminv1.NewConsumerAdminServiceClient(s.grpc("team")).PauseConsumer(Short(t),
-		&adminv1.PauseConsumerRequest{Consumer: "billing"}); err != nil {
-		t.Fatal(err)
-	}
-	ReplicaOn(t, s.node, s.jobs).Raft.Close()
-	q := &wire.Consume{Consumer: "billing", Config: Positions("*.new"), Start: wire.Start{From: wire.FromFirst}}
-	_, err := consume.Of(ReplicaOn(t, s.node, s.dead)).Configure(t.Context(), q, consume.Applicant{May: Operator(s.node).MayIndirectly})
-	if !errors.Is(err, &wire.Error{Code: wire.CodeUndecided}) {
-		t.Errorf("while the stream with the pause does not answer, the join gets %v", err)
-	}
-}
-
-// The first join in another stream reads the pause before the resume, and stores it afterwards.
-func TestResumeDuringFirstJoin(t *testing.T) {
-	s := startTeams(t, BeforeUpgrade)
-	config, a := Positions("*.new"), admin.New(s.client("team"))
-	defer a.Close()
-	PutConsumer(t, s.node, s.jobs.ID, "billing", config)
-	if err := a.PauseConsumer(Short(t), "billing"); err != nil {
-		t.Fatal(err)
-	}
-	first, joined := consume.Of(ReplicaOn(t, s.node, s.jobs)), consume.Of(ReplicaOn(t, s.node, s.dead))
-	release, resumed := joined.Claim("billing"), make(chan error)
-	go func() { resumed <- a.ResumeConsumer(Short(t), "billing") }()
-	Eventually(t, "the first stream is resumed", func() bool { return first.States("billing")[0].PausedUntil == 0 })
-	err := joined.Command(func(c *consumers.Commands) {
-		c.Configure("billing", 0, &config)
-		c.Pause("billing", wire.PausedUntilResumed)
-	})
-	release()
-	if err = errors.Join(err, <-resumed); err != nil || joined.States("billing")[0].PausedUntil != 0 {
-		t.Errorf("the other stream has %+v, %v", joined.States("billing"), err)
-	}
-}
-
-// If the client took the consumer for unknown, it would not retry. The pause would stay, or a consumer that seems deleted.
+// If the client took a local consumer for unknown, it would not retry. The pause would stay, or a consumer that seems deleted.
 func TestCallsAreRetriableWhileAllPartitionsAreDown(t *testing.T) {
-	s := openShop(t, BeforeUpgrade)
-	s.join()
+	s := openShop(t)
+	st := s.stream("orders")
+	putRedriveQueue(t, LeaderOf(t, s.nodes, st), st, 0, "orders.dead", 0)
 	s.is(s.admin.ResumeConsumer(s.ctx, "other"), admin.ErrUnknownConsumer)
 	for _, n := range s.nodes {
 		for _, p := range n.Replicas.Partitions.All() {
@@ -141,14 +86,14 @@ func TestCallsAreRetriableWhileAllPartitionsAreDown(t *testing.T) {
 		}
 	}
 	a := Administer(t, s.nodes[0])
-	_, err := adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing"})
+	_, err := adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: redriveQueue})
 	a.Refused(err, codes.Unavailable, "NOT_LEADER")
-	_, err = adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: "billing", Stream: "other"})
+	_, err = adminv1.NewConsumerAdminServiceClient(a.Conn).ResumeConsumer(s.ctx, &adminv1.ResumeConsumerRequest{Consumer: redriveQueue, Stream: "other"})
 	a.Refused(err, codes.NotFound, "UNKNOWN_CONSUMER")
 	api := adminv1.NewConsumerServiceClient(a.Conn)
-	_, err = api.GetConsumer(s.ctx, &adminv1.GetConsumerRequest{Consumer: "billing"})
+	_, err = api.GetConsumer(s.ctx, &adminv1.GetConsumerRequest{Consumer: redriveQueue})
 	a.Refused(err, codes.Unavailable, "NOT_LEADER")
-	_, err = api.DeleteConsumer(s.ctx, &adminv1.DeleteConsumerRequest{Consumer: "billing"})
+	_, err = api.DeleteConsumer(s.ctx, &adminv1.DeleteConsumerRequest{Consumer: redriveQueue})
 	a.Refused(err, codes.Unavailable, "NOT_LEADER")
 }
 
@@ -161,14 +106,6 @@ func TestChangeIsRetriableIfANodeIsGone(t *testing.T) {
 		e, ok := errors.AsType[*wire.Error](err)
 		return ok && e.Code == wire.CodeNotLeader && e.Bits&wire.ErrorRetriable != 0
 	})
-}
-
-// An older leader would take the request for a seek.
-func TestPauseNeedsItsFormat(t *testing.T) {
-	s := openShop(t, func(c *env.Config) { c.MaxFormat = catalog.FormatPauses - 1 })
-	s.join()
-	s.is(s.admin.PauseConsumer(s.ctx, "billing"), client.ErrUnsupported)
-	s.is(s.admin.ResumeConsumer(s.ctx, "billing"), nil)
 }
 
 func TestKafkaGroupIsNotPaused(t *testing.T) {

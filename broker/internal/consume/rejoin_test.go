@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -106,127 +105,119 @@ func (s *shop) hasMaxDeliveries(stream string, want uint32) {
 }
 
 func TestRejoinKeepsSettings(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		r := s.remote()
-		q := r.work(client.MaxDeliveries(2))
-		s.is(s.work(client.MaxDeliveries(100)).Close(), nil)
-		s.transfer(1)
-		s.hasMaxDeliveries("orders", 100)
+	s := openShop(t)
+	r := s.remote()
+	q := r.work(client.MaxDeliveries(2))
+	s.is(s.work(client.MaxDeliveries(100)).Close(), nil)
+	s.transfer(1)
+	s.hasMaxDeliveries("orders", 100)
 
-		r.disconnect()
-		s.is(s.work(client.MaxDeliveries(200)).Close(), nil)
-		Grow(t, s.nodes[0], "orders", 3)
-		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
-		s.put("refunds.new", 1, "a")
-		r.reconnect()
-		fetchJobs(t, q, 1)
-		s.hasMaxDeliveries("orders", 200)
-		s.hasMaxDeliveries("refunds", 200)
-	})
+	r.disconnect()
+	s.is(s.work(client.MaxDeliveries(200)).Close(), nil)
+	Grow(t, s.nodes[0], "orders", 3)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
+	s.put("refunds.new", 1, "a")
+	r.reconnect()
+	fetchJobs(t, q, 1)
+	s.hasMaxDeliveries("orders", 200)
+	s.hasMaxDeliveries("refunds", 200)
 }
 
 func TestLateJoinKeepsSettings(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		for p := range uint32(2) {
-			for n, _ := s.leader("orders", p); n != s.nodes[p]; n, _ = s.leader("orders", p) {
-				s.transfer(p)
-			}
+	s := openShop(t)
+	for p := range uint32(2) {
+		for n, _ := s.leader("orders", p); n != s.nodes[p]; n, _ = s.leader("orders", p) {
+			s.transfer(p)
 		}
-		r := s.remote()
-		r.mu.Lock()
-		r.blocked = s.nodes[1].Addr().String()
-		r.mu.Unlock()
-		_, err := r.Queue(s.ctx, "billing", "*.new", client.MaxDeliveries(2))
-		s.is(err, nil)
-		r.disconnect()
-		s.is(s.work(client.MaxDeliveries(100)).Close(), nil)
-		r.reconnect()
-		s.hasMaxDeliveries("orders", 100)
-	})
-}
-
-func TestRejoinKeepsAnotherFilter(t *testing.T) {
-	s := openShop(t, BeforeUpgrade)
+	}
 	r := s.remote()
-	c := r.join()
+	r.mu.Lock()
+	r.blocked = s.nodes[1].Addr().String()
+	r.mu.Unlock()
+	_, err := r.Queue(s.ctx, "billing", "*.new", client.MaxDeliveries(2))
+	s.is(err, nil)
 	r.disconnect()
-	s.is(s.join(client.MoreFilters("*.old")).Close(), nil)
-	s.put("orders.old", 0, "a")
-	s.put("orders.new", 0, "b")
+	s.is(s.work(client.MaxDeliveries(100)).Close(), nil)
 	r.reconnect()
-	s.is(c.Each(s.ctx, func(client.Record) error { return errFails }), client.ErrConsumerExists)
-	s.reads(s.join(client.MoreFilters("*.old")), "a b")
+	s.hasMaxDeliveries("orders", 100)
 }
 
 func TestJoinAsStored(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		s.is(s.join(client.AsStored()).Close(), nil)
-		s.put("orders.new", 0, "a")
-		_, err := s.Consumer(s.ctx, "billing", "*.old", client.AsStored())
-		s.is(err, client.ErrConsumerExists)
-		s.reads(s.join(client.AsStored()), "a")
-	})
+	s := openShop(t)
+	s.is(s.join(client.AsStored()).Close(), nil)
+	s.put("orders.new", 0, "a")
+	_, err := s.Consumer(s.ctx, "billing", "*.old", client.AsStored())
+	s.is(err, client.ErrConsumerExists)
+	s.reads(s.join(client.AsStored()), "a")
 }
 
 func TestRejoinKeepsARemoval(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		r := s.remote()
-		c := r.join()
-		r.disconnect()
-		_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteConsumer(s.ctx, &adminv1.DeleteConsumerRequest{Consumer: "billing"})
-		s.is(err, nil)
-		s.put("orders.new", 0, "a")
-		r.reconnect()
-		s.is(c.Each(s.ctx, func(client.Record) error { return errFails }), client.ErrFenced)
-		if back := s.billing("orders"); len(back) > 0 {
-			t.Errorf("the consumer is back in %d partitions", len(back))
-		}
-	})
+	s := openShop(t)
+	r := s.remote()
+	c := r.join()
+	r.disconnect()
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteConsumer(s.ctx, &adminv1.DeleteConsumerRequest{Consumer: "billing"})
+	s.is(err, nil)
+	s.put("orders.new", 0, "a")
+	r.reconnect()
+	s.is(c.Each(s.ctx, func(client.Record) error { return errFails }), client.ErrFenced)
+	if back := s.billing("orders"); len(back) > 0 {
+		t.Errorf("the consumer is back in %d partitions", len(back))
+	}
 }
 
-// The leader of partition 0 remembers the offset. That of partition 1 is new.
+// The leader of partition 1 is new.
 func TestRejoinAfterExpirySkipsNothing(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		r := s.remote()
-		c := r.joinExpiring()
-		s.put("orders.new", 0, "done")
-		s.reads(c, "done")
-		r.disconnect()
-		s.put("orders.new", 0, "a")
-		s.put("orders.new", 1, "b")
-		s.expireIn(0)
-		s.expireIn(1)
-		s.transfer(1)
-		r.reconnect()
-		s.reads(c, "a b")
-	})
+	s := openShop(t)
+	r := s.remote()
+	c := r.joinExpiring()
+	s.put("orders.new", 0, "done")
+	s.reads(c, "done")
+	r.disconnect()
+	s.put("orders.new", 0, "a")
+	s.put("orders.new", 1, "b")
+	s.expireIn(0)
+	s.expireIn(1)
+	s.transfer(1)
+	r.reconnect()
+	s.reads(c, "a b")
 }
 
 // The expiry and the other settings are not those of the worker.
 func TestRejoinAfterExpiryKeepsSettings(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		r := s.remote()
-		q := r.work(client.MaxDeliveries(2))
-		s.is(s.work(client.MaxDeliveries(100), client.ExpireAfter(time.Hour)).Close(), nil)
-		s.lags(q.Lag, 0) // the worker has been told
-		r.disconnect()
-		s.expireIn(0)
-		s.expireIn(1)
-		r.reconnect()
-		s.hasMaxDeliveries("orders", 100)
+	s := openShop(t)
+	r := s.remote()
+	q := r.work(client.MaxDeliveries(2))
+	s.is(s.work(client.MaxDeliveries(100), client.ExpireAfter(time.Hour)).Close(), nil)
+	s.lags(q.Lag, 0) // the worker has been told
+	r.disconnect()
+	s.expireIn(0)
+	s.expireIn(1)
+	r.reconnect()
+	s.hasMaxDeliveries("orders", 100)
 
-		r.disconnect()
-		s.is(s.work(client.MaxDeliveries(200)).Close(), nil)
-		if s.nodes[0].Catalog.State().Consumers == nil {
-			s.expireIn(0)
+	r.disconnect()
+	s.is(s.work(client.MaxDeliveries(200)).Close(), nil)
+	r.reconnect()
+	s.hasMaxDeliveries("orders", 200)
+}
+
+func (s *shop) joinExpiring() *client.Consumer {
+	s.t.Helper()
+	return s.join(client.FromNext(), client.ExpireAfter(time.Hour))
+}
+
+func (s *shop) expireIn(partition uint32) {
+	s.t.Helper()
+	now := time.Now()
+	Eventually(s.t, "the consumer has expired", func() bool {
+		now = now.Add(time.Hour)
+		_, a := s.leader("orders", partition)
+		consume.Expire(a, now)
+		for _, n := range s.nodes { // in the catalog, it expires as a whole
+			n.Definer.Sweep(now)
 		}
-		r.reconnect()
-		s.hasMaxDeliveries("orders", 200)
+		return len(a.States("billing")) == 0
 	})
+	s.tick()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,7 +27,6 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -172,67 +170,35 @@ func TestQueueNeedsTheRightToItsDeadLetters(t *testing.T) {
 
 // A queue reaches a stream that is made later, although no program has joined it there.
 func TestQueueInLaterStream(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := startTeams(t, format)
-		team, guest := s.client("team"), s.client("guest")
-		if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
-			t.Errorf("a stream with a token as its name: %v", err)
-		}
-		later := CreateOn(t, s.node, catalog.StreamSpec{Name: "later"})
-		AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
-		if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
-			t.Errorf("the guest takes the name: %v", err)
-		}
-		if changed, err := s.join(team, "wide", "*.new.>", client.JoinAll()); err != nil || changed != "" {
-			t.Fatal(changed, err)
-		}
-		if got := consume.Of(ReplicaOn(t, s.node, later)).States("wide")[0].Config; got.MaxDeliveries != 2 || got.DeadLetter != "dead.jobs" {
-			t.Errorf("the later stream has %+v", got)
-		}
-		PutConsumer(t, s.node, s.jobs.ID, "own", queueOf("jobs.>"))
-		if _, err := s.join(guest, "own", "later.new.eu"); err != nil {
-			t.Errorf("a queue that does not reach the stream keeps its name from the guest: %v", err)
-		}
+	s := startTeams(t)
+	team, guest := s.client("team"), s.client("guest")
+	if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
+		t.Errorf("a stream with a token as its name: %v", err)
+	}
+	later := CreateOn(t, s.node, catalog.StreamSpec{Name: "later"})
+	AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
+	if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
+		t.Errorf("the guest takes the name: %v", err)
+	}
+	if changed, err := s.join(team, "wide", "*.new.>", client.JoinAll()); err != nil || changed != "" {
+		t.Fatal(changed, err)
+	}
+	if got := consume.Of(ReplicaOn(t, s.node, later)).States("wide")[0].Config; got.MaxDeliveries != 2 || got.DeadLetter != "dead.jobs" {
+		t.Errorf("the later stream has %+v", got)
+	}
+	PutConsumer(t, s.node, s.jobs.ID, "own", queueOf("jobs.>"))
+	if _, err := s.join(guest, "own", "later.new.eu"); err != nil {
+		t.Errorf("a queue that does not reach the stream keeps its name from the guest: %v", err)
+	}
 
-		ReplicaOn(t, s.node, s.jobs).Raft.Close()
-		if s.node.Catalog.State().Consumers != nil {
-			if _, err := s.join(guest, "new", "later.new.eu"); err != nil {
-				t.Errorf("while another stream does not answer, the guest gets %v", err)
-			}
-			return
-		}
-		soon, cancel := context.WithCancel(Short(t)) // ends when the client warns
-		defer cancel()
-		warned, err := client.Connect(Short(t), s.node.Addr().String(), client.WithCertificates(s.ca.Client("guest")),
-			client.WithLogger(slog.New(slog.NewTextHandler(onWrite(cancel), &slog.HandlerOptions{Level: slog.LevelWarn}))))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer warned.Close()
-		if _, err := warned.Consumer(soon, "new", "later.new.eu"); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "does not answer") {
-			t.Errorf("while a stream does not answer, the guest gets %v", err)
-		}
-		all := func(auth.Action, string, ...string) error { return nil }
-		for i, x := range []struct {
-			config        wire.ConsumerConfig
-			narrow, waits bool
-		}{{queueOf("later.>"), true, true}, {queueOf("later.>"), false, false}, {queueOf(">"), false, true}, {Positions(">"), false, false}} {
-			_, err := consume.Of(ReplicaOn(t, s.node, later)).Configure(t.Context(), &wire.Consume{Consumer: fmt.Sprint("new", i), Config: x.config},
-				consume.Applicant{May: all, ByRules: true, ReadsAll: !x.narrow})
-			if e, _ := errors.AsType[*wire.Error](err); (err != nil) != x.waits || x.waits && e.Code != wire.CodeUndecided {
-				t.Errorf("while a stream does not answer, %+v gets %v", x, err)
-			}
-		}
-	})
+	ReplicaOn(t, s.node, s.jobs).Raft.Close()
+	if _, err := s.join(guest, "new", "later.new.eu"); err != nil {
+		t.Errorf("while another stream does not answer, the guest gets %v", err)
+	}
 }
-
-// onWrite is a writer that calls a function.
-type onWrite func()
-
-func (f onWrite) Write(b []byte) (int, error) { f(); return len(b), nil }
 
 // Clients ask for a new name at the same time, and each may read only its own filter. One gets the consumer.
 func TestOneOfManyMakesTheConsumer(t *testing.T) {
@@ -262,27 +228,24 @@ func TestOneOfManyMakesTheConsumer(t *testing.T) {
 
 // The consumer gets a wider filter after the admin API has authorized its removal.
 func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
-	s := startTeams(t, BeforeUpgrade)
-	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("jobs.>"))
-	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), api.ConsumerChange{Name: "billing", Remove: true, Streams: []uint64{s.jobs.ID},
+	s := startTeams(t)
+	putRedriveQueue(t, s.node, s.jobs, 0, "jobs.>", 0)
+	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), api.ConsumerChange{Name: redriveQueue, Remove: true, Streams: []uint64{s.jobs.ID},
 		Authorized: []scope.Consumer{{Reads: []string{"jobs.public"}}}})
-	if _, exists := consume.Of(ReplicaOn(t, s.node, s.jobs)).Stored("billing"); err != nil || len(changed) > 0 || !exists {
+	if _, exists := consume.Of(ReplicaOn(t, s.node, s.jobs)).Stored(redriveQueue); err != nil || len(changed) > 0 || !exists {
 		t.Errorf("changed %v, %v; the consumer exists: %t", changed, err, exists)
 	}
 }
 
 // The guest has the rights to the consumer in one partition only, so it changes nothing in that stream.
 func TestConsumerNeedsTheRightsInAllPartitions(t *testing.T) {
-	s := startTeams(t, BeforeUpgrade)
+	s := startTeams(t)
 	st := CreateOn(t, s.node, catalog.StreamSpec{Name: "two", Partitions: 2})
 	AddRules(t, s.node, Allow("guest", auth.RightRead, "two.public"))
 	for number, filter := range []string{"two.public", "two.>"} {
-		Eventually(t, "the partition has the consumer", func() bool {
-			p, err := s.node.Replicas.FindLed(st.ID, uint32(number))
-			return err == nil && consume.Of(p).Command(func(c *consumers.Commands) { c.Configure("billing", 0, new(Positions(filter))) }) == nil
-		})
+		putRedriveQueue(t, s.node, st, uint32(number), filter, 0)
 	}
-	if _, err := adminv1.NewConsumerServiceClient(s.grpc("guest")).DeleteConsumer(Short(t), &adminv1.DeleteConsumerRequest{Consumer: "billing"}); status.Code(err) != codes.PermissionDenied {
+	if _, err := adminv1.NewConsumerServiceClient(s.grpc("guest")).DeleteConsumer(Short(t), &adminv1.DeleteConsumerRequest{Consumer: redriveQueue}); status.Code(err) != codes.PermissionDenied {
 		t.Error(err)
 	}
 }

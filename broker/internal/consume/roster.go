@@ -5,8 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
-
-	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // Which worker holds which record is not replicated, because that would cost a write for each delivery. Only the roster
@@ -93,7 +91,7 @@ func (g *group) admitLocked(m *Member) {
 			r.claiming = append(r.claiming, m)
 			return
 		}
-	} else if a.consumers.Catalog.State().AllRead(catalog.FormatConsumerNotes) == nil && !ofDoor(a.part.Stream(), g.consumer) {
+	} else if !ofDoor(a.part.Stream(), g.consumer) {
 		m.listing.ticket = rand.Uint64() | 1
 	}
 	m.claims.refuseRest()
@@ -159,7 +157,7 @@ func (g *group) storeRosterLocked() {
 func (a *Partition) addRostersLocked() {
 	for _, g := range a.rosters {
 		g.roster.changed = false
-		if g.consumer.Counters() == "" && a.consumers.UseFormat(catalog.FormatConsumerNotes) == nil {
+		if g.consumer.Counters() == "" {
 			a.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
 		}
 	}

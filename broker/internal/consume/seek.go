@@ -24,11 +24,11 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 	}
 	refused := func() bool { return !c.Check && !c.IsLocal() && a.InCatalog(c.Name) }
 	if refused() {
-		return nil, refuse.Upgraded(c.Name)
+		return nil, refuse.Imported(c.Name)
 	}
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
-		return nil, refuse.Upgraded(c.Name)
+		return nil, refuse.Imported(c.Name)
 	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
 			return changed, a.pauseExternal(c.Name, *c.PauseUntil)

@@ -13,27 +13,21 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/client/go/admin"
-	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// joinPartly joins only one partition of a stream, at the next record. It returns the Since that a backup gets.
-func (s *shop) joinPartly(stream string, partition uint32) int64 {
+// joinPartly joins only one partition of a stream, at the next record.
+func (s *shop) joinPartly(stream string, partition uint32) {
 	s.t.Helper()
-	st := s.stream(stream)
+	s.stream(stream)
 	n, a := s.leader(stream, partition)
 	q := &wire.Consume{Consumer: "billing", Config: Positions("*.new"), Start: wire.Start{From: wire.FromNext}}
 	q.Config.Expire = time.Hour
 	_, err := a.Configure(s.ctx, q, consume.Applicant{May: Operator(n).MayIndirectly})
 	s.is(err, nil)
 	s.tick()
-	page, err := n.Engine.Saver.Save(s.ctx, st, partition, "")
-	s.is(err, nil)
-	copied, err := saved.Decode(page.Consumers[0].Data)
-	s.is(err, nil)
-	return copied.Since
 }
 
 func (s *shop) leader(stream string, partition uint32) (n *node.Node, a *consume.Partition) {
@@ -52,15 +46,6 @@ func (s *shop) leader(stream string, partition uint32) (n *node.Node, a *consume
 	return n, a
 }
 
-// forgetReach drops what a new leader does not know.
-func (s *shop) forgetReach() {
-	for _, n := range s.nodes {
-		for _, p := range n.Replicas.Partitions.All() {
-			consume.Of(p).ForgetReach()
-		}
-	}
-}
-
 func (s *shop) tick() {
 	then := time.Now()
 	Eventually(s.t, "the next millisecond", func() bool { return time.Since(then) > time.Millisecond })
@@ -75,41 +60,36 @@ func (s *shop) stream(name string) *catalog.Stream {
 
 // The first member has left before it reached partition 1, and the node that it did reach is gone.
 func TestUnjoinedPartitionStartsAtTheFirstJoin(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		for name, start := range map[string]client.Start{"next": client.FromNext(), "last": client.FromLastN(1)} {
-			t.Run(name, func(t *testing.T) {
-				s := openShop(t, format)
-				s.put("orders.new", 1, "old")
-				s.joinPartly("orders", 0)
-				StopNode(t, LeaderOf(t, s.nodes, s.stream("orders")))
-				s.put("orders.new", 0, "a")
-				s.put("orders.new", 1, "b c")
-				c := s.join(start)
-				s.lags(c.Lag, 3)
-				s.reads(c, "a b c")
-			})
-		}
-	})
+	for name, start := range map[string]client.Start{"next": client.FromNext(), "last": client.FromLastN(1)} {
+		t.Run(name, func(t *testing.T) {
+			s := openShop(t)
+			s.put("orders.new", 1, "old")
+			s.joinPartly("orders", 0)
+			StopNode(t, LeaderOf(t, s.nodes, s.stream("orders")))
+			s.put("orders.new", 0, "a")
+			s.put("orders.new", 1, "b c")
+			c := s.join(start)
+			s.lags(c.Lag, 3)
+			s.reads(c, "a b c")
+		})
+	}
 }
 
 func TestUnjoinedStreamStartsAtTheFirstJoin(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
-		s.put("orders.new", 1, "old")
-		s.joinPartly("refunds", 0)
-		s.put("orders.new", 1, "a")
-		c := s.join(client.FromNext())
-		s.lags(c.Lag, 1)
-		s.reads(c, "a")
-	})
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	s.put("orders.new", 1, "old")
+	s.joinPartly("refunds", 0)
+	s.put("orders.new", 1, "a")
+	c := s.join(client.FromNext())
+	s.lags(c.Lag, 1)
+	s.reads(c, "a")
 }
 
 func TestUnjoinedPartitionMovesNoStartOfAnUnjoinedStream(t *testing.T) {
-	s := openShop(t, BeforeUpgrade)
+	s := openShop(t)
 	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
 	s.joinPartly("orders", 0)
-	s.forgetReach()
 	s.put("refunds.new", 0, "a")
 	s.tick()
 	s.joinPartly("orders", 1)
@@ -120,38 +100,34 @@ func TestUnjoinedPartitionMovesNoStartOfAnUnjoinedStream(t *testing.T) {
 
 // A consumer reads a later stream whole. That does not hold for a partition that it joins after that stream.
 func TestUnjoinedPartitionIsNoLaterStream(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		s.put("orders.new", 1, "old")
-		s.joinPartly("orders", 0)
-		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
-		s.put("refunds.new", 1, "a")
-		s.joinPartly("refunds", 0)
-		s.put("orders.new", 1, "b")
-		c := s.join(client.FromNext())
-		s.lags(c.Lag, 2)
-		s.reads(c, "a b")
-	})
+	s := openShop(t)
+	s.put("orders.new", 1, "old")
+	s.joinPartly("orders", 0)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds", Partitions: 2}), nil)
+	s.put("refunds.new", 1, "a")
+	s.joinPartly("refunds", 0)
+	s.put("orders.new", 1, "b")
+	c := s.join(client.FromNext())
+	s.lags(c.Lag, 2)
+	s.reads(c, "a b")
 }
 
 func TestUnjoinedPartitionFollowsASeek(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		s.joinPartly("orders", 0)
-		s.put("orders.new", 1, "old")
-		_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
-			&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Next{Next: true}})
-		s.is(err, nil)
-		s.tick()
-		s.put("orders.new", 1, "a")
-		s.reads(s.join(client.FromNext()), "a")
-	})
+	s := openShop(t)
+	s.joinPartly("orders", 0)
+	s.put("orders.new", 1, "old")
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).SeekConsumer(s.ctx,
+		&adminv1.SeekConsumerRequest{Consumer: "billing", To: &adminv1.SeekConsumerRequest_Next{Next: true}})
+	s.is(err, nil)
+	s.tick()
+	s.put("orders.new", 1, "a")
+	s.reads(s.join(client.FromNext()), "a")
 }
 
 // The consumer has outlived its expiry, as it does while the cluster is stopped, or in a backup.
 func TestUnjoinedPartitionStartsBeforeTheExpiry(t *testing.T) {
 	var ahead atomic.Int64
-	s := openShop(t, BeforeUpgrade, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
+	s := openShop(t, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	s.joinPartly("orders", 0)
 	s.put("orders.new", 1, "a")
 	ahead.Store(int64(2 * time.Hour))
@@ -161,39 +137,14 @@ func TestUnjoinedPartitionStartsBeforeTheExpiry(t *testing.T) {
 	s.reads(c, "a b")
 }
 
-// The clock of the first join was a minute ahead. The other partition starts later by that minute, and no more.
-func TestUnjoinedPartitionStartsWithinTheClockSkew(t *testing.T) {
-	var ahead atomic.Int64
-	s := openShop(t, BeforeUpgrade, func(c *env.Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
-	ahead.Store(int64(time.Minute))
-	s.joinPartly("orders", 0)
-	ahead.Store(0)
-	s.put("orders.new", 1, "early")
-	ahead.Store(int64(time.Minute))
-	s.put("orders.new", 1, "a b")
-	s.tick()
-	s.reads(s.join(client.FromNext()), "a b")
-}
-
 func TestRemovalMakesNoUnjoinedStream(t *testing.T) {
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		s := openShop(t, format)
-		s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
-		s.joinPartly("refunds", 0)
-		s.joinPartly("orders", 0)
-		s.put("orders.new", 0, "old")
-		_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteStreamConsumer(s.ctx,
-			&adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "orders"})
-		s.is(err, nil)
-		s.lags(s.join(client.FromNext()).Lag, 0)
-	})
-}
-
-func TestSinceNeedsItsFormat(t *testing.T) {
-	for format, stored := range map[int]bool{catalog.FormatStarts - 1: false, catalog.FormatStarts: true} {
-		s := openShop(t, func(c *env.Config) { c.MaxFormat = format })
-		if since := s.joinPartly("orders", 0); (since != 0) != stored {
-			t.Errorf("with format %d, the partition stores %d", format, since)
-		}
-	}
+	s := openShop(t)
+	s.is(s.admin.CreateOrUpdateStream(s.ctx, admin.Stream{Name: "refunds"}), nil)
+	s.joinPartly("refunds", 0)
+	s.joinPartly("orders", 0)
+	s.put("orders.new", 0, "old")
+	_, err := adminv1.NewConsumerServiceClient(Administer(t, s.nodes[0]).Conn).DeleteStreamConsumer(s.ctx,
+		&adminv1.DeleteStreamConsumerRequest{Consumer: "billing", Stream: "orders"})
+	s.is(err, nil)
+	s.lags(s.join(client.FromNext()).Lag, 0)
 }

@@ -99,7 +99,7 @@ func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.
 	if now := en.Config().Clock().UnixMilli(); max(defined.PausedUntil, now) == max(one.PausedUntil, now) {
 		return nil
 	}
-	_, err := en.consumers.InCatalog.Change(ctx, &api.ConsumerChange{Name: one.Name, ID: defined.ID, PauseUntil: &one.PausedUntil}, c.Applicant())
+	_, err := en.consumers.Definer.Change(ctx, &api.ConsumerChange{Name: one.Name, ID: defined.ID, PauseUntil: &one.PausedUntil}, c.Applicant())
 	return err
 }
 

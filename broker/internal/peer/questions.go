@@ -53,7 +53,6 @@ const (
 	AskDemand       Question = 51 // nothing; quota.Demand
 	AskOutlook      Question = 60 // nothing; the node's forecast, and the report from which it is made
 	AskCandidate    Question = 65 // a group; replica.Candidate
-	AskDeclare      Question = 66 // a client, and a consumer to create or update in a partition; why it was refused, or null
 	AskSurvey       Question = 67 // streams, and a consumer of the catalog; what the partitions that the node leads have of it
 )
 

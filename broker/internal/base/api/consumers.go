@@ -61,7 +61,6 @@ type ConsumerState struct {
 	Start, High       uint64          `json:",omitzero"`  // of the partition
 	Left              uint64          `json:",omitzero"`  // unfinished records that match the filters
 	AtMost            bool            `json:",omitzero"`  // Left is an upper limit
-	MadeFor           []uint64        `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
 	Counted           bool            `json:",omitzero"`  // false if an older node has sent this; then Left is not known
 	Bytes             uint64          `json:",omitzero"`  // about how many are unfinished
 	Oldest            int64           `json:",omitzero"`  // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none

@@ -8,5 +8,4 @@ const (
 	ToJoin   Intent = iota
 	ToCreate        // an existing consumer must stay as it is
 	ToUpdate
-	ToComplete // add it to a partition that no member has joined; its start is unknown, so the partition must be empty
 )

@@ -18,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Change implements consume.CatalogDefiner.
+// Change implements consume.Definer.
 func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume.Applicant) (moved []api.ConsumerState, err error) {
 	defer d.names.Claim(r.Name)()
 	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *catalog.State) (*change, error) {

@@ -19,9 +19,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Declare implements consume.Definer. An update names its consumer by q.ID, and keeps the filters if q has none.
-func (d *Definer) Declare(ctx context.Context, _ []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
+// Declare implements consume.Definer.
+func (d *Definer) Declare(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
 	defer d.names.Claim(q.Consumer)()
+	if who.Intent == scope.ToUpdate && q.ID == 0 {
+		return d.updateLocal(ctx, streams, q, who)
+	}
 	_, err := d.declare(ctx, q, who)
 	return err
 }

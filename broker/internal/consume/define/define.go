@@ -1,4 +1,4 @@
-// Package define creates, changes and deletes consumer groups and queues in the catalog, since format 21.
+// Package define creates, changes and deletes consumer groups and queues in the catalog.
 //
 // A change asks the leaders for what only they know, such as members and offsets (survey.go). It then proposes one command,
 // which fails if the consumer has changed meanwhile. The leaders follow the catalog by themselves, so a partition that is
@@ -22,7 +22,7 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
-// Definer implements consume.CatalogDefiner.
+// Definer implements consume.Definer.
 type Definer struct {
 	*env.Env
 	peers     *peer.Peers

@@ -17,11 +17,8 @@ import (
 
 // Kafka groups and NATS consumers stay out of the catalog, but share their names with its consumers.
 
-// reading returns the consumer that reads a stream under a name; nil if there is none, as before format 21.
+// reading returns the consumer that reads a stream under a name, or nil.
 func reading(state *catalog.State, name string, st *catalog.Stream) *definitions.Consumer {
-	if state.Consumers == nil {
-		return nil
-	}
 	return state.Consumers.Reading(name, st.ForConsumers())
 }
 
@@ -71,7 +68,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 	return nil
 }
 
-// Leave implements consume.CatalogDefiner.
+// Leave implements consume.Definer.
 func (d *Definer) Leave(ctx context.Context, name string, st *catalog.Stream) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
@@ -83,7 +80,7 @@ func (d *Definer) Leave(ctx context.Context, name string, st *catalog.Stream) er
 	})
 }
 
-// FitKafka implements consume.CatalogDefiner.
+// FitKafka implements consume.Definer.
 func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream) (changed string, err error) {
 	defer d.names.Claim(name)()
 	err = d.apply(ctx, func(state *catalog.State) (*change, error) {

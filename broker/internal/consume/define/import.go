@@ -16,8 +16,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Partitions have copies that the catalog does not know after an upgrade to format 21, after a restore from a backup, and
-// after the catalog was recovered from an older state. Any node imports them. The leaders then bind their progress to the
+// Partitions have copies that the catalog does not know after a migration of old data, after a restore from a backup,
+// and after the catalog was recovered from an older state. Any node imports them. The leaders then bind their progress to the
 // new consumers, so no offset moves. Each step can be repeated.
 
 // strayRetry is the least time between two attempts to import copies.

@@ -22,6 +22,9 @@ const rejoinPatience = time.Second
 
 // Prepare implements consume.Definer. It refuses only what no newer catalog would allow.
 func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
+	if v := natsConsumer(a, q.Consumer); v != nil {
+		return prepareNATS(a, v, q, who)
+	}
 	p := a.Replica()
 	if err := checkPartition(p, q, who); err != nil {
 		return false, err
@@ -57,6 +60,9 @@ func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant
 
 // Configure implements consume.Definer.
 func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) (changed string, err error) {
+	if natsConsumer(a, q.Consumer) != nil {
+		return "", configureNATS(ctx, a, q, who)
+	}
 	p := a.Replica()
 	if err := checkPartition(p, q, who); err != nil {
 		return "", err

@@ -69,7 +69,7 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 		}
 	}
 	if q.Moved {
-		d.consumers.NoteMoved(q.Name, q.Streams, false)
+		d.consumers.NoteMoved(q.Name, q.Streams)
 	}
 	if q.Idle {
 		out.Idle = d.consumers.Idle()

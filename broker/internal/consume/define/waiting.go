@@ -55,7 +55,7 @@ func (w *waiting) addTo(idle map[uint64]time.Duration, state *catalog.State) {
 	}
 }
 
-// DeclareWaiting implements consume.CatalogDefiner.
+// DeclareWaiting implements consume.Definer.
 func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consume.Applicant) (_ wire.Stored, changed string, err error) {
 	none := wire.Stored{Config: q.Config}
 	if err := settings.Valid(q.Consumer, &q.Config); err != nil {
@@ -69,9 +69,6 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	}
 	defer d.names.Claim(q.Consumer)()
 	table := d.Catalog.State().Consumers
-	if table == nil { // only now certain: a node that has just started may not have applied the upgrade yet
-		return none, "", nil
-	}
 	c := table.Owner(q.Consumer, q.ID)
 	if wasRemoved(table, q) {
 		return none, "", refuse.Removed(q.Consumer)

@@ -66,7 +66,7 @@ func (s *Store) Remove(ctx context.Context, name string, g Generation, offsets [
 		}
 		removed[o.Stream.ID][o.Partition] = true
 		if len(removed[o.Stream.ID]) == len(o.Stream.Partitions) {
-			o.Err = s.consumers.InCatalog.Leave(ctx, name, o.Stream)
+			o.Err = s.consumers.Definer.Leave(ctx, name, o.Stream)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (s *Store) Commit(ctx context.Context, name string, g Generation, offsets [
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
 func (s *Store) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who consume.Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
-	found, err := s.consumers.Definer(false).Holders(ctx, st, q, who)
+	found, err := s.consumers.Definer.Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
 		if err = scope.Authorize(who.May, name, consume.ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
 			err = consume.ErrTaken(name)
@@ -119,13 +119,10 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 	r.Fence = g.Fence
 	r.Number = g.Number
 	r.Alone = g.Alone
-	if table := s.Catalog.State().Consumers; table != nil && table.Named(r.Name) != nil {
-		r.Stamp = consume.StampOf(s.Catalog.State())
+	if state := s.Catalog.State(); state.Consumers.Named(r.Name) != nil {
+		r.Stamp = consume.StampOf(state)
 	}
 	err := wire.ValidConsumerName(r.Name)
-	if err == nil {
-		err = s.Catalog.State().AllRead(catalog.FormatCommits)
-	}
 	var open []*openOffset
 	for _, o := range offsets {
 		whole := &scope.Consumer{Reads: o.Stream.AllSubjects()}
@@ -136,9 +133,6 @@ func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Gener
 		o.Err = err
 		if len(o.Metadata) > consume.MaxMetadataBytes {
 			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: consume.MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), consume.MaxMetadataBytes)}
-		}
-		if o.Err == nil && r.Action == consume.CommitOffset {
-			o.Err = s.UseFormat(catalog.FormatCommits)
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})

@@ -19,7 +19,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -72,9 +71,6 @@ type redriveAnswer struct {
 // Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
 func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
 	state := s.Catalog.State()
-	if err := state.AllRead(catalog.FormatRedrive); err != nil {
-		return out, err
-	}
 	st := state.StreamOf(r.DeadLetter)
 	if st == nil {
 		return out, &wire.Error{Code: wire.CodeUnknownStream, Subject: r.DeadLetter,

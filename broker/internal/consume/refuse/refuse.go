@@ -22,8 +22,8 @@ func Undecided(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(format, args...)}
 }
 
-// Upgraded refuses a change in one partition, after format 21 has begun. Its repetition goes to the catalog.
-func Upgraded(name string) error {
+// Imported refuses a change of a partition's copy that the catalog imports. Its repetition goes to the catalog.
+func Imported(name string) error {
 	return Undecided("consumer %q is moving into the catalog: repeat the call", name)
 }
 

@@ -36,7 +36,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Con
 		return err
 	}
 	state := s.Catalog.State()
-	if table := state.Consumers; table != nil && !c.Committed && table.Reading(c.Name, st.ForConsumers()) == nil {
+	if table := state.Consumers; !c.Committed && table.Reading(c.Name, st.ForConsumers()) == nil {
 		if err := table.CheckRoom(); err != nil {
 			return err
 		}
@@ -44,7 +44,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Con
 	if !who.ByRules || who.ReadsAll {
 		return nil
 	}
-	others, err := s.consumers.Definer(false).Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
+	others, err := s.consumers.Definer.Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
 		err = scope.Authorize(who.May, c.Name, consume.ScopeOf(&others[i]), nil)
 	}

@@ -1,4 +1,4 @@
-// Package settings has the rules about the settings of consumers that packages define and legacy share.
+// Package settings has the rules about the settings of consumers.
 package settings
 
 import (

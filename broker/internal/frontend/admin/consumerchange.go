@@ -77,9 +77,6 @@ func (s *Server) errNotRead(r *adminv1.SeekConsumerRequest) error {
 	} else if r.Stream == "" {
 		place = "any stream"
 	}
-	if s.node.State().Consumers == nil {
-		place += ", or no member has joined it there yet"
-	}
 	return badField("stream", "the consumer does not read %s", place)
 }
 

@@ -54,7 +54,7 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 	n = &named{name: name, states: page.States, silent: page.Silent}
 	state := page.Catalog
 	may := s.rightsOf(calls.Caller(ctx))
-	if defined := state.Consumers != nil && state.Consumers.Named(name) != nil; n.empty() && !defined {
+	if n.empty() && state.Consumers.Named(name) == nil {
 		return nil, nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
 	}
 	n.defined, n.states = usable(state, name, n.states, may, why)
@@ -113,7 +113,7 @@ func (s *Server) notFound(ctx context.Context, name, stream string, silent []api
 
 // mayHaveLocally reports whether the partitions of a stream may have a consumer that the catalog does not define.
 func mayHaveLocally(state *catalog.State, st *catalog.Stream, name string) bool {
-	hasCopies := state.Consumers == nil || state.Consumers.Unsurveyed[st.ID] || st.Restoring
+	hasCopies := state.Consumers.Unsurveyed[st.ID] || st.Restoring
 	ofNATSOrRedrive := len(st.Partitions) == 1 && strings.Contains(name, ".") || strings.HasSuffix(name, api.RedriveSuffix)
 	return hasCopies || ofNATSOrRedrive || state.KafkaGroups[name] != nil
 }
@@ -136,11 +136,9 @@ func usable(state *catalog.State, name string, states []api.ConsumerState, may s
 		}
 		return answers[key]
 	}
-	if state.Consumers != nil {
-		defined = slices.DeleteFunc(slices.Clone(state.Consumers.Named(name)), func(c *definitions.Consumer) bool {
-			return !allowed(scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter})
-		})
-	}
+	defined = slices.DeleteFunc(slices.Clone(state.Consumers.Named(name)), func(c *definitions.Consumer) bool {
+		return !allowed(scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter})
+	})
 	closed := make(map[uint64]bool) // by stream
 	for i := range states {
 		if !allowed(states[i].Scope()) {

@@ -46,7 +46,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 		}
 	}
 	sees := s.sees(ctx)
-	l.out.InCatalog = s.node.State().Consumers != nil
+	l.out.InCatalog = true
 	l.out.Unanswered = unanswered(l.silent, func(st *catalog.Stream) bool { return l.wants(st) && sees(st) })
 	if unconfirmed != nil && len(l.out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
 		return nil, unconfirmed
@@ -110,11 +110,9 @@ func byName(state *catalog.State, states []api.ConsumerState, wanted func(name s
 		names = append(names, states[i].Name)
 	}
 	names = slices.Compact(names)
-	if state.Consumers != nil {
-		for c := range state.Consumers.All {
-			if wanted(c.Name) {
-				names = append(names, c.Name)
-			}
+	for c := range state.Consumers.All {
+		if wanted(c.Name) {
+			names = append(names, c.Name)
 		}
 	}
 	slices.Sort(names)

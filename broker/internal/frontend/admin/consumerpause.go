@@ -28,7 +28,7 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 	if n.hasReaders() {
 		return nil, external.CannotPause(r.Consumer)
 	}
-	if err := s.setPause(ctx, all, n, until); err != nil {
+	if err := setPause(ctx, all, n, until); err != nil {
 		return nil, err
 	}
 	return &adminv1.PauseConsumerResponse{PausedUntil: timestamppb.New(time.UnixMilli(until))}, nil
@@ -39,7 +39,7 @@ func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRe
 	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	paused := err == nil && n.describe(false).PausedUntil != nil
 	if paused {
-		err = s.setPause(ctx, all, n, 0)
+		err = setPause(ctx, all, n, 0)
 	}
 	if err != nil {
 		return nil, err
@@ -48,9 +48,9 @@ func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRe
 }
 
 // setPause pauses a consumer until a time, or resumes it with 0.
-func (s *Server) setPause(ctx context.Context, all Consumers, n *named, until int64) error {
+func setPause(ctx context.Context, all Consumers, n *named, until int64) error {
 	if len(n.defined) == 0 {
-		return s.pauseCopies(ctx, all, n.states, until)
+		return pauseLocal(ctx, all, n.states, until)
 	}
 	_, err := n.change(ctx, all, api.ConsumerChange{Name: n.name, PauseUntil: &until})
 	return err

@@ -50,7 +50,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 
 // UpdateConsumer implements adminv1.ConsumerAdminServiceServer.
 func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRequest) (*adminv1.UpdateConsumerResponse, error) {
-	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
+	_, n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRe
 	case n.hasReaders():
 		err = errGroupInUse(r.Consumer)
 	case len(n.defined) == 0:
-		err = s.updateCopies(ctx, all, q, n.states, newFilters)
+		err = s.updateLocal(ctx, q, n.states, newFilters)
 	default:
 		err = s.updateDefined(ctx, q, n, newFilters)
 	}

@@ -234,38 +234,28 @@ func restoreConsumers(t *testing.T, source *node.Node, from string, target *node
 	}
 }
 
-// The first commit of a team waits for a stream without a leader only if a copy there holds the name.
+// The first commit of a team does not wait for a stream without a leader, also if a consumer there holds the name.
 func TestNewGroupBesideSilentStream(t *testing.T) {
 	t.Parallel()
-	InBothFormats(t, func(t *testing.T, format func(*env.Config)) {
-		t.Parallel()
-		ca := NewCA(t)
-		nodes := StartSecureCluster(t, ca, 3, withDoor, format, func(c *env.Config) { c.KafkaGroupExpiry = 10 * time.Second }) // for frequent sweeps
-		n := coordinatorOf(t, nodes)
-		down := without(nodes, n)[0]
-		CreateOn(t, n, catalog.StreamSpec{Name: "pay", Subjects: []string{"pay"}, Replicas: 3})
-		var lone *catalog.Stream
-		for i := 0; lone == nil || lone.Partitions[0].Nodes[0] != down.Identity.Node; i++ {
-			lone = CreateOn(t, n, catalog.StreamSpec{Name: fmt.Sprint("lone", i), Replicas: 1})
-		}
-		LeaderOf(t, nodes, lone)
-		PutConsumer(t, down, lone.ID, "audit", Positions(">"))
-		AddRules(t, n, Allow("pay", auth.RightRead, "pay"))
-		cert := ca.Client("pay")
-		commit := func(group string) int16 {
-			return dialGroup(t, coordinatorOf(t, nodes), group, cert).commit("pay", 0, 0, "")
-		}
-		inCatalog := n.Catalog.State().Consumers != nil
-		Eventually(t, "the coordinator knows the consumers", func() bool {
-			return commit("first") == 0 && (inCatalog || n.Catalog.State().KafkaGroups["audit"] != nil)
-		})
-		StopNode(t, down)
-		nodes = without(nodes, down)
-		Eventually(t, "a new group commits", func() bool { return commit("second") == 0 })
-		if inCatalog {
-			Eventually(t, "the name is refused", func() bool { return commit("audit") == kerr.TopicAuthorizationFailed.Code })
-		} else if err := kerr.ErrorForCode(commit("audit")); !kerr.IsRetriable(err) {
-			t.Errorf("a commit for the consumer of another stream: %v", err)
-		}
-	})
+	ca := NewCA(t)
+	nodes := StartSecureCluster(t, ca, 3, withDoor, func(c *env.Config) { c.KafkaGroupExpiry = 10 * time.Second }) // for frequent sweeps
+	n := coordinatorOf(t, nodes)
+	down := without(nodes, n)[0]
+	CreateOn(t, n, catalog.StreamSpec{Name: "pay", Subjects: []string{"pay"}, Replicas: 3})
+	var lone *catalog.Stream
+	for i := 0; lone == nil || lone.Partitions[0].Nodes[0] != down.Identity.Node; i++ {
+		lone = CreateOn(t, n, catalog.StreamSpec{Name: fmt.Sprint("lone", i), Replicas: 1})
+	}
+	LeaderOf(t, nodes, lone)
+	PutConsumer(t, down, lone.ID, "audit", Positions(">"))
+	AddRules(t, n, Allow("pay", auth.RightRead, "pay"))
+	cert := ca.Client("pay")
+	commit := func(group string) int16 {
+		return dialGroup(t, coordinatorOf(t, nodes), group, cert).commit("pay", 0, 0, "")
+	}
+	Eventually(t, "the first group commits", func() bool { return commit("first") == 0 })
+	StopNode(t, down)
+	nodes = without(nodes, down)
+	Eventually(t, "a new group commits", func() bool { return commit("second") == 0 })
+	Eventually(t, "the name is refused", func() bool { return commit("audit") == kerr.TopicAuthorizationFailed.Code })
 }

@@ -107,13 +107,3 @@ func TestMaxMessageBytesSetsTheLimit(t *testing.T) {
 	c.replaceConfigs("a")
 	has(0, "1048576")
 }
-
-func TestMaxMessageBytesBeforeTheUpgrade(t *testing.T) {
-	t.Parallel()
-	c := dialRaw(t, loneNode(t, nodetest.BeforeUpgrade))
-	c.create("a", 1, "max.message.bytes=8000000")
-	c.describes(kmsg.ConfigResourceTypeTopic, "a", "max.message.bytes=1048576")
-	c.refuses("a", batchOf(valued(strings.Repeat("x", 1<<20-20))...), kerr.MessageTooLarge, "max_record_bytes")
-	told := c.trySetConfig("a", "max.message.bytes", "1000")
-	wantCode(t, told.ErrorCode, told.ErrorMessage, kerr.InvalidConfig, "cannot enforce")
-}

@@ -81,7 +81,7 @@ func (s *session) declareWaiting(corr uint32, q *wire.Consume) error {
 	about := wire.About{Consumer: q.Consumer}
 	return s.later(corr, func(ctx context.Context) (err error) {
 		caller := s.offLoop()
-		if stored, changed, err = s.server.consumers.InCatalog.DeclareWaiting(ctx, q, caller.Applicant()); changed != "" {
+		if stored, changed, err = s.server.consumers.Definer.DeclareWaiting(ctx, q, caller.Applicant()); changed != "" {
 			changed = joiningChanges(q, changed)
 			caller.Acted(auth.ChangeConsumer, q.Consumer, changed, err)
 		}

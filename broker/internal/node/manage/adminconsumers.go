@@ -42,7 +42,7 @@ func (a adminConsumers) ChangeConsumer(ctx context.Context, change api.ConsumerC
 		}
 	}
 	if change.ID != 0 {
-		return a.InCatalog.Change(ctx, &change, caller.Applicant())
+		return a.Definer.Change(ctx, &change, caller.Applicant())
 	}
 	changed, err := a.consumersPart.ChangeConsumer(ctx, change)
 	if len(changed) > 0 && !change.Check && change.Reject == nil {
@@ -56,7 +56,7 @@ func (*adminNode) DeclaresConsumers() error { return nil }
 func (a *adminNode) DeclareConsumer(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, intent scope.Intent) error {
 	who := a.manager.engine.As(*calls.Caller(ctx)).Applicant()
 	who.Intent = intent
-	return a.manager.consumers.Definer(intent != scope.ToCreate && q.ID == 0).Declare(ctx, streams, q, who)
+	return a.manager.consumers.Definer.Declare(ctx, streams, q, who)
 }
 
 func (a *adminNode) ConsumerPage(ctx context.Context, r api.ConsumerRange) api.ConsumerPage {

@@ -7,13 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
-	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,22 +19,14 @@ import (
 func PutConsumer(t testing.TB, n *node.Node, stream uint64, name string, config wire.ConsumerConfig) {
 	t.Helper()
 	part := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: stream}])
-	var err error
-	if table := n.Catalog.State().Consumers; table == nil {
-		err = part.Command(func(c *consumers.Commands) { c.Configure(name, 0, &config) })
-	} else {
-		c := cmp.Or(table.Reading(name, part.Replica().Stream().ForConsumers()), new(definitions.Consumer)).Next()
-		c.Config = config
-		err = n.Catalog.ChangeConsumers(t.Context(), &definitions.Change{Edits: []definitions.Edit{table.Edit(name, c)}})
-	}
-	if err != nil {
+	table := n.Catalog.State().Consumers
+	c := cmp.Or(table.Reading(name, part.Replica().Stream().ForConsumers()), new(definitions.Consumer)).Next()
+	c.Config = config
+	if err := n.Catalog.ChangeConsumers(t.Context(), &definitions.Change{Edits: []definitions.Edit{table.Edit(name, c)}}); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the partition has the consumer", func() bool { return part.AwaitCatalog(t.Context(), name) == nil })
 }
-
-// BeforeUpgrade keeps a cluster in the format of version 0.2.0, in which each partition has its own copy of a consumer.
-func BeforeUpgrade(c *env.Config) { c.MaxFormat = catalog.FormatUpgrade - 1 }
 
 // SeekTo moves a consumer to an offset, after a preview that must say the same. It returns how many records are repeated and skipped.
 func (a *Api) SeekTo(consumer string, offset uint64) string {
@@ -199,10 +188,4 @@ func (p *ConsumerPeer) Delivered(corr uint32, n int) (out []Delivered, deliverie
 		p.Send(wire.Credit{Bytes: uint64(len(f.Body) + 1 + wire.HeaderBytes)}.AppendTo(nil, corr))
 	}
 	return out, deliveries
-}
-
-// InBothFormats runs a test before and after the upgrade that moves consumers into the catalog.
-func InBothFormats(t *testing.T, test func(t *testing.T, format func(*env.Config))) {
-	t.Run("copies", func(t *testing.T) { test(t, BeforeUpgrade) })
-	t.Run("catalog", func(t *testing.T) { test(t, func(*env.Config) {}) })
 }

@@ -4,7 +4,6 @@ package sim
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -357,105 +356,4 @@ func TestUndeletedStreamHasItsConsumer(t *testing.T) {
 	b.lags(1)
 	whileDeleted(func() { b.is(b.admin.SeekConsumer(b.soon(), "billing", admin.ToFirst()), nil) })
 	b.lags(2)
-}
-
-// withCopies has a consumer as version 0.2.0 stores it. The result checks that it continues where it was.
-func (b *billing) withCopies() (check func()) {
-	b.put("a.x1 b.x1")
-	c := b.join("*.x", client.ExpireAfter(time.Hour), client.FromNext(), client.JoinAll())
-	b.put("a.x2 b.x2")
-	b.is(c.Close(), nil)
-	b.is(b.admin.PauseConsumer(b.soon(), "billing"), nil)
-	return func() {
-		b.t.Helper()
-		b.lags(2)
-		table := b.leadersCatalog().Consumers
-		if got := table.Named("billing"); len(got) != 1 || got[0].Config.Expire != time.Hour || got[0].PausedUntil == 0 || got[0].Differed != "" {
-			b.t.Fatalf("the catalog has %s", must(json.Marshal(table)))
-		}
-	}
-}
-
-func TestCrashInImportOfConsumers(t *testing.T) {
-	atEveryStep(t, func(p *crashPoint) {
-		p.upgraded = true
-		p.boot(3)
-		check, m := newBilling(p.world).withCopies(), p.machines[0]
-		p.interrupt(m, func() {
-			_ = p.admin(m, upgradeCluster)
-			time.Sleep(500 * time.Millisecond)
-		})
-		p.ok(p.admin(m, upgradeCluster), "a repetition")
-		check()
-	})
-}
-
-func TestMemberContinuesThroughTheImport(t *testing.T) {
-	b := newBilling(newUpgradedCluster(t, 3))
-	check := b.withCopies()
-	c := b.join("*.x")
-	b.is(b.world.admin(b.third, upgradeCluster), nil)
-	check()
-	b.is(b.admin.ResumeConsumer(b.soon(), "billing"), nil)
-	b.gets("a.x2 b.x2", c)
-	b.until("the import has ended", func() bool {
-		table := b.leadersCatalog().Consumers
-		return len(table.Imported)+len(table.Unsurveyed) == 0
-	})
-}
-
-// The copy in stream a has a filter that matches a part of stream b, where a Kafka group has its name.
-func TestImportLeavesAKafkaGroupItsStream(t *testing.T) {
-	w := newUpgradedCluster(t, 3)
-	b := &billing{world: w, c: w.connect()}
-	w.create(&adminv1.Stream{Name: "a"})
-	b.is(b.join("*.x").Close(), nil)
-	w.create(&adminv1.Stream{Name: "b", Partitions: 2})
-	group := w.kafkaMemberAt(w.leaderOfCatalog(), w.connectKafka(), "billing", "b")
-	w.until("a commit", func() bool { return group.commit(3) == nil })
-	b.is(w.admin(w.machines[0], upgradeCluster), nil)
-	w.until("the import has ended", func() bool {
-		table := w.leadersCatalog().Consumers
-		return len(table.Imported)+len(table.Unsurveyed) == 0
-	})
-	if at, err := group.fetch(); at != 3 || err != nil {
-		t.Errorf("the Kafka group is at %d, %v", at, err)
-	}
-	b.is(group.commit(4), nil)
-}
-
-// Node 3 fails after it has agreed to the upgrade.
-func TestCopiesThatReturnAfterTheImport(t *testing.T) {
-	b := newBilling(newUpgradedCluster(t, 3))
-	b.withCopies()
-	audit := admin.Consumer{Name: "audit", Filters: []string{"b.x"}, Queue: true, MaxDeliveries: 3, FromNext: true}
-	b.is(b.admin.CreateConsumer(b.soon(), audit), nil)
-	b.put("b.x3")
-	b.whileDown(func() {
-		b.is(b.leaderOfCatalog().node().Catalog.Upgrade(b.soon()), nil)
-		b.is(b.admin.DeleteConsumer(b.soon(), "billing"), nil)
-		audit.MaxDeliveries = 1
-		b.is(b.admin.CreateConsumer(b.soon(), audit), context.DeadlineExceeded)
-	})
-	b.hasFilters("b.x")
-	if got := must(b.admin.ConsumerInfo(b.soon(), "audit")); got.MaxDeliveries != 3 || got.Lag != 1 {
-		t.Errorf("%+v", got)
-	}
-}
-
-// Stream b is down during the import. Its copy has other filters, so it may belong to another application.
-func TestOtherCopyReturnsAfterTheImport(t *testing.T) {
-	b := newBilling(newUpgradedCluster(t, 3))
-	b.put("a.x1")
-	b.drains("*.x", "a.x1")
-	b.leaveB()
-	b.put("b.y1")
-	b.drains("b.y", "b.y1")
-	b.put("b.y2")
-	b.whileDown(func() {
-		b.is(b.leaderOfCatalog().node().Catalog.Upgrade(b.soon()), nil)
-		b.until("the import of a", func() bool { return b.leadersCatalog().Consumers.Named("billing") != nil })
-	})
-	b.hasFilters("*.x", "b.y")
-	b.lags(1)
 }

@@ -144,7 +144,7 @@ func TestJobsRunOnceThroughLeaderChanges(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newJobWorld(newUpgradedCluster(t, c.nodes))
+			w := newJobWorld(newCluster(t, c.nodes))
 			const rounds, keys = 30, "abcd--"
 			runs, done, next := map[string]int{}, 0, map[string]int{}
 			changed := make(chan struct{})

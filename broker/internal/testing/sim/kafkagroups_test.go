@@ -188,7 +188,6 @@ func TestKafkaGroupsBesidePartitionWithoutLeader(t *testing.T) {
 func TestKafkaGroupExpiry(t *testing.T) {
 	const expiry = 5 * time.Minute
 	w := newWorld(t)
-	w.configure = func(_ *machine, c *env.Config) { c.MaxFormat = previousFormat }
 	w.boot(1)
 	w.create(&adminv1.Stream{Name: "a"})
 	node, kafka := w.machines[0], w.connectKafka()

@@ -157,13 +157,6 @@ func TestReplacedFilterBeforeAnyStream(t *testing.T) {
 	b.drains("a.x c.x", "a.x1 c.x1", client.FromNext())
 }
 
-func TestWaitingMemberThroughTheUpgrade(t *testing.T) {
-	w := newUpgradedCluster(t, 3)
-	must(w.connect().Consumer(w.ctx, "g", "a.>"))
-	w.ok(w.admin(w.machines[0], upgradeCluster), "upgrade")
-	w.until("the consumer", func() bool { return w.consumerIDs("g") != nil })
-}
-
 func TestWaitingMemberPostponesTheExpiry(t *testing.T) {
 	w := newCluster(t, 3)
 	member := must(w.connect().Consumer(w.ctx, "g", "a.>", client.ExpireAfter(8*time.Second)))
@@ -205,7 +198,7 @@ func TestRemovalEndsAWaitingMember(t *testing.T) {
 	member := must(w.connect().Consumer(w.ctx, "g", "a.>", client.ExpireAfter(time.Hour)))
 	n := w.machines[0].node()
 	removal := &api.ConsumerChange{Name: "g", ID: w.consumerIDs("g")[0], Remove: true}
-	must(n.Consumers.InCatalog.Change(w.ctx, removal, n.Engine.As(auth.Identity{}).Applicant()))
+	must(n.Consumers.Definer.Change(w.ctx, removal, n.Engine.As(auth.Identity{}).Applicant()))
 	if _, err := w.firstKey(member, time.Minute); !errors.Is(err, client.ErrFenced) || w.consumerIDs("g") != nil {
 		t.Errorf("got %v, and the consumers are %d", err, w.consumerIDs("g"))
 	}

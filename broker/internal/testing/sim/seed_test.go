@@ -98,8 +98,7 @@ func (r *trial) bootRandomCluster() {
 	}
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
-	r.upgraded = pick(true, false) && !r.huge() // older formats have no large batches
-	r.t.Logf("%d nodes, upgraded %t, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.upgraded, r.link.Delay, r.syncTime, segmentBytes, r.shape)
+	r.t.Logf("%d nodes, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.link.Delay, r.syncTime, segmentBytes, r.shape)
 	r.boot(r.nodes)
 	for _, m := range r.machines {
 		m.skew, m.drift = plusMinus(100*time.Millisecond), plusMinus(200*time.Microsecond)

@@ -15,11 +15,7 @@ import (
 )
 
 func TestNewSubjectsMergeNoConsumerOfASilentStream(t *testing.T) {
-	t.Run("copies", func(t *testing.T) { testNewSubjects(t, newUpgradedCluster(t, 3), wire.CodeUndecided) })
-	t.Run("catalog", func(t *testing.T) { testNewSubjects(t, newCluster(t, 3), wire.CodeConsumerExists) })
-}
-
-func testNewSubjects(t *testing.T, w *world, whileDown wire.Code) {
+	w := newCluster(t, 3)
 	w.create(&adminv1.Stream{Name: "eu", Subjects: []string{"eu.a"}})
 	w.create(&adminv1.Stream{Name: "us", Subjects: []string{"us.a"}, Replicas: 1})
 	w.create(&adminv1.Stream{Name: "idle", Subjects: []string{"idle.a"}})
@@ -37,8 +33,8 @@ func testNewSubjects(t *testing.T, w *world, whileDown wire.Code) {
 	add("eu", "us.b", wire.CodeConsumerExists)
 	down.kill()
 	time.Sleep(10 * time.Second)
-	add("eu", "us.b", whileDown)
-	add("us", "eu.b", whileDown)
+	add("eu", "us.b", wire.CodeConsumerExists)
+	add("us", "eu.b", wire.CodeConsumerExists)
 	add("idle", "us.c", 0)
 }
 

@@ -34,7 +34,6 @@ type team struct {
 	conns            map[*machine]*grpc.ClientConn
 	agreedIndex      uint64   // all catalogs have reached it once
 	asked            *machine // by the last call
-	beforeUpgrade    bool     // a consumer needs a stream
 	calm             bool     // the faults have ended, so each change takes effect at once
 }
 
@@ -42,15 +41,6 @@ type team struct {
 // until the end, because `why` warns of a consumer without members.
 func (r *trial) modelWork() {
 	teams := []*team{r.newTeam("red"), r.newTeam("blue")}
-	if r.upgraded { // the model describes format 21, which takes over the consumers that exist
-		if !r.careful {
-			teams[0].beforeUpgrade = true
-			teams[0].createConsumer()
-			teams[0].beforeUpgrade = false
-		}
-		r.await("upgrade", patience, func() error { return r.admin(r.machines[0], upgradeCluster) })
-		time.Sleep(3 * time.Second)
-	}
 	for _, t := range teams {
 		r.goWriter("team "+t.name, func() {
 			for !r.careful && r.pause(time.Second) && !r.t.Failed() {

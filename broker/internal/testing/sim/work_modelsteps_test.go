@@ -104,7 +104,7 @@ func (d definition) withSettings() definition {
 func (t *team) createConsumer() {
 	d := definition{t.moreFilters(t.moreFilters(nil)), modelSettings{queue: pick(true, false)}}.withSettings()
 	waits := len(t.reached(d.filters)) == 0
-	if waits && (t.beforeUpgrade || pick(true, true, false)) { // most consumers are to have records
+	if waits && pick(true, true, false) { // most consumers are to have records
 		return
 	}
 	if waits || t.choosesJoin(d.filters) { // the admin API needs a stream

@@ -30,10 +30,3 @@ func (n *Names) Claim(name string) (release func()) {
 		close(released)
 	}
 }
-
-// Claimed reports whether a request has the name.
-func (n *Names) Claimed(name string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.held[name] != nil
-}

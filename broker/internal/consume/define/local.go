@@ -1,0 +1,131 @@
+package define
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
+	"github.com/tidewire/tidewire/broker/internal/consume/settings"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A local consumer is one that only its partitions store: a NATS consumer, a Kafka group, or the queue that tracks a
+// redrive. This file decides what a native client or an operator may do to its settings.
+
+// natsConsumer returns the NATS consumer that a partition has under a name, or nil.
+func natsConsumer(a *consume.Partition, name string) *consume.View {
+	if v := a.View(name); v != nil && v.OfDoor {
+		return v
+	}
+	return nil
+}
+
+// prepareNATS is Prepare for the NATS consumer v. A member joins it as it is.
+func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
+	q.ID = 0
+	if q.Join != wire.JoinDeclare {
+		q = settings.KeepingAll(q)
+	}
+	if err := a.Replica().CheckLeads(); err != nil {
+		return false, err
+	}
+	if err := mayUseLocal(a.Replica().Stream(), v, q, who); err != nil {
+		return false, err
+	}
+	err = checkNATS(v, q, who)
+	if q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
+		return err == nil, nil
+	}
+	return err == nil, err
+}
+
+// configureNATS is Configure for a NATS consumer. It changes nothing, but confirms the leadership before it refuses.
+func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) error {
+	if a.Replica().Confirm(ctx) != nil {
+		return a.Replica().NotLeader()
+	}
+	v := natsConsumer(a, q.Consumer)
+	if v == nil {
+		return errChanged(q.Consumer)
+	}
+	if ready, err := prepareNATS(a, v, q, who); ready || err != nil {
+		return err
+	}
+	return checkNATS(v, settings.KeepingAll(q), who)
+}
+
+// mayUseLocal returns an error unless the client may use the local consumer v of a stream, and have the settings of q.
+func mayUseLocal(st *catalog.Stream, v *consume.View, q *wire.Consume, who consume.Applicant) error {
+	if err := who.CheckShare(q.Consumer, st); err != nil {
+		return err
+	}
+	if err := scope.Authorize(who.May, q.Consumer, &v.Scope, consume.ScopeOf(&q.Config)); err != nil {
+		return err
+	}
+	return st.RefusesConsumers()
+}
+
+// checkNATS returns an error if q would change the NATS consumer v. Its front end would continue with the settings in its note.
+func checkNATS(v *consume.View, q *wire.Consume, who consume.Applicant) error {
+	next := settings.Merged(q, &v.Config, who.Intent)
+	changes := settings.Differences(&v.Config, &next)
+	switch {
+	case v.Config.Kind != q.Config.Kind:
+		return refuse.OtherKind(q.Consumer, v.Config.Kind)
+	case q.Join != wire.JoinDeclare && !slices.Equal(v.Config.Filters, q.Config.Filters):
+		return refuse.OtherFilters(q, v.Config.Filters)
+	case changes != "":
+		return refuse.OfNATS(q.Consumer, changes)
+	}
+	return nil
+}
+
+// updateLocal is an update of the local consumer that the streams have. The settings of a NATS consumer and of a Kafka
+// group belong to their clients. The queue of a redrive moves into the catalog first, as it does when a member joins it.
+func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
+	st, v, err := d.findLocal(ctx, streams, q.Consumer)
+	if err != nil {
+		return err
+	}
+	if err := mayUseLocal(st, v, q, who); err != nil {
+		return err
+	}
+	switch {
+	case v.OfDoor:
+		return checkNATS(v, q, who)
+	case v.Kafka:
+		return refuse.Kafka(q.Consumer)
+	}
+	creator := who
+	creator.Intent = scope.ToCreate
+	unchanged := &wire.Consume{Consumer: q.Consumer, Config: v.Config, Start: wire.Start{From: wire.FromFirst}}
+	if _, err := d.declare(ctx, unchanged, creator); err != nil {
+		return err
+	}
+	c := d.Catalog.State().Consumers.Reading(q.Consumer, st.ForConsumers())
+	if c == nil {
+		return errChanged(q.Consumer)
+	}
+	q.ID = c.ID
+	_, err = d.declare(ctx, q, who)
+	return err
+}
+
+// findLocal asks the leaders of the streams for the local consumer with a name, and returns the first one.
+func (d *Definer) findLocal(ctx context.Context, streams []*catalog.Stream, name string) (*catalog.Stream, *consume.View, error) {
+	s := d.survey(ctx, streams, question{Name: name, Details: true})
+	for _, st := range streams {
+		if st.HoldsCopies() { // the survey leaves it out
+			return nil, nil, st.RefusesConsumers()
+		}
+		for _, r := range s.in(st) {
+			if r.Foreign != nil && !r.Foreign.Dormant {
+				return st, r.Foreign, nil
+			}
+		}
+	}
+	return nil, nil, refuse.Undecided("consumer %q has just changed, or its partitions do not answer: repeat the call", name)
+}
