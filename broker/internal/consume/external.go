@@ -44,22 +44,6 @@ func (a *Partition) storedOf(c *consumers.Consumer) external.Stored {
 	return s
 }
 
-// StoreLoss finishes the records of a consumer below the end of lost, and counts those that retention has deleted there. A program knows of the lost
-// records below told. Nothing happens if the consumer has another ID by now.
-func (a *Partition) StoreLoss(name string, id uint64, lost consumers.Range, count, told uint64) error {
-	return a.Command(func(out *consumers.Commands) {
-		c := a.state.Consumer(name)
-		if c == nil || c.ID != id {
-			return
-		}
-		out.Done(id, consumers.Range{End: lost.End})
-		a.noteLostLocked(c, lost, count)
-		if told > 0 {
-			a.commands.Told(id, told)
-		}
-	})
-}
-
 // Kept returns the consumer with this name.
 func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	a.mu.Lock()
@@ -115,14 +99,9 @@ func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *catalog.St
 		return 0, err
 	}
 	if len(found) != 1 || found[0].OfDoor == nil {
-		return 0, errors.New("the version of the leader does not count consumers")
+		return 0, errors.New("the answer of the leader has no count of consumers")
 	}
 	return *found[0].OfDoor, nil
-}
-
-// TakesNotes returns nil if Keep and Store may be called, because all nodes read what they write.
-func (a *Partition) TakesNotes() error {
-	return a.consumers.Catalog.State().AllRead(catalog.FormatConsumerNotes)
 }
 
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,

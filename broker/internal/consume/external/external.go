@@ -5,7 +5,6 @@ package external
 import (
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
@@ -13,19 +12,6 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// ConsumerStore stores the consumers of a door in one partition. consume.Partition implements it, and describes the methods.
-type ConsumerStore interface {
-	Claim(name string) (release func())
-	Kept(name string) (k Kept, ok bool)
-	Notes() map[string]string
-	TakesNotes() error
-	Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error)
-	Store(name string, id uint64, p *Progress) error
-	StoreLoss(name string, id uint64, lost consumers.Range, count, told uint64) error
-	Restart(name string, id, offset uint64) (uint64, error)
-	Watch(name string, use *atomic.Pointer[Use]) (stop func())
-}
 
 // Stored is what the log of a partition says about a consumer.
 type Stored struct {
