@@ -137,7 +137,12 @@ func TestCutOffNodeSaysSo(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if healthy() || n.Manager.CheckCatalog() == nil || !n.Manager.LogNode().Replicas().Draining {
+	balancer, err := logv1.NewLogServiceClient(conn).WatchNode(Short(t), new(logv1.WatchNodeRequest))
+	if err != nil {
+		t.Fatal(err)
+	}
+	told, _ := balancer.Recv()
+	if healthy() || n.Manager.CheckCatalog() == nil || !told.GetDraining() {
 		t.Error("the node does not tell probes and balancers that it is cut off")
 	}
 	nats = ConnectNATS(t, n, "", nil)

@@ -57,7 +57,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	request := call.request()
 	handle := call.handle
 	timeout := callTimeout
-	held := c.node.Transit(conn, r.Header.Values("Authorization"))
+	held := c.transit(conn, r.Header.Values("Authorization"))
 	defer held.Close()
 	var err error
 	if isUpload(r, name) {

@@ -90,10 +90,10 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 		return nil, err
 	}
 	id := calls.Caller(ctx)
-	settings := c.node.Settings()
+	settings := c.settings()
 	mirrors := admin.Mirrors(ctx, c.admin)
 	others := []otherNode{}
-	for _, n := range c.node.Others(ctx) {
+	for _, n := range c.otherNodes(ctx) {
 		others = append(others, otherNode{n.ID, n.Address})
 	}
 	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version,
@@ -102,7 +102,7 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 
 // mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing, so it is allowed.
 func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource string, preview bool) error {
-	if preview || c.node.Settings().Writable {
+	if preview || c.settings().Writable {
 		return nil
 	}
 	return c.refuseWrite(ctx, action, resource)
@@ -111,7 +111,7 @@ func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource str
 func (c *Console) refuseWrite(ctx context.Context, action auth.Action, resource string) error {
 	err := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: action, Resource: resource,
 		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
-	c.node.Refused(calls.Caller(ctx), action, err)
+	c.guard.Audit.Refused(calls.Caller(ctx), action, "", err)
 	return err
 }
 

@@ -19,32 +19,22 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
+	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/broker/internal/frontend/logapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/internal/frontend/web"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/network/hostcheck"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Node is what the console needs of its node. Its methods are safe for concurrent use.
-type Node interface {
-	// Settings returns the settings that apply at present.
-	Settings() Settings
+// Meter collects the measurements of all nodes. Its methods are safe for concurrent use.
+type Meter interface {
 	// Pulses returns the pulse of each node that answers, ordered by node. It leaves out the counts of streams that the caller may not see.
 	Pulses(ctx context.Context, id *auth.Identity) []Pulse
-	// Refused notes a refusal in the audit log.
-	Refused(id *auth.Identity, action auth.Action, err error)
-	// Transit returns an empty account of the sender of a request.
-	Transit(c net.Conn, authorization []string) *memory.Account
-	// Readable returns filters for the parts of a stream that a client may read, within filter unless that is empty. It
-	// returns nil if the client may read all of that, or no part.
-	Readable(id *auth.Identity, stream, filter string) []string
-	// Others returns where the other nodes serve the console to the caller in ctx, ordered by node.
-	Others(ctx context.Context) []wire.NodeInfo
 
 	// These return one element for each HistoryStep, the newest first. They do not authorize.
 
@@ -54,22 +44,12 @@ type Node interface {
 	PastSums(ctx context.Context, of Series) []Sum
 }
 
-// Settings say how the node serves the console.
-type Settings struct {
-	Off      bool
-	Writable bool     // the console may change something
-	TLS      bool     // the node has certificates
-	Hosts    []string // names under which a node without certificates serves it, in addition to IP addresses and localhost
-	Server   string   // address of the node for clients, for the command lines that the console shows
-	Cluster  string   // name of the cluster, for people
-
-	// TokenEndpoints are the URLs at which the page may ask OIDC issuers for tokens.
-	TokenEndpoints []string
-}
-
 // Console implements web.Console.
 type Console struct {
-	node    Node
+	env     *env.Env
+	guard   *access.Guard
+	gate    *calls.Gate
+	meter   Meter
 	admin   *admin.Server
 	log     *logapi.Service
 	records *records.Service
@@ -77,8 +57,9 @@ type Console struct {
 }
 
 // New makes a console.
-func New(node Node, api *admin.Server, log *logapi.Service, rs *records.Service) *Console {
-	c := &Console{node: node, admin: api, log: log, records: rs}
+func New(nodeEnv *env.Env, gd *access.Guard, gate *calls.Gate, api *admin.Server, log *logapi.Service, rs *records.Service,
+	meter Meter) *Console {
+	c := &Console{env: nodeEnv, guard: gd, gate: gate, meter: meter, admin: api, log: log, records: rs}
 	c.calls = c.allCalls()
 	return c
 }
@@ -86,7 +67,7 @@ func New(node Node, api *admin.Server, log *logapi.Service, rs *records.Service)
 // Serve implements web.Console.
 func (c *Console) Serve(conn net.Conn, w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	settings := c.node.Settings()
+	settings := c.settings()
 	h.Set("Content-Security-Policy", policy(settings.TokenEndpoints))
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")

@@ -35,7 +35,7 @@ func ageOf(step int) int64 { return (time.Duration(step)*HistoryStep + HistorySt
 
 func (c *Console) pastPulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]pastPoint, error) {
 	out := []pastPoint{}
-	for step, pulses := range slices.Backward(c.node.PastPulses(ctx)) {
+	for step, pulses := range slices.Backward(c.meter.PastPulses(ctx)) {
 		out = append(out, pastPoint{Age: ageOf(step), Pulses: pulses})
 	}
 	return out, nil
@@ -67,7 +67,7 @@ func (c *Console) pastOfConsumer(ctx context.Context, r *adminv1.GetConsumerRequ
 // pastOf returns the points of a series, the oldest first. A sum that lacks one of the partitions would be too low, so it is a gap.
 func (c *Console) pastOf(ctx context.Context, of Series, partitions int) []pastPoint {
 	out := []pastPoint{}
-	for step, sum := range slices.Backward(c.node.PastSums(ctx, of)) {
+	for step, sum := range slices.Backward(c.meter.PastSums(ctx, of)) {
 		if sum.Partitions >= partitions {
 			out = append(out, pastPoint{Age: ageOf(step), Value: &sum.Value})
 		} else if len(out) > 0 {

@@ -42,7 +42,7 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 	if m == nil || len(m.Value) > 0 {
 		return nil, errors.New("the JSON of an upload needs a message without a value")
 	}
-	if !c.node.Settings().Writable {
+	if !c.settings().Writable {
 		return func(ctx context.Context, _ any) (any, error) { return nil, c.refuseWrite(ctx, auth.Publish, "") }, nil
 	}
 	body := httprules.Body{Conn: conn, Writer: w, Request: r, Size: r.ContentLength - jsonBytes, Held: held}

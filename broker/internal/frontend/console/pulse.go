@@ -115,7 +115,7 @@ type shownPulse struct {
 
 func (c *Console) pulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]shownPulse, error) {
 	out := []shownPulse{}
-	for _, p := range c.node.Pulses(ctx, calls.Caller(ctx)) {
+	for _, p := range c.meter.Pulses(ctx, calls.Caller(ctx)) {
 		shown, err := c.admin.ShowForecast(ctx, p.Forecast)
 		if err != nil {
 			return nil, err

@@ -52,7 +52,7 @@ type hit struct {
 
 // browse searches the records that the user may read.
 func (c *Console) browse(ctx context.Context, q *logapi.Search) (*found, error) {
-	permitted := c.node.Readable(calls.Caller(ctx), q.Stream, q.Filter)
+	permitted := c.readable(calls.Caller(ctx), q.Stream, q.Filter)
 	q.Parts = permitted[:min(len(permitted), mostPermitted)]
 	return c.search(ctx, q)
 }

@@ -5,26 +5,18 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
-	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
-
-// Node is all that the service needs of its node. Its methods are safe for concurrent use.
-type Node interface {
-	Replicas() Replicas
-	Sees(id *auth.Identity) func(*catalog.Stream) bool
-	// Outside reports whether a connection with this local address is that of an outside client.
-	Outside(local net.Addr) bool
-}
 
 // Service implements logv1.LogServiceServer. New makes one, Close ends it.
 type Service struct {
@@ -32,7 +24,8 @@ type Service struct {
 	logv1.UnsafeLogServiceServer
 	unary
 
-	node     Node
+	env      *env.Env
+	guard    *access.Guard
 	records  *records.Service
 	watch    watch
 	searches chan struct{} // holds one item for each search that runs
@@ -50,8 +43,9 @@ type unary interface {
 }
 
 // New makes the service.
-func New(node Node, rs *records.Service) *Service {
-	return &Service{unary: rs, node: node, records: rs, watch: watch{node: node}, searches: make(chan struct{}, mostSearches)}
+func New(nodeEnv *env.Env, gd *access.Guard, replicas *replica.Replicas, rs *records.Service) *Service {
+	return &Service{unary: rs, env: nodeEnv, guard: gd, records: rs, watch: watch{env: nodeEnv, replicas: replicas},
+		searches: make(chan struct{}, mostSearches)}
 }
 
 // ProduceStream implements logv1.LogServiceServer.

@@ -1,6 +1,7 @@
 package logapi
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -9,31 +10,33 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Replicas is what a node has of the streams.
-type Replicas struct {
+// holdings is what a node has of the streams.
+type holdings struct {
 	Cluster    string
 	Node       uint64
 	Draining   bool
 	Nodes      []wire.NodeInfo // ordered by id
 	External   []wire.NodeInfo // Nodes for outside clients
 	State      *catalog.State  // never changes; a changed catalog has another one
-	Partitions []Replica
+	Partitions []heldReplica
 }
 
-// Replica is one copy of a partition.
-type Replica struct {
+// heldReplica is one copy of a partition.
+type heldReplica struct {
 	Stream    uint64
 	Partition uint32
 	Epoch     uint64 // of the node's leadership; 0: another node leads
 }
 
-func (r *Replicas) equal(o *Replicas) bool {
+func (r *holdings) equal(o *holdings) bool {
 	return r.Draining == o.Draining && r.State.MapVersion == o.State.MapVersion && slices.Equal(r.Nodes, o.Nodes) &&
 		slices.Equal(r.External, o.External) && slices.Equal(r.Partitions, o.Partitions)
 }
@@ -43,12 +46,13 @@ const watchInterval = 100 * time.Millisecond
 
 // watch looks at the node for all callers of WatchNode together.
 type watch struct {
-	node Node
+	env      *env.Env
+	replicas *replica.Replicas
 
 	mu      sync.Mutex // guards the fields below
 	callers int
 	stop    context.CancelFunc // ends the goroutine that looks; nil while nobody watches
-	now     *Replicas
+	now     *holdings
 	changed chan struct{} // closed when now is replaced
 }
 
@@ -59,7 +63,7 @@ func (w *watch) join() (leave func()) {
 	w.callers++
 	if w.callers == 1 {
 		ctx, stop := context.WithCancel(context.Background())
-		now := w.node.Replicas()
+		now := w.holdings()
 		w.now = &now
 		w.changed = make(chan struct{})
 		w.stop = stop
@@ -84,7 +88,7 @@ func (w *watch) look(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		now := w.node.Replicas()
+		now := w.holdings()
 		w.mu.Lock()
 		if ctx.Err() == nil && !now.equal(w.now) {
 			w.now = &now
@@ -95,7 +99,24 @@ func (w *watch) look(ctx context.Context) {
 	}
 }
 
-func (w *watch) current() (*Replicas, <-chan struct{}) {
+// holdings returns what the node has at present.
+func (w *watch) holdings() holdings {
+	state := w.env.Catalog.State()
+	out := holdings{Node: w.env.Identity.Node, Draining: w.env.Draining.Load() || w.env.CutOff(), State: state,
+		Cluster: w.env.Identity.ClusterHex, Nodes: w.env.Nodes(env.Inside, state), External: w.env.Nodes(env.Outside, state)}
+	for _, nodes := range [][]wire.NodeInfo{out.Nodes, out.External} {
+		slices.SortFunc(nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
+	}
+	for _, p := range w.replicas.Partitions.All() {
+		out.Partitions = append(out.Partitions, heldReplica{Stream: p.Stream().ID, Partition: p.Number, Epoch: p.LedTerm()})
+	}
+	slices.SortFunc(out.Partitions, func(a, b heldReplica) int {
+		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Partition, b.Partition))
+	})
+	return out
+}
+
+func (w *watch) current() (*holdings, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.now, w.changed
@@ -107,7 +128,7 @@ func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreami
 	defer s.watch.join()()
 	for {
 		now, changed := s.watch.current()
-		if err := stream.Send(responseOf(now, s.nodesFor(ctx, now), s.node.Sees(calls.Caller(ctx)))); err != nil {
+		if err := stream.Send(responseOf(now, s.nodesFor(ctx, now), s.guard.Sees(calls.Caller(ctx)))); err != nil {
 			return err
 		}
 		select {
@@ -119,15 +140,15 @@ func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreami
 }
 
 // nodesFor returns the nodes with the addresses that the caller learns.
-func (s *Service) nodesFor(ctx context.Context, r *Replicas) []wire.NodeInfo {
-	if p, ok := peer.FromContext(ctx); ok && s.node.Outside(p.LocalAddr) {
+func (s *Service) nodesFor(ctx context.Context, r *holdings) []wire.NodeInfo {
+	if p, ok := peer.FromContext(ctx); ok && s.env.SideOf(p.LocalAddr) == env.Outside {
 		return r.External
 	}
 	return r.Nodes
 }
 
 // responseOf leaves out the streams that the caller may not see.
-func responseOf(l *Replicas, nodes []wire.NodeInfo, sees func(*catalog.Stream) bool) *logv1.WatchNodeResponse {
+func responseOf(l *holdings, nodes []wire.NodeInfo, sees func(*catalog.Stream) bool) *logv1.WatchNodeResponse {
 	out := &logv1.WatchNodeResponse{ClusterId: l.Cluster, Node: l.Node, Draining: l.Draining}
 	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, &logv1.Node{Id: n.ID, Address: n.Address})

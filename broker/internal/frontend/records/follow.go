@@ -84,8 +84,8 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer uncount()
 	}
 	return s.With(call, use, auth.Read, func(c *client.Client) error {
-		state := account(call, &s.memory.State)
-		transit := account(call, &s.memory.Transit)
+		state := account(call, &s.env.Memory.State)
+		transit := account(call, &s.env.Memory.Transit)
 		defer state.Close()
 		defer transit.Close()
 		if err := state.TakeShare(int64(readerBytes + positionBytes*len(r.First.Positions))); err != nil {
@@ -98,7 +98,7 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer reading.Wait()
 		defer cancel()
 		f := newFeed(r.First.Credit, ahead)
-		ahead.streams = newStreams(s.node, r.First.Filter, f)
+		ahead.streams = newStreams(s.state, r.First.Filter, f)
 		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.room), ahead), c, r.First, f, transit, reading.Go)
 		if err != nil {
 			return err
@@ -119,7 +119,7 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 
 // serve sends what the feed has, and serves the later requests.
 func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) error {
-	may := s.node.Rights(calls.Caller(ctx))
+	may := s.engine.As(*calls.Caller(ctx)).MayUnaudited
 	filters := append([]string{r.First.Filter}, r.First.MoreFilters...)
 	checked := func(out *logv1.ConsumeStreamResponse) error {
 		if len(out.Records) > 0 { // they may have waited for credit or a quota since before a change of the ACLs
@@ -208,13 +208,13 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 	if len(r.Positions) > 0 {
 		saved := r.Positions
 		if interval > 0 {
-			saved = tellDeleted(s.node.State(), saved, f)
+			saved = tellDeleted(s.state(), saved, f)
 		}
 		positions, err := s.resume(ctx, c, r.Filter, saved, f, spawn)
 		if err != nil {
 			return nil, err
 		}
-		options = append(options, client.FromPositions(withSuccessors(s.node.State(), r.Positions, positions)))
+		options = append(options, client.FromPositions(withSuccessors(s.state(), r.Positions, positions)))
 	}
 	return s.subscribe(ctx, c, r.Filter, interval, f, options...)
 }

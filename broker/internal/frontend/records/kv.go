@@ -38,7 +38,7 @@ func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest,
 		ticket := s.shares.recordTicket(action, r)
 		answered := false
 		defer func() { ticket.leave(answered) }()
-		if st := s.node.State().Stream(r.GetStream()); st != nil {
+		if st := s.state().Stream(r.GetStream()); st != nil {
 			if err := ticket.enter(st.Name, wire.PartitionOf("", r.GetKey(), uint32(len(st.Partitions)))); err != nil {
 				return err
 			}
@@ -115,7 +115,7 @@ func (s *Service) DeleteValue(ctx context.Context, r *logv1.DeleteValueRequest) 
 // GetHistory sends the values of a key. Each has its own answer, because many gRPC clients take only 4 MiB.
 func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to func(*logv1.GetHistoryResponse) error) error {
 	return s.withKey(ctx, auth.Read, r, func(store *client.KV, key string) error {
-		held := account(ctx, &s.memory.Prefetch)
+		held := account(ctx, &s.env.Memory.Prefetch)
 		defer held.Close()
 		all, err := store.History(link.WithPages(ctx, func(bytes int64) error {
 			err := held.TakeForRequest(bytes)
@@ -138,6 +138,6 @@ func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to
 
 // Scattered reports whether a bucket may have a key in several partitions.
 func (s *Service) Scattered(bucket string) bool {
-	st := s.node.State().Stream(bucket)
+	st := s.state().Stream(bucket)
 	return st != nil && replica.Scattered(st)
 }

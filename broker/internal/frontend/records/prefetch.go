@@ -82,7 +82,7 @@ func (all *lines) count(name string, readers int) *line {
 
 func (s *Service) newPrefetch(ctx context.Context, r *logv1.ConsumeStreamRequest) *prefetch {
 	return &prefetch{service: s, ctx: ctx, line: s.lines.count(calls.Caller(ctx).Name, 1), member: r.Consumer != "" || r.Queue != "",
-		frames: account(ctx, &s.memory.Prefetch), unsent: account(ctx, &s.memory.Prefetch)}
+		frames: account(ctx, &s.env.Memory.Prefetch), unsent: account(ctx, &s.env.Memory.Prefetch)}
 }
 
 func (p *prefetch) close() {
@@ -93,7 +93,7 @@ func (p *prefetch) close() {
 
 // room lets the window grow for a distant node, while the budget has memory to spare (link.Room).
 func (p *prefetch) room(size int64) bool {
-	b := &p.service.memory.Prefetch
+	b := &p.service.env.Memory.Prefetch
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b.Free()+p.frames.Held()-size < b.Largest() {
@@ -166,7 +166,7 @@ func (p *prefetch) Await(bytes int64) error {
 	case <-p.ctx.Done():
 		return context.Cause(p.ctx)
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, 3*p.service.node.SlowConsumerTimeout())
+	ctx, cancel := context.WithTimeout(p.ctx, 3*p.service.env.Config().SlowConsumerTimeout)
 	defer cancel()
 	if err := p.frames.AwaitShare(ctx, max(bytes, window)); err != nil { // more records may have come meanwhile
 		return err
@@ -175,7 +175,7 @@ func (p *prefetch) Await(bytes int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var expiry *time.Timer
-	expiry = time.AfterFunc(p.service.node.SlowConsumerTimeout(), func() { // the records may be gone
+	expiry = time.AfterFunc(p.service.env.Config().SlowConsumerTimeout, func() { // the records may be gone
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.prepaid == expiry {
@@ -190,12 +190,11 @@ func (p *prefetch) Await(bytes int64) error {
 
 // awaitClient waits until the client has taken records. Errors: errTurnOver, errSlow, and that of ctx.
 func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error {
-	node := p.service.node
 	for began := time.Now(); ; {
 		p.mu.Lock()
 		blocks := p.line.waiting.Load() > 0 && p.held > littleBytes && time.Since(p.since) >= turn
 		p.mu.Unlock()
-		stalled := time.Since(began) >= node.SlowConsumerTimeout() // the records may expire or be erased meanwhile
+		stalled := time.Since(began) >= p.service.env.Config().SlowConsumerTimeout // the records may expire or be erased meanwhile
 		if (blocks || stalled) && !p.member {
 			return errTurnOver
 		} else if blocks && stalled {

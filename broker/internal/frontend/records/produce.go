@@ -94,20 +94,20 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 // have just raised it. A caller that may not publish there gets the default, and so no memory for large records.
 func (s *Service) RecordLimit(ctx context.Context, caller func() (*auth.Identity, error), subject string, size int64) wire.RecordLimit {
 	limit := s.knownLimit(subject)
-	if size > int64(limit.Bytes()) && s.node.Confirm(ctx) == nil {
+	if size > int64(limit.Bytes()) && s.engine.ConfirmCatalog(ctx) == nil {
 		limit = s.knownLimit(subject)
 	}
 	if ordinary := limit <= wire.MaxBatch || size >= 0 && size <= wire.MaxBatch; ordinary {
 		return limit
 	}
-	if id, err := caller(); err != nil || s.node.Rights(id)(auth.Publish, "", subject) != nil {
+	if id, err := caller(); err != nil || s.engine.As(*id).MayUnaudited(auth.Publish, "", subject) != nil {
 		return 0
 	}
 	return limit
 }
 
 func (s *Service) knownLimit(subject string) wire.RecordLimit {
-	if st := s.node.State().StreamOf(subject); st != nil {
+	if st := s.state().StreamOf(subject); st != nil {
 		return st.RecordLimit
 	}
 	return 0
@@ -119,11 +119,11 @@ func (s *Service) CheckSize(ctx context.Context, subject string, limit wire.Reco
 	if err := wire.ValidSubject(subject); err != nil {
 		return publishError(err)
 	}
-	if err := s.node.Rights(who)(auth.Publish, "", subject); err != nil { // the client may not even know the stream
-		s.node.Refused(who, auth.Publish, err)
+	if err := s.engine.As(*who).MayUnaudited(auth.Publish, "", subject); err != nil { // the client may not even know the stream
+		s.guard.Audit.Refused(who, auth.Publish, "", err)
 		return err
 	}
-	if st := s.node.State().StreamOf(subject); st != nil {
+	if st := s.state().StreamOf(subject); st != nil {
 		return limit.Check(st.Name, wire.Size{Record: size})
 	}
 	if size <= limit.Bytes() { // a node in dev mode creates the stream
@@ -156,7 +156,7 @@ type production struct {
 
 	// Only the reader uses these. After a record that will probably be denied, it waits for the answers. Each denied
 	// subject costs a round trip, which also the other callers of the client would wait for.
-	may      Rights
+	may      func(action auth.Action, stream string, subjects ...string) error
 	subject  string // of the last record
 	doubtful bool
 
@@ -201,8 +201,8 @@ func (s *Service) publish(ctx context.Context, stream Publisher, enter func(stri
 	return s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: account(ctx, &s.memory.Transit)}
-		p.may = s.node.Rights(calls.Caller(ctx))
+		p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: account(ctx, &s.env.Memory.Transit)}
+		p.may = s.engine.As(*calls.Caller(ctx)).MayUnaudited
 		go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
 		return p.answer(ctx, stream, s.draining)
 	})

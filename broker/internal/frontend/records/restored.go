@@ -17,7 +17,7 @@ import (
 func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed time.Time) *timestamppb.Timestamp {
 	ms := passed.UnixMilli()
 	var created int64
-	if st := s.node.State().Streams[stream]; st != nil {
+	if st := s.state().Streams[stream]; st != nil {
 		created = st.Created
 	}
 	switch was := before.AsTime().UnixMilli(); {
@@ -31,7 +31,7 @@ func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed
 
 // CreateTime returns the stream_create_time of positions in a stream, or nil if this node does not know the stream.
 func (s *Service) CreateTime(stream uint64) *timestamppb.Timestamp {
-	if st := s.node.State().Streams[stream]; st != nil {
+	if st := s.state().Streams[stream]; st != nil {
 		return timestamppb.New(time.UnixMilli(st.Created))
 	}
 	return nil
@@ -40,7 +40,7 @@ func (s *Service) CreateTime(stream uint64) *timestamppb.Timestamp {
 // ValidHere returns the valid_time that a saved position has in this cluster. The reader may have stayed at the original
 // of a stream while this copy took its own records. It has had none of those, however late its time is.
 func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
-	st := s.node.State().Stream(p.Stream)
+	st := s.state().Stream(p.Stream)
 	created := p.StreamCreateTime.AsTime().UnixMilli()
 	if st == nil || p.StreamCreateTime == nil || created == st.Created {
 		return p.ValidTime

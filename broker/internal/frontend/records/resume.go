@@ -40,7 +40,7 @@ type check struct {
 // resume returns where a reader continues, and starts the checks of its positions.
 func (s *Service) resume(ctx context.Context, c *client.Client, filter string, saved []*logv1.Position, f *feed, spawn func(func())) ([]client.Position, error) {
 	out := make([]client.Position, 0, len(saved))
-	state := s.node.State()
+	state := s.state()
 	for _, p := range saved {
 		p = proto.CloneOf(p)
 		switch st, named := state.Streams[p.StreamId], state.Stream(p.Stream); {

@@ -10,9 +10,11 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/clienterror"
 	"github.com/tidewire/tidewire/broker/internal/frontend/inside"
@@ -22,29 +24,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Node is what the Service needs of its node. Its methods are safe for concurrent use.
-type Node interface {
-	State() *catalog.State
-	// Confirm returns when State has all changes that were committed before the call.
-	Confirm(context.Context) error
-	// SlowConsumerTimeout is how long a reader may take nothing while it keeps others waiting.
-	SlowConsumerTimeout() time.Duration
-	Rights(*auth.Identity) Rights
-	// Refused notes a refusal in the audit log.
-	Refused(id *auth.Identity, action auth.Action, err error)
-}
-
-// Rights returns an error if a client may not do something, and writes nothing to the audit log. Only one goroutine at
-// a time may call it.
-type Rights func(action auth.Action, stream string, subjects ...string) error
-
 // ClientName is the name of the clients inside the node. Consumer groups show it for their members.
 const ClientName = "LogService"
 
 // Service serves the requests of one node. Its methods are safe for concurrent use.
 type Service struct {
-	node       Node
-	memory     *memory.Memory
+	env        *env.Env
+	guard      *access.Guard
+	engine     *engine.Engine
+	state      func() *catalog.State
 	pool       *inside.Pool
 	lines      lines
 	shares     shares
@@ -53,10 +41,11 @@ type Service struct {
 	drain      sync.Once
 }
 
-// New makes a Service, which owns the pool.
-func New(node Node, budgets *memory.Memory, pool *inside.Pool) *Service {
-	return &Service{node: node, memory: budgets, pool: pool, lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{}),
-		shares: shares{memory: budgets, held: make(map[partition]*share)}}
+// New makes a Service, which owns the pool. The catalog must be open.
+func New(nodeEnv *env.Env, gd *access.Guard, en *engine.Engine, pool *inside.Pool) *Service {
+	return &Service{env: nodeEnv, guard: gd, engine: en, state: nodeEnv.Catalog.State, pool: pool,
+		lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{}),
+		shares: shares{memory: nodeEnv.Memory, held: make(map[partition]*share)}}
 }
 
 // Drain makes streams end as soon as what they have taken is answered, and refuses new calls.
@@ -87,7 +76,7 @@ func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, 
 	}
 	defer c.Release()
 	if err = wireError(f(c.Client)); is(err, wire.CodeDenied) && !c.Host.IsValid() { // the node that refused knows no address
-		s.node.Refused(id, action, err)
+		s.guard.Audit.Refused(id, action, "", err)
 	}
 	return err
 }

@@ -20,8 +20,8 @@ const (
 // enter is link.Publisher.Enter.
 func (s *Service) publishingOne(ctx context.Context, enter func(string, uint32) error) (_ context.Context, leave func()) {
 	from := &link.Publisher{Enter: enter, Patience: callPatience, HasRoom: func() bool {
-		fewCalls := s.publishing.Load()*callBytes <= s.memory.State.Limit()/4
-		return fewCalls && s.memory.Transit.HasRoomToWait()
+		fewCalls := s.publishing.Load()*callBytes <= s.env.Memory.State.Limit()/4
+		return fewCalls && s.env.Memory.Transit.HasRoomToWait()
 	}}
 	s.publishing.Add(1)
 	return link.WithPublisher(ctx, from), func() {
@@ -33,7 +33,7 @@ func (s *Service) publishingOne(ctx context.Context, enter func(string, uint32) 
 // publishingMany is publishingOne for a call with any number of records.
 func (s *Service) publishingMany(ctx context.Context, enter func(string, uint32) error) (_ context.Context, leave func()) {
 	ctx, end := context.WithCancelCause(ctx)
-	from := &link.Publisher{Enter: enter, Patience: streamPatience, HasRoom: s.memory.Transit.HasRoomToWait, End: end}
+	from := &link.Publisher{Enter: enter, Patience: streamPatience, HasRoom: s.env.Memory.Transit.HasRoomToWait, End: end}
 	return link.WithPublisher(ctx, from), func() {
 		end(nil)
 		from.Left.Store(true)

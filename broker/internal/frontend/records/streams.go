@@ -19,7 +19,7 @@ import (
 // streams are those that the filter of a subscription matches. The notices of the nodes do not reach a subscription
 // that pauses or gives way, so it compares these with the catalog.
 type streams struct {
-	node   Node
+	state  func() *catalog.State
 	filter string
 	feed   *feed
 
@@ -29,8 +29,8 @@ type streams struct {
 	looked weak.Pointer[catalog.State] // an idle reader must not keep an old catalog alive
 }
 
-func newStreams(node Node, filter string, f *feed) *streams {
-	s := &streams{node: node, filter: filter, feed: f, living: make(map[uint64]*catalog.Stream), next: math.MaxUint64}
+func newStreams(state func() *catalog.State, filter string, f *feed) *streams {
+	s := &streams{state: state, filter: filter, feed: f, living: make(map[uint64]*catalog.Stream), next: math.MaxUint64}
 	s.look()
 	return s
 }
@@ -39,7 +39,7 @@ func newStreams(node Node, filter string, f *feed) *streams {
 func (s *streams) look() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := s.node.State()
+	now := s.state()
 	if now == s.looked.Value() {
 		return
 	}
@@ -72,7 +72,7 @@ func (s *streams) told(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeUnknownStream {
-		now := s.node.State()
+		now := s.state()
 		maps.DeleteFunc(s.living, func(_ uint64, st *catalog.Stream) bool { // a new stream may have the name by now
 			return wasDeleted(now, st) && st.Name == e.Stream
 		})
@@ -95,7 +95,7 @@ func (s *streams) watch(ctx context.Context) {
 // newer than the subscription. It gets offset 0, so that the client learns if retention has passed that.
 func (s *streams) rewound(positions []client.Position, unsent client.Position) []client.Position {
 	all := make(map[place]client.Position)
-	now := s.node.State()
+	now := s.state()
 	for _, st := range now.Living() {
 		if env.Overlaps(st, s.filter) {
 			for i := range uint32(len(st.Partitions)) {

@@ -4,34 +4,27 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	client "github.com/tidewire/tidewire/client/go"
-
-	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// catalogNode lets a test change the catalog at an exact moment.
-type catalogNode struct {
-	Node
-	state *catalog.State
-}
-
-func (n *catalogNode) State() *catalog.State            { return n.state }
-func (*catalogNode) SlowConsumerTimeout() time.Duration { return time.Hour }
-
 // The stream is purged and restored after the pause and before the new SUBSCRIBE, so no node sends a notice.
 func TestDeletionAtTheEndOfAPause(t *testing.T) {
-	n := &catalogNode{state: &catalog.State{NextStream: 2, Streams: map[uint64]*catalog.Stream{1: {ID: 1, Name: "a", Subjects: []string{"a"}}}}}
-	s := New(n, memory.New(64<<20), nil)
-	p := &prefetch{service: s, ctx: t.Context(), line: s.lines.count("", 1), frames: s.memory.Prefetch.Open()}
+	state := &catalog.State{NextStream: 2, Streams: map[uint64]*catalog.Stream{1: {ID: 1, Name: "a", Subjects: []string{"a"}}}}
+	cfg := env.Config{MemoryLimit: 64 << 20, SlowConsumerTimeout: time.Hour}
+	s := New(env.New(t.Context(), sys.OS{}, cfg.WithDefaults(), ""), nil, nil, nil)
+	s.state = func() *catalog.State { return state } // so that the catalog changes at an exact moment
+	p := &prefetch{service: s, ctx: t.Context(), line: s.lines.count("", 1), frames: s.env.Memory.Prefetch.Open()}
 	f := newFeed(0, p)
-	p.streams = newStreams(n, "*", f)
+	p.streams = newStreams(s.state, "*", f)
 	if err := p.Await(1); err != nil {
 		t.Fatal(err)
 	}
 	p.streams.told(&client.Error{Code: wire.CodeUnknownStream, Stream: "a"}) // an earlier one
-	n.state = &catalog.State{NextStream: 2, Streams: map[uint64]*catalog.Stream{1: {ID: 1, Name: "a", Created: 1}}}
+	state = &catalog.State{NextStream: 2, Streams: map[uint64]*catalog.Stream{1: {ID: 1, Name: "a", Created: 1}}}
 	if err := p.Take(1); err != nil || len(f.out) != 1 || f.out[0].Problem.Reason != "UNKNOWN_STREAM" {
 		t.Errorf("got %v, %v; want a notice of the deletion", f.out, err)
 	}

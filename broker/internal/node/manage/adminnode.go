@@ -25,18 +25,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// confirmCatalog waits until this node knows every change of the catalog that was acknowledged before the call.
-func (mg *Manager) confirmCatalog(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
-	defer cancel()
-	if err := mg.Catalog.Confirm(ctx); err != nil {
-		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-			Detail:  wire.DetailNoLeader,
-			Message: "no leader confirms the list of streams: is a majority of the nodes running? `tidewire cluster status` tells"}
-	}
-	return nil
-}
-
 // adminNode is the node as the admin API sees it.
 type adminNode struct {
 	manager *Manager
@@ -49,7 +37,7 @@ func (a *adminNode) Consumers() (admin.Consumers, error) {
 	return adminConsumers{a.manager.consumers, a.manager.engine.Redriver, a.manager.engine}, nil
 }
 func (a *adminNode) Eraser() (admin.Erasures, error)   { return a, nil }
-func (a *adminNode) Confirm(ctx context.Context) error { return a.manager.confirmCatalog(ctx) }
+func (a *adminNode) Confirm(ctx context.Context) error { return a.manager.engine.ConfirmCatalog(ctx) }
 func (a *adminNode) Forecast() *adminv1.Forecast       { return a.manager.latestForecast() }
 
 func (a *adminNode) Cluster() (admin.Cluster, error) {

@@ -43,7 +43,7 @@ func (s *backupService) AddCopy(ctx context.Context, r *adminv1.AddCopyRequest) 
 func (s *backupService) ListCopies(ctx context.Context, r *adminv1.ListCopiesRequest) (*adminv1.ListCopiesResponse, error) {
 	confirming, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	unconfirmed := s.node.manager.confirmCatalog(confirming)
+	unconfirmed := s.node.manager.engine.ConfirmCatalog(confirming)
 	st, err := s.stream(r.Name)
 	if err == nil && r.Subject != "" {
 		err = wire.ValidFilter(r.Subject)
@@ -65,7 +65,7 @@ func (s *backupService) ListCopies(ctx context.Context, r *adminv1.ListCopiesReq
 
 // ForgetCopy implements adminv1.BackupServiceServer.
 func (s *backupService) ForgetCopy(ctx context.Context, r *adminv1.ForgetCopyRequest) (*adminv1.ForgetCopyResponse, error) {
-	if err := s.node.manager.confirmCatalog(ctx); err != nil {
+	if err := s.node.manager.engine.ConfirmCatalog(ctx); err != nil {
 		return nil, err
 	}
 	st, err := s.stream(r.Name)

@@ -5,83 +5,19 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
-	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/console"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/auth"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
-
-// consoleNode is the node as the console sees it (console.Node).
-type consoleNode struct {
-	manager *Manager
-}
-
-func (c consoleNode) Transit(conn net.Conn, authorization []string) *memory.Account {
-	name, _ := c.manager.gate.Claimed(&calls.Call{Conn: &calls.Conn{Conn: conn}, Authorization: authorization})
-	return c.manager.Memory.Transit.Open().For(name)
-}
-
-// Settings implements console.Node.
-func (c consoleNode) Settings() console.Settings {
-	cfg := c.manager.Config()
-	var endpoints []string
-	for _, issuer := range c.manager.guard.Issuers.SignIn() {
-		endpoints = append(endpoints, issuer.Endpoints.Token)
-	}
-	return console.Settings{Off: cfg.ConsoleMode == env.ConsoleOff, Writable: cfg.ConsoleMode == env.ConsoleWrite, TLS: c.manager.Certs != nil,
-		Hosts: c.manager.Hosts(), Server: c.manager.Address, Cluster: cmp.Or(cfg.ClusterName, c.manager.Identity.ClusterHex[:8]),
-		TokenEndpoints: endpoints}
-}
-
-func (c consoleNode) Readable(id *auth.Identity, stream, filter string) []string {
-	st := c.manager.Catalog.State().Stream(stream)
-	switch {
-	case st == nil:
-		return nil
-	case filter == "":
-		return c.manager.guard.Readable(id, st.AllSubjects())
-	case wire.ValidFilter(filter) != nil:
-		return nil
-	}
-	return slices.DeleteFunc(c.manager.guard.Readable(id, []string{filter}), func(part string) bool { return !env.Overlaps(st, part) })
-}
-
-// Others assumes that all nodes have the same port in admin.listen, because the catalog has only their client addresses.
-func (c consoleNode) Others(ctx context.Context) []wire.NodeInfo {
-	mg := c.manager
-	side := env.Inside
-	if p, ok := grpcpeer.FromContext(ctx); ok {
-		side = mg.SideOf(p.LocalAddr)
-	}
-	others := mg.Nodes(side, mg.Catalog.State())[1:] // the first is this node
-	slices.SortFunc(others, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
-	if _, port, err := net.SplitHostPort(mg.Config().AdminAddress); err == nil {
-		for i := range others {
-			host, _, _ := net.SplitHostPort(others[i].Address)
-			others[i].Address = net.JoinHostPort(host, port)
-		}
-	}
-	return others
-}
-
-// Refused implements console.Node.
-func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {
-	c.manager.guard.Audit.Refused(id, action, "", err)
-}
 
 // A browser may talk only to the node that served the console. So that node collects the pulses of all nodes.
 
@@ -134,9 +70,8 @@ func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, er
 	return a, err
 }
 
-// Pulses implements console.Node.
-func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []console.Pulse) {
-	mg := c.manager
+// Pulses implements console.Meter.
+func (mg *Manager) Pulses(ctx context.Context, id *auth.Identity) (all []console.Pulse) {
 	ctx, cancel := context.WithTimeout(ctx, pulseTime)
 	defer cancel()
 	state := mg.Catalog.State()

@@ -133,14 +133,14 @@ func (mg *Manager) answerPastSums(_ context.Context, of console.Series) (map[int
 	return out, nil
 }
 
-// PastPulses implements console.Node.
-func (c consoleNode) PastPulses(ctx context.Context) [][]console.Pulse {
-	return askPast[console.Pulse](ctx, c.manager.peers, peer.AskPastPulse, nil)
+// PastPulses implements console.Meter.
+func (mg *Manager) PastPulses(ctx context.Context) [][]console.Pulse {
+	return askPast[console.Pulse](ctx, mg.peers, peer.AskPastPulse, nil)
 }
 
-// PastSums implements console.Node.
-func (c consoleNode) PastSums(ctx context.Context, of console.Series) []console.Sum {
-	steps := askPast[console.Sum](ctx, c.manager.peers, peer.AskPastSums, of)
+// PastSums implements console.Meter.
+func (mg *Manager) PastSums(ctx context.Context, of console.Series) []console.Sum {
+	steps := askPast[console.Sum](ctx, mg.peers, peer.AskPastSums, of)
 	out := make([]console.Sum, len(steps))
 	for step, sums := range steps {
 		for _, s := range sums {

@@ -82,8 +82,8 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 func (mg *Manager) StartHTTP() {
 	node := &adminNode{manager: mg, began: time.Now()}
 	mg.gate = calls.NewGate(node, mg.Log.Named("admin"), mg.Metrics)
-	rs := records.New(logNode{node}, mg.Memory, mg.loopback.NewPool(records.ClientName))
-	mg.LogAPI = logapi.New(logNode{node}, rs)
+	rs := records.New(mg.Env, mg.guard, mg.engine, mg.loopback.NewPool(records.ClientName))
+	mg.LogAPI = logapi.New(mg.Env, mg.guard, mg.replicas, rs)
 	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
 		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.recorder.Settings(),
 		Past: past{mg}})

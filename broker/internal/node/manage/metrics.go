@@ -81,7 +81,7 @@ func (mg *Manager) webConfig(rs *records.Service, door *httpapi.Door) web.Config
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
 		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
-		Console: console.New(consoleNode{manager: mg}, mg.Admin, mg.LogAPI, rs),
+		Console: console.New(mg.Env, mg.guard, mg.gate, mg.Admin, mg.LogAPI, rs, mg),
 		API:     door,
 		SignIn:  mg.signIn,
 		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.natsPage, NATS: mg.natsPage,
