@@ -107,11 +107,11 @@ func (p *Partition) Outlived(offset storage.Offset, stamp int64, d time.Duration
 	return p.StoredAt(offset, stamp, now) < p.StoredAt(p.state.end-1, p.state.time, now)-d.Milliseconds()
 }
 
-// MarkAge proposes an age mark if this node leads, one is due by its clock now, and allowed agrees. Older programs
-// cannot read marks. MarkAge does not wait for the commit. If that fails, a later call proposes another mark.
-func (p *Partition) MarkAge(now time.Time, allowed func() bool) {
+// MarkAge proposes an age mark if this node leads, and one is due by its clock now. It does not wait for the commit. If
+// that fails, a later call proposes another mark.
+func (p *Partition) MarkAge(now time.Time) {
 	m := p.dueMark(now)
-	if m == nil || !allowed() || !p.aging.proposed.CompareAndSwap(nil, m) {
+	if m == nil || !p.aging.proposed.CompareAndSwap(nil, m) {
 		return
 	}
 	p.mu.Lock()

@@ -105,8 +105,4 @@ func TestRestoreReportsCorruptRecords(t *testing.T) {
 
 	s.says("backup restore " + store + " --stream a --as empty --until 2001-01-01T00:00:00Z")
 	s.says("partition losses empty", "no known losses")
-
-	held := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, MaxFormat: 15}))
-	defer clitest.StopNode(t, held)
-	newCLI(t, held).says("backup restore "+store, "will not be told", "cluster.max-format")
 }

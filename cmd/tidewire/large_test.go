@@ -3,12 +3,10 @@
 package main
 
 import (
-	"context"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
@@ -50,10 +48,10 @@ func TestLargeRecordInCommands(t *testing.T) {
 	c.fails(problem.ExitUsage, []string{"kv", "create", "more", "--max-record-bytes", "17MiB"}, "16MiB")
 }
 
-// Copies do not depend on the limit of the stream. They need only a cluster that is upgraded.
+// Copies do not depend on the limit of the stream.
 func TestLargeRecordInCopies(t *testing.T) {
 	t.Parallel()
-	source, store, dir := clitest.StartNode(t, t.TempDir(), false), filepath.Join(t.TempDir(), "backups"), t.TempDir()
+	source, store := clitest.StartNode(t, t.TempDir(), false), filepath.Join(t.TempDir(), "backups")
 	from := newCLI(t, source)
 	for _, name := range []string{"files", "lowered"} {
 		from.ok("stream", "create", name, "--max-record-bytes", "3MiB")
@@ -62,25 +60,9 @@ func TestLargeRecordInCopies(t *testing.T) {
 	from.ok("stream", "edit", "lowered", "--max-record-bytes", "0", "--yes")
 	from.ok("backup", "create", store)
 
-	old := sure(broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: dir, MaxFormat: 20}))
-	if err := old.Stop(context.Background()); err != nil {
-		t.Fatal(err)
-	}
-	to := newCLI(t, clitest.StartNode(t, dir, false))
+	to := newCLI(t, clitest.StartNode(t, t.TempDir(), false))
 	mirror := []string{"mirror", "files", "--from", source.Addr().String(), "--once"}
-	restore := []string{"backup", "restore", store, "--stream", "lowered"}
-	for _, args := range [][]string{{"stream", "create", "new", "--max-record-bytes", "2MiB"}, {"kv", "create", "new", "--max-record-bytes", "2MiB"},
-		{"backup", "restore", store, "--stream", "files"}} {
-		to.fails(problem.ExitError, args, "tidewire cluster upgrade")
-	}
-	if got := to.ok("stream", "ls", "--names"); got != "" {
-		t.Errorf("refused commands have left the streams %q", got)
-	}
-	to.fails(problem.ExitError, restore, "a record above 1 MiB", "tidewire cluster upgrade")
-	to.fails(problem.ExitError, mirror, "does not get this limit", "a record above 1 MiB", "tidewire cluster upgrade")
-
-	to.ok("cluster", "upgrade", "--yes")
-	to.ok(restore...)
+	to.ok("backup", "restore", store, "--stream", "lowered")
 	to.hasLarge("lowered")
 	to.ok(mirror...)
 	to.hasLarge("files")

@@ -121,7 +121,7 @@ func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 		f.because("Its old records cannot move to object storage.")
 	case st.Restoring && st.Mirror == nil, !tiered && (st.Sealed || st.KeepsWhenFull):
 		f.because("A size limit cannot free any of its space.")
-	case limit == nil: // an older version, or the disk has only just become full
+	case limit == nil: // the disk has only just become full
 		f.do("See which retention fits:", "forecast")
 	case limit.Bytes == 0:
 		f.because("No size limit for it is enough: the other streams need room, and each partition needs two segments of %s (storage.segment-bytes).",

@@ -103,22 +103,6 @@ type Failure struct {
 	Ago    time.Duration `json:"ago"`              // since the last occurrence
 }
 
-// OfOldNode returns the failures of a node of version 0.2, with the fields that it does not send.
-func OfOldNode(failures []Failure) (all []Failure) {
-	for _, f := range failures {
-		switch f.Kind {
-		case Refused:
-			f.About = wire.AboutOldText(f.Words)
-		case Redelivered, Dropped, DeadLettered:
-			f.About.Detail = wire.AboutOldText(f.Words).Detail
-		case Rebalanced:
-			f.Member = f.Words
-		}
-		all = append(all, f)
-	}
-	return all
-}
-
 // tally is the sum of failures, over nodes. It has the description of the newest. The zero value has none.
 type tally struct {
 	Failure

@@ -111,11 +111,10 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 var tokenAdvice = map[wire.Detail]string{
 	wire.DetailTokenAudience: "Let the client ask its issuer for a token with this cluster's audience. Or add the token's audience to the setting auth.issuers, " +
 		"if no other service has it.",
-	wire.DetailTokenIssuer:  "Give the client a token of a configured issuer. Or add this one to the setting auth.issuers of all nodes, with exactly this url.",
-	wire.DetailTokenEarly:   "Synchronise the clocks of the nodes and of the issuer, for example with NTP.",
-	wire.DetailNeedsUpgrade: "Run `tidewire cluster upgrade` when all nodes have the new version. Until then, the client needs a certificate or a token of the cluster.",
-	wire.DetailShutOut:      "Stop the client, or remove the ACL if it should have access again.",
-	wire.DetailIssuerDown:   "The client retries until the node has the key. If that continues, its token is signed with a key that the issuer does not publish.",
+	wire.DetailTokenIssuer: "Give the client a token of a configured issuer. Or add this one to the setting auth.issuers of all nodes, with exactly this url.",
+	wire.DetailTokenEarly:  "Synchronise the clocks of the nodes and of the issuer, for example with NTP.",
+	wire.DetailShutOut:     "Stop the client, or remove the ACL if it should have access again.",
+	wire.DetailIssuerDown:  "The client retries until the node has the key. If that continues, its token is signed with a key that the issuer does not publish.",
 	wire.DetailTokenExpired: "Let the client renew its token before it expires. If the token is new, compare the clocks of the nodes and of the issuer. " +
 		"`tidewire token create` replaces a token of the cluster itself.",
 }

@@ -52,7 +52,7 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	if n.Activity == nil {
 		found.add(levelNote, "node-unmeasured", n.About(), "Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
 			shares(n, "", "The disks and the readers of %s were not checked.").
-			because("It runs an older version.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
+			because("It has answered only some of the questions.").do("Run the command again.")
 		return
 	}
 	s.examineSickness(found, n)

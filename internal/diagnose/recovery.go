@@ -142,9 +142,6 @@ func (s *Snapshot) adviseRecovery(f *Finding, streams []*Stream) {
 	}
 	text := "If the missing replicas are lost for good, continue without them. This first shows which records may be lost:"
 	named := 0
-	if s.NoRecovery {
-		text = "No partition can be recovered until all nodes are upgraded, and cluster.max-format is unset. " + text
-	}
 	for _, st := range streams {
 		var numbers []any
 		for _, number := range s.stopped(st) {

@@ -84,7 +84,6 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
 		case s.explains(*found, t):
-		case t.About.Detail == wire.DetailNeedsUpgrade && !s.NoJWTFormat: // the upgrade is done
 		case found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
 		case concerns && t.continues() && s.explainFull(&all, t):
 		case concerns && (t.continues() || t.mayLose() && t.Ago < 2*time.Minute):

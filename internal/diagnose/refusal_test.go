@@ -11,38 +11,38 @@ import (
 
 func TestWhatARefusalConcerns(t *testing.T) {
 	for _, x := range []struct {
-		about         wire.About
-		oldText, want string
+		about wire.About
+		want  string
 	}{
-		{wire.About{}, `clicks and billing may not see orders`, ""},
-		{wire.About{Subject: "ordersx.new"}, `ann may not publish "ordersx.new"`, ""},
-		{wire.About{Subject: "web.orders"}, `ann may not publish "web.orders"`, "clicks"},
-		{wire.About{Subject: "orders.billing"}, `ann may not read "orders.billing"`, "orders"},
-		{wire.About{Subject: "*.new"}, `ann may not read "*.new"`, "clicks orders orders.new"},
-		{wire.About{Stream: "orders"}, `ann may not see the stream "orders"`, "orders orders.new"},
-		{wire.About{Stream: "orders.eu"}, `ann may not see the stream "orders.eu"`, ""},
-		{wire.About{Consumer: "billing"}, `ann may not use the consumer "billing"`, "billing"},
-		{wire.About{Consumer: "billing.eu"}, `The group billing.eu has a member that`, ""},
-		{wire.About{Consumer: "orders"}, `ann may not use the consumer "orders"`, ""},
+		{wire.About{}, ""},
+		{wire.About{Subject: "ordersx.new"}, ""},
+		{wire.About{Subject: "web.orders"}, "clicks"},
+		{wire.About{Subject: "orders.billing"}, "orders"},
+		{wire.About{Subject: "*.new"}, "clicks orders orders.new"},
+		{wire.About{Stream: "orders"}, "orders orders.new"},
+		{wire.About{Stream: "orders.eu"}, ""},
+		{wire.About{Consumer: "billing"}, "billing"},
+		{wire.About{Consumer: "billing.eu"}, ""},
+		{wire.About{Consumer: "orders"}, ""},
 	} {
 		other := diagnose.Failure{Kind: diagnose.Refused, Reason: "DENIED", Counts: []uint64{1, 1, 1}, Total: 3}
-		typed, old := other, other
-		typed.About, typed.Words, old.Words = x.about, "clicks orders.new billing", x.oldText
-		for _, failures := range [][]diagnose.Failure{{other, typed}, diagnose.OfOldNode([]diagnose.Failure{other, old})} {
-			s := diagnosetest.Planted()
-			s.Nodes[0].Failures, s.Named["clicks"].Subjects = failures, []string{"web.>"}
-			var blamed []string
-			for _, target := range []string{"stream clicks", "stream orders", "subject orders.new", "consumer billing"} {
-				if kind, name, _ := strings.Cut(target, " "); len(s.Why(diagnose.Target{Kind: kind, Name: name}).Findings.Serious()) > 0 {
-					blamed = append(blamed, name)
-				}
+		typed := other
+		typed.About = x.about
+		typed.Words = "clicks orders.new billing"
+		s := diagnosetest.Planted()
+		s.Nodes[0].Failures = []diagnose.Failure{other, typed}
+		s.Named["clicks"].Subjects = []string{"web.>"}
+		var blamed []string
+		for _, target := range []string{"stream clicks", "stream orders", "subject orders.new", "consumer billing"} {
+			if kind, name, _ := strings.Cut(target, " "); len(s.Why(diagnose.Target{Kind: kind, Name: name}).Findings.Serious()) > 0 {
+				blamed = append(blamed, name)
 			}
-			if got := strings.Join(blamed, " "); got != x.want {
-				t.Errorf("%+v concerns %q, want %q", failures[1], got, x.want)
-			}
-			if all := s.Why(diagnose.Target{}).Findings; len(all) != 1 {
-				t.Errorf("one client has the findings %+v", all)
-			}
+		}
+		if got := strings.Join(blamed, " "); got != x.want {
+			t.Errorf("%+v concerns %q, want %q", typed, got, x.want)
+		}
+		if all := s.Why(diagnose.Target{}).Findings; len(all) != 1 {
+			t.Errorf("one client has the findings %+v", all)
 		}
 	}
 }

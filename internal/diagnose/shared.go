@@ -21,7 +21,6 @@ func (s *Snapshot) examineShared(found *Findings) {
 			because("The clock of node %d is ahead of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
 			do("Set them by NTP.")
 	}
-	s.examineVersions(found)
 	for _, text := range s.Others {
 		found.add(levelWarning, "other", "cluster", "%s", text).unsettling()
 	}
@@ -93,21 +92,5 @@ func (s *Snapshot) examineDamage(found *Findings) {
 	for _, n := range slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return n.MoreDamaged == 0 }) {
 		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id, prose.Numbered(n.MoreDamaged, "more corrupt range", "more corrupt ranges")).unsettling().
 			do("Check the disk.")
-	}
-}
-
-// examineVersions adds the nodes for whose upgrade moves wait.
-func (s *Snapshot) examineVersions(found *Findings) {
-	for _, n := range s.Nodes {
-		if !n.DelaysMoves {
-			continue
-		}
-		f := found.add(levelWarning, "moves-wait", n.About(), "Replica moves wait until node %d is upgraded.", n.Id).
-			shares(n, fmt.Sprint(n.Reachable), "Replica moves wait until %s are upgraded.").
-			because("With its version, a failure during a move can lose acknowledged records.").
-			do("Upgrade the node. The moves then continue by themselves.")
-		if !n.Reachable {
-			f.do("If it is gone for good:", "cluster", "remove", n.Id)
-		}
 	}
 }

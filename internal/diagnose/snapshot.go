@@ -33,9 +33,6 @@ type Snapshot struct {
 	Others         []string // troubles of no known kind, with their remedies
 	Unanswered     bool     // some partitions did not answer, so consumers may be missing
 	Seen           Seen
-	NoRecovery     bool // the data format that recoveries need is held back
-	NoKafkaFormat  bool // so is the one with which nodes enforce the configs of Kafka topics
-	NoJWTFormat    bool // and the one with which they accept JWTs
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
 	byConsumer map[string]*consumerFailures // the same for failing
@@ -49,11 +46,11 @@ type Snapshot struct {
 // Node is a member of the cluster, with what it does at present.
 type Node struct {
 	*adminv1.Member
-	Activity *adminv1.NodeActivity // nil: the node does not answer, or runs an older version
+	Activity *adminv1.NodeActivity // nil: the node does not answer
 	NodeFacts
 }
 
-// NodeFacts is what the judge needs of a node besides what the admin API shows. Of an older version, some are not known and so zero.
+// NodeFacts is what the judge needs of a node besides what the admin API shows.
 type NodeFacts struct {
 	Port      Port   // of a node that does not answer
 	DialError string // why it cannot connect, if the network is not the cause
@@ -62,7 +59,6 @@ type NodeFacts struct {
 
 	Joined time.Time // when it joined the cluster
 
-	DelaysMoves   bool // replicas have to move, and its version is too old for that
 	ForecastsLags bool // it can forecast whole consumers
 
 	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
@@ -229,7 +225,6 @@ type Survey struct {
 	Joined, Listed int
 	Seen           Seen
 	Forecasts      catchup.Forecasts
-	NoRecovery     bool // the data format that recoveries need is held back
 }
 
 // Add completes a snapshot with the survey from which its activity comes. It sets the partitions that are stopped or electing there.

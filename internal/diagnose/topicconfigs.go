@@ -12,7 +12,7 @@ func (s *Snapshot) examineTopicConfigs(found *Findings, st *Stream) {
 	}
 	asked, _ := kafkatopic.Parse(st.KafkaSettings) // the node has checked them
 	topic := kafkatopic.Topic{Settings: asked, Replicas: int(st.Replicas), Compacted: st.KeepLatest > 0,
-		Tiered: st.Tiering != nil, OldFormat: s.NoKafkaFormat, RecordLimit: wire.RecordLimit(st.MaxRecordBytes)}
+		Tiered: st.Tiering != nil, RecordLimit: wire.RecordLimit(st.MaxRecordBytes)}
 	var note *Finding
 	for _, c := range kafkatopic.Configs {
 		value, shortfall := topic.Value(&c)

@@ -27,7 +27,7 @@ type Traffic struct {
 
 	Silent bool      `json:"silent,omitempty"`
 	Flood  bool      `json:"flood,omitempty"`
-	Long   bool      `json:"long,omitempty"` // the flood has lasted long enough for a warning; 0.2.0 does not say
+	Long   bool      `json:"long,omitempty"` // the flood has lasted long enough for a warning
 	Since  time.Time `json:"since,omitzero"` // of the silence or the flood
 }
 

@@ -29,17 +29,9 @@ func (gd *Guard) identifyJWT(id *auth.Identity, verify func() (auth.Identity, er
 	if err != nil {
 		return err
 	}
-	// An older node would ignore the groups in the identity that a gateway sends it, and with them the ACLs that deny.
-	state := gd.Catalog.State()
-	if err := state.AllRead(catalog.FormatIssuers); err != nil && gd.Rules() == nil {
-		return errNoRules
-	} else if err != nil {
-		return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailNeedsUpgrade,
-			Message: "the cluster does not accept the tokens of issuers yet: " + err.Error()}
-	}
 	holder.Remote = id.Remote
 	holder.Key = id.Key
-	if err := gd.shutOut(state.CurrentAccess(), &holder); err != nil {
+	if err := gd.shutOut(gd.Catalog.State().CurrentAccess(), &holder); err != nil {
 		return err
 	}
 	*id = holder

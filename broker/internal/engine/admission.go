@@ -272,21 +272,17 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 	return nil
 }
 
-// checkDelays returns the data format that the delays of records need, or 0. It refuses a delay after which no queue could deliver.
-func (w *Workspace) checkDelays(st *catalog.Stream, it wire.Iterator) (format int, _ error) {
+// checkDelays refuses a delay after which no queue could deliver.
+func (w *Workspace) checkDelays(st *catalog.Stream, it wire.Iterator) error {
 	defer func() { clear(w.headers[:cap(w.headers)]) }() // they refer to the batch
 	for rec := (wire.Record{}); it.Next(&rec); {
 		w.headers = w.headers[:0]
 		for h := range rec.Headers {
 			w.headers = append(w.headers, h)
 		}
-		delayed, err := wire.CheckDelay(w.headers, st.Retention.MaxAge)
-		if err != nil {
-			return 0, err
-		}
-		if delayed {
-			format = catalog.FormatDelays
+		if _, err := wire.CheckDelay(w.headers, st.Retention.MaxAge); err != nil {
+			return err
 		}
 	}
-	return format, nil
+	return nil
 }

@@ -29,9 +29,6 @@ const mostPageBytes = 2 << 20
 // SavePartition returns the first consumers of a partition whose names follow after, as far as the client may see them.
 func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
 	st, err := c.byNumber(ctx, auth.Describe, stream)
-	if err == nil { // the backup relies on the count of erasures, which an older version would not raise
-		err = c.engine.UseFormat(catalog.FormatBackups)
-	}
 	if err != nil {
 		return out, err
 	}
@@ -76,7 +73,7 @@ type RestoredConsumer struct {
 }
 
 func startsOver(state *catalog.State, st *catalog.Stream, one *saved.Consumer) bool {
-	if ofKafkaOrNATS := one.Committed || one.Note != ""; ofKafkaOrNATS || state.Consumers == nil {
+	if ofKafkaOrNATS := one.Committed || one.Note != ""; ofKafkaOrNATS {
 		return false
 	}
 	stream := st.ForConsumers()
@@ -88,9 +85,6 @@ func startsOver(state *catalog.State, st *catalog.Stream, one *saved.Consumer) b
 func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition uint32, data []byte) (out RestoredConsumer, err error) {
 	en := c.engine
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
-	if err == nil {
-		err = en.Catalog.State().AllRead(catalog.FormatBackups)
-	}
 	if err != nil {
 		return out, err
 	}
@@ -121,17 +115,6 @@ func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte
 	if made, err = c.Reserve(ctx, auth.Consumers, one.Name); err != nil {
 		return one, "", nil, err
 	}
-	format := catalog.FormatBackups
-	if one.PausedUntil != 0 {
-		format = catalog.FormatPauses
-	}
-	if err := en.UseFormat(format); err != nil {
-		made()
-		return one, "", nil, err
-	}
-	if one.Since != 0 && en.UseFormat(catalog.FormatStarts) != nil {
-		one.Since = 0 // as for a consumer that is created now
-	}
 	return one, halted, made, nil
 }
 
@@ -154,7 +137,7 @@ func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator boo
 // RemoveRestoredConsumers removes all consumers from a partition of a stream that is being restored.
 func (c *Caller) RemoveRestoredConsumers(ctx context.Context, stream uint64, partition uint32) error {
 	st, err := c.byNumber(ctx, auth.CreateStream, stream)
-	if err != nil || c.engine.Catalog.State().AllRead(catalog.FormatBackups) != nil { // then none was restored
+	if err != nil {
 		return err
 	}
 	return c.engine.Saver.RemoveRestored(ctx, st, partition)

@@ -133,13 +133,9 @@ func TestCompactionIsRefused(t *testing.T) {
 	mustCompact(t, n, "users")
 }
 
-func TestCompactionNeedsFormatAndAllReplicas(t *testing.T) {
-	nodes := StartUpgradedCluster(t, 3)
+func TestCompactionNeedsAllReplicas(t *testing.T) {
+	nodes := StartCluster(t, 3)
 	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Replicas: 3})
-	staysAsItIs(t, nodes[0], "users", "tidewire cluster upgrade")
-	if err := nodes[0].Catalog.Upgrade(t.Context()); err != nil {
-		t.Fatal(err)
-	}
 	StopNode(t, nodes[2])
 	Eventually(t, "the refusal names the node", func() bool {
 		err := compact(t, nodes[0], "users")

@@ -8,7 +8,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -108,9 +107,6 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, 
 	}
 	own.Owner = own
 	if len(id) == wire.IDBytes { // not through Admit, which would change it: no client can use up this id
-		if err := en.UseFormat(catalog.FormatIDs); err != nil {
-			return err
-		}
 		own.If = &wire.Conditions{IDs: id}
 	}
 	err = producer.Append(&own.Batch, batch)

@@ -65,11 +65,8 @@ func (c *Caller) restoreGroup(ctx context.Context, st *catalog.Stream, one *save
 	return c.engine.tellCoordinator(ctx, news)
 }
 
-// tellCoordinator returns when the catalog has the news, if it stores Kafka groups.
+// tellCoordinator returns when the catalog has the news.
 func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
-	if en.Catalog.State().AllRead(catalog.FormatKafka) != nil {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	return atleader.Retry(ctx, func() (bool, error) {

@@ -114,7 +114,7 @@ func (room *groupRoom) changes(records map[string]*groupRecord, stored map[strin
 
 func (r *groupRecord) encode() []byte {
 	plain, _ := json.Marshal(r) // it has no type that can fail
-	//lint:ignore SA1019 S2 is the stored format, which older nodes read too
+	//lint:ignore SA1019 S2 is the stored format
 	return s2.EncodeBetter(nil, plain)
 }
 

@@ -35,7 +35,7 @@ type tenure struct {
 	began   time.Time
 	fence   string // of clients that are not members
 	commits uint64
-	used    bool // the catalog stores the records. Until a client uses a group, the cluster can keep an older format
+	used    bool // the catalog stores the records. A cluster in which no client uses a group stores none
 
 	records       map[string]*groupRecord // by name
 	next, writing *groupWrite

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // groupRecord is what the catalog has about the Kafka groups with one name: JSON, compressed as an S2 block. The offsets
@@ -172,12 +171,9 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 	return copies
 }
 
-// writeGroups stores records, as far as they fit. While some node cannot read them, they exist only in memory.
+// writeGroups stores records, as far as they fit.
 func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error {
 	state := en.Catalog.State()
-	if state.AllRead(catalog.FormatKafka) != nil {
-		return nil
-	}
 	for _, r := range records {
 		r.trimMembers(en.guard.ToStore)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -41,17 +40,13 @@ func (en *Engine) sweepTime() time.Duration {
 
 // SweepGroups keeps the records of Kafka groups complete, and deletes expired groups, until the node stops.
 func (en *Engine) SweepGroups() {
-	var warn sync.Once
 	for range en.Every(time.Second) {
 		due := false
 		_ = en.coordinate(func(t *tenure, now time.Time) error {
 			if latest := now.Add(en.sweepTime()); latest.Before(t.sweep) { // the setting has changed
 				t.sweep = latest
 			}
-			if heldBack := en.Catalog.State().AllRead(catalog.FormatKafka); heldBack != nil && en.Config().KafkaGroupExpiry > 0 {
-				warn.Do(func() { en.Log.Warn("kafka.group-expiry has no effect yet", zap.Error(heldBack)) })
-			}
-			due = !now.Before(t.sweep) && en.Catalog.State().AllRead(catalog.FormatKafka) == nil
+			due = !now.Before(t.sweep)
 			if due {
 				t.sweep = now.Add(en.sweepTime())
 			}
@@ -177,7 +172,7 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 					delete(t.changed(name).Streams, id)
 				}
 			}
-			// The catalog lacks a record if there was no room, or an older node.
+			// The catalog lacks a record if there was no room.
 			if wide := n.wide || r.Wide && len(silent) > 0; wide != r.Wide || en.Catalog.State().KafkaGroups[name] == nil {
 				t.changed(name).Wide = wide
 			}

@@ -236,8 +236,7 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
-	table := c.engine.Catalog.State().Consumers
-	inCatalog := table != nil && table.Named(name) != nil // then its change is the event
+	inCatalog := c.engine.Catalog.State().Consumers.Named(name) != nil // then its change is the event
 	if err := c.engine.removeOffsetsIf(actor.With(ctx, c.user()), name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
 		if len(t.Subscribed(name, topics...)) > 0 {
 			return inUse

@@ -138,10 +138,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if err := p.admitKeyless(latest, b, raw); err != nil {
 		return err
 	}
-	format := 0 // that the batch needs
 	if b.Headers() {
 		if wire.MayDelay(raw) {
-			if format, err = w.checkDelays(p.part.Stream(), b.Iterate(raw)); err != nil {
+			if err := w.checkDelays(p.part.Stream(), b.Iterate(raw)); err != nil {
 				return err
 			}
 		}
@@ -151,15 +150,6 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	if conditions != nil {
 		conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs)
-		if len(conditions.IDs) > 0 {
-			format = max(format, catalog.FormatIDs)
-		}
-	}
-	if b.Large() {
-		format = catalog.FormatLarge
-		if err := needsUpgrade(st.Name, "a record above 1 MiB", p.engine.Catalog.State().AllRead(format)); err != nil { // a copy needs no setting
-			return err
-		}
 	}
 	if err := p.admitKeys(b, raw); err != nil {
 		return err
@@ -167,11 +157,8 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	keys, err := p.keysOf(w, b, raw, conditions)
 	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys,
 		Client: p.client}
-	if err == nil && format != 0 {
-		err = p.engine.UseFormat(format)
-	}
 	if err == nil && conditions != nil && len(conditions.IDs) > 0 {
-		err = p.setWindows(into)
+		p.setWindows(into)
 	}
 	return err
 }

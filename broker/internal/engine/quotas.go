@@ -295,7 +295,7 @@ func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[st
 	names = consumersIn(reports, t.Who)
 	state := en.Catalog.State()
 	may := en.guard.AnyOf(t.Terms().Principals)
-	if state.Consumers == nil || t.Terms().Limits[auth.Consumers] == 0 {
+	if t.Terms().Limits[auth.Consumers] == 0 {
 		return names
 	}
 	for c := range state.Consumers.All {

@@ -51,11 +51,9 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 		began := time.Now()
 		t.Making.Store(&wanted)
 		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
-		if wanted.Limit == auth.Streams || en.Catalog.State().Consumers != nil {
-			// After the reports: a name is in the catalog before it leaves Making.
-			if err := en.Catalog.Confirm(ctx); err != nil {
-				return err
-			}
+		// After the reports: a name is in the catalog before it leaves Making.
+		if err := en.Catalog.Confirm(ctx); err != nil {
+			return err
 		}
 		names := en.existing(t, wanted.Limit, reports)
 		most := t.Terms().Limits[wanted.Limit]

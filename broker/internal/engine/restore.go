@@ -43,13 +43,6 @@ type restoreAnswer struct {
 // Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
 func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	en := c.engine
-	format := catalog.FormatRestore
-	if r.LostEnd > 0 {
-		format = catalog.FormatKnownLosses
-	}
-	if err := en.Catalog.State().AllRead(format); err != nil {
-		return 0, err
-	}
 	st := en.Catalog.State().Streams[r.Stream]
 	if st == nil {
 		return 0, catalog.UnknownStream(fmt.Sprintf("#%d", r.Stream), "does not exist")
@@ -67,30 +60,12 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.pass(w, st, b)
-		if err == nil && b.Headers() && wire.MayDelay(raw) && first(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) >= 0 {
-			format = max(format, catalog.FormatDelays)
-			err = en.Catalog.State().AllRead(catalog.FormatDelays)
-		}
-		if err == nil && st.KeepLatest > 0 && b.Headers() && first(b.Iterate(raw), hasEmptyKey) >= 0 {
-			// An older replica would compact it as a record without a key.
-			format = max(format, catalog.FormatKafka)
-			err = needsUpgrade(st.Name, "a record with an empty key", en.Catalog.State().AllRead(catalog.FormatKafka))
-		}
-		if err == nil && b.Large() {
-			format = catalog.FormatLarge
-			err = needsUpgrade(st.Name, "a record above 1 MiB", en.Catalog.State().AllRead(format))
-		}
 		if err == nil && mayScatter && !strays {
 			strays = first(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
 		}
 		return err
 	}); err != nil {
 		return 0, err
-	}
-	if st.Restoring { // otherwise the leader refuses
-		if err := en.UseFormat(format); err != nil {
-			return 0, err
-		}
 	}
 	if strays {
 		if err := en.scatter(ctx, st); err != nil {
@@ -118,7 +93,7 @@ func (en *Engine) restoreAtLeader(ctx context.Context, st *catalog.Stream, r *ap
 	var a restoreAnswer
 	if r.After == 0 {
 		err = en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskRestore, r, &a)
-	} else { // an older leader refuses this question. In AskRestore it would ignore After, and leave a gap
+	} else {
 		err = en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskRestoreAhead, encodeAhead(*r), &a)
 	}
 	if err != nil {
@@ -129,8 +104,6 @@ func (en *Engine) restoreAtLeader(ctx context.Context, st *catalog.Stream, r *ap
 	}
 	return a.End, nil
 }
-
-func hasEmptyKey(r *wire.Record) bool { return len(r.Key) == 0 && r.HasKey() }
 
 // answerRestore answers AskRestore.
 func (en *Engine) answerRestore(ctx context.Context, r api.Restore) (a restoreAnswer, err error) {

@@ -35,8 +35,8 @@ type straySearch struct {
 	done bool
 }
 
-// FindStrayKeys gives streamnotes.Scattered to the buckets in which nodes before cluster.FormatKafka have stored keys
-// for Kafka clients. It reads each partition that this node leads once, and runs until the node stops.
+// FindStrayKeys repairs old data: it gives streamnotes.Scattered to the buckets that have keys of Kafka clients, but lack
+// the note. It reads each partition that this node leads once, and runs until the node stops.
 func (en *Engine) FindStrayKeys() {
 	en.LowerPriority()
 	var searches map[uint64]straySearch // by group
@@ -56,7 +56,6 @@ func (en *Engine) FindStrayKeys() {
 
 // searchStrays reads a partition from an offset on. After a failure, the result says where to try again.
 func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
-	upgraded := en.Catalog.State().AllRead(catalog.FormatKafka) == nil
 	st := p.Stream()
 	reader := p.Survey(max(from, p.Start()), true)
 	defer reader.Close()
@@ -77,5 +76,5 @@ func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
 			return straySearch{next: at}
 		}
 	}
-	return straySearch{reader.Position(), upgraded}
+	return straySearch{reader.Position(), true}
 }

@@ -35,9 +35,6 @@ const settleAtOnce = 32
 // Settle returns the ends of the partitions, when their leaders obey the present role of the stream.
 func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
 	st, err := c.byNumber(ctx, auth.UpdateStream, stream)
-	if err == nil {
-		err = c.engine.Catalog.State().AllRead(catalog.FormatStandby)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +109,7 @@ func (en *Engine) LiftFences() {
 
 // forkOf returns the fork that a promotion of st leaves, or nil. A partition without a leader must not prevent a failover.
 func (en *Engine) forkOf(ctx context.Context, st *catalog.Stream) *catalog.Fork {
-	if st.Mirror == nil || en.Catalog.State().AllRead(catalog.FormatStandby) != nil {
+	if st.Mirror == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
-	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -92,7 +91,7 @@ func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details st
 }
 
 func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check bool, options []catalog.Option) (*catalog.Stream, error) {
-	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas), en.mayCopyConfigs(&spec)); err != nil {
+	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas)); err != nil {
 		return nil, err
 	}
 	known, err := en.roomFor(ctx, spec)
@@ -107,7 +106,6 @@ func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check boo
 	if check {
 		return st, nil
 	}
-	en.replicas.EnforceTopicConfigs(st)
 	defer en.replicas.Partitions.Starting(st.ID)()
 	// Not under ctx: the client may go, but the stream is there for all.
 	if err := en.replicas.StartStream(en.Ctx, st); err != nil {
@@ -230,7 +228,6 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 	if err != nil || check {
 		return st, err
 	}
-	en.replicas.EnforceTopicConfigs(st)
 	if update.Partitions != nil {
 		if err := en.replicas.StartStream(en.Ctx, st); err != nil { // not under ctx: the client may go, but the partitions are there for all
 			return st, err
@@ -245,27 +242,6 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 		en.replicas.AwaitLeaders(ctx, st, had)
 	}
 	return st, nil
-}
-
-// mayCopyConfigs refuses a restore or a mirror with Kafka topic configs or NATS settings that the cluster cannot enforce yet.
-func (en *Engine) mayCopyConfigs(spec *catalog.StreamSpec) error {
-	if streamrules.RulesOf(&catalog.Stream{KeepLatest: spec.KeepLatest, Notes: spec.Notes}).Trims() {
-		return needsUpgrade(spec.Name, "max_msgs_per_subject without compaction", en.Catalog.State().AllRead(catalog.FormatUpgrade))
-	}
-	names := streamnotes.Kafka(spec.Notes).Enforced()
-	if len(names) == 0 || !spec.Restoring && spec.Mirror == nil {
-		return nil
-	}
-	return needsUpgrade(spec.Name, strings.Join(names, " and "), en.Catalog.State().AllRead(catalog.FormatKafka))
-}
-
-// needsUpgrade adds to an error of AllRead which feature of a stream needs the format.
-func needsUpgrade(stream, feature string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return &wire.Error{Code: wire.CodeUnsupported,
-		Message: fmt.Sprintf("stream %q has %s, which the cluster does not support yet: %v", stream, feature, err)}
 }
 
 // updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them

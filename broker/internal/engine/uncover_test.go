@@ -3,8 +3,6 @@
 package engine_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/latest"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
@@ -49,26 +46,6 @@ func TestPurgeWaitsForThePartitionWithOlderValues(t *testing.T) {
 		newest, _, _ := nodetest.ReplicaOn(t, older, st).History([]byte(m.Key), "", latest.Page{Count: 1, MaxBytes: 1})
 		if value := replica.FirstRecord(newest[0].Batches).Value; (len(value) > 0) != (i == 0) {
 			t.Fatalf("key %s has the value %q", m.Key, value)
-		}
-	}
-}
-
-func TestPurgeIsNotLeftToAnOlderLeader(t *testing.T) {
-	nodes := nodetest.StartCluster(t, 3)
-	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "users", Partitions: 2, Replicas: 1, KeepLatest: 1,
-		Notes: streamnotes.Scattered.Set(nil)})
-	time.Sleep(5 * time.Second)
-	old := slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Identity.Node == st.Partitions[1].Nodes[0] })
-	peer.Handle(nodes[old].Peers, peer.AskErase, func(_ context.Context, r struct{ Begin api.Erase }) (map[string]any, error) {
-		if !r.Begin.Check {
-			t.Error("the older leader purges")
-		}
-		return map[string]any{"led": []int{1}}, nil
-	})
-	for _, e := range []api.Erase{{Stream: st.ID, Partition: new(uint32(1))}, {Stream: st.ID, Subject: "users.a"}} {
-		_, err := nodetest.Operator(nodes[(old+1)%3]).Erase(t.Context(), e)
-		if refusal, is := errors.AsType[*wire.Error](err); !is || refusal.Code != wire.CodeUnsupported {
-			t.Errorf("%+v: %v", e, err)
 		}
 	}
 }

@@ -3,7 +3,7 @@ package peer
 import "github.com/tidewire/tidewire/raft"
 
 // ExternalOfServer returns the external address of another server; "" if it has none. A handshake with its latest start
-// counts before the catalog, from which older nodes drop the address.
+// counts before the catalog, which learns of that start later.
 func (ps *Peers) ExternalOfServer(of raft.ServerID) string {
 	ps.mu.Lock()
 	told, met := ps.externals[of]

@@ -59,7 +59,7 @@ type Claim struct {
 	Address     string  `json:"address,omitempty"`
 	External    string  `json:"external,omitempty"`
 	Purpose     Purpose `json:"purpose,omitempty"`
-	Compares    bool    `json:"compares,omitempty"` // the node knows compareMemories
+	Compares    bool    `json:"compares,omitempty"` // always true: without it, a node of 0.3.0 skips compareMemories
 	Nonce       []byte  `json:"nonce"`
 
 	Client       *auth.Identity `json:"client,omitempty"`        // with ForClient: whose connection it is

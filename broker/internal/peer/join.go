@@ -25,7 +25,7 @@ type joinRequest struct {
 	Address string `json:"address,omitempty"` // empty: not known before the node listens
 	Replace uint64 `json:"replace,omitempty"` // the node whose disk was lost
 	Lost    bool   `json:"lost,omitempty"`    // if Address belongs to a node, its disk was lost, and this one replaces it
-	Formats int    `json:"formats,omitempty"` // the newest data format that it reads; versions up to 0.2.0 do not say
+	Formats int    `json:"formats,omitempty"` // the newest data format that it reads
 }
 
 // joinAnswer tells the new node its identity.

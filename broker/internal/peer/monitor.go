@@ -262,7 +262,7 @@ func (m *Monitor) depose(n *catalog.Node, f health.Fitness) {
 // store changes the probation of a node in the background, if this node leads the catalog.
 func (m *Monitor) store(n *catalog.Node, p health.Probation) {
 	ps := m.peers
-	if p == n.Probation || !ps.Catalog.Group().IsLeader() || !ps.Catalog.State().Uses(catalog.FormatUpgrade) || m.proposing.Swap(true) {
+	if p == n.Probation || !ps.Catalog.Group().IsLeader() || m.proposing.Swap(true) {
 		return
 	}
 	ps.Requests.Go(func() {

@@ -25,7 +25,7 @@ import (
 //	dialler   AUTH (memory)
 //	both      AUTH (its own disk.Stamp), if its disk has all that the other one remembers
 //
-// A node whose disk lacks something marks its directory and ends. Older builds skip this exchange (Claim.Compares).
+// A node whose disk lacks something marks its directory and ends.
 
 // memory is what one node remembers of another.
 type memory struct {
@@ -96,12 +96,6 @@ func (h *hearing) await(ctx context.Context) error {
 
 // compareMemories follows the handshake of a connection for Raft. It returns nil if both nodes may use it.
 func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim, dialled bool) error {
-	if !theirs.Compares {
-		if dialled { // only then would an older build have said that it refuses this node
-			ps.hearing.pass(ctx, theirs.server())
-		}
-		return ps.hearing.await(ctx)
-	}
 	_ = c.SetDeadline(time.Now().Add(handshakeTime))
 	if !dialled {
 		if err := sendJSON(c, ps.memoryOf(theirs)); err != nil {
@@ -166,12 +160,9 @@ func (ps *Peers) forgotten(m *memory) string {
 	return ""
 }
 
-// isOldCopy reports whether the catalog of this node or of another one refuses this node as an old copy. Older builds
-// send no Value.
+// isOldCopy reports whether the catalog of this node or of another one refuses this node as an old copy.
 func isOldCopy(refusal error) bool {
-	we, ok := errors.AsType[*wire.Error](refusal)
-	byOlderBuild := ok && we.Code == wire.CodeDenied && we.Detail == wire.DetailOldCopy
-	return errors.Is(refusal, catalog.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy || byOlderBuild
+	return errors.Is(refusal, catalog.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy
 }
 
 // bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. AwaitCatalog or

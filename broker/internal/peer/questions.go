@@ -159,7 +159,7 @@ func (ps *Peers) Ask(ctx context.Context, to raft.ServerID, q Question, request,
 		}
 	}
 	b, err = ps.askRaw(ctx, to, q, b)
-	if err != nil || reply == nil || len(b) == 0 { // older versions send no bytes for nothing
+	if err != nil || reply == nil {
 		return err
 	}
 	return json.Unmarshal(b, reply)

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
-	"github.com/tidewire/tidewire/internal/catalog"
 )
 
 // The actions of nodes in the audit log.
@@ -64,7 +63,7 @@ func (ps *Peers) AnnounceKey() {
 		return // AwaitCatalog announces it
 	}
 	state := ps.Catalog.State()
-	if me := state.Nodes[ps.Identity.Node]; me == nil || me.Key == ps.ownKey() || state.AllRead(catalog.FormatTeams) != nil { // an older leader drops the key
+	if me := state.Nodes[ps.Identity.Node]; me == nil || me.Key == ps.ownKey() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ps.Ctx, env.RequestTimeout)

@@ -37,9 +37,6 @@ func TestRemovalRevokesCertificate(t *testing.T) {
 	authority, audit := newAuthority(t), filepath.Join(t.TempDir(), "audit")
 	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs, c.AuditLog = authority.Dir(), audit })
 	second := StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Join, c.Token = first.Addr().String(), tokenOf(t, first, "") })
-	if first.Catalog.State().Uses(catalog.FormatTeams) {
-		t.Error("the keys of the nodes alone keep older versions out")
-	}
 	remove(t, first, second)
 	StopNode(t, second)
 	kept := second.Certs.Path()
@@ -69,30 +66,15 @@ func TestRemovalRevokesCertificate(t *testing.T) {
 	}
 }
 
-// A node leaves without a revocation if other nodes share its certificate, or if a node is too old for one.
+// A node leaves without a revocation if other nodes share its certificate.
 func TestRemovalWithoutRevocation(t *testing.T) {
-	for _, older := range []bool{false, true} {
-		t.Run(fmt.Sprint("older=", older), func(t *testing.T) {
-			t.Parallel()
-			ca := NewCA(t)
-			certs := ca.Node("a")
-			nodes := []*node.Node{StartNode(t, OldDir(t), func(c *env.Config) { c.Certs = certs })}
-			if older {
-				certs = ca.Node("b")
-			}
-			nodes = append(nodes, StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() }))
-			if older {
-				Announce(t, nodes, catalog.FormatTeams-1)
-				_, err := nodes[0].Catalog.Revoke(t.Context(), catalog.Revocation{Key: strings.Repeat("0", 64)}, "", false)
-				if !errors.Is(err, catalog.ErrUnsupported) || !strings.Contains(err.Error(), "upgrade that node") {
-					t.Errorf("a revocation with an older node: %v", err)
-				}
-			}
-			remove(t, nodes[0], nodes[1])
-			if s := nodes[0].Catalog.State(); len(s.CurrentAccess().Revoked) > 0 || s.Uses(catalog.FormatTeams) {
-				t.Errorf("format %d, and revoked are %+v", s.Format, s.CurrentAccess().Revoked)
-			}
-		})
+	t.Parallel()
+	certs := NewCA(t).Node("a")
+	first := StartNode(t, t.TempDir(), func(c *env.Config) { c.Certs = certs })
+	second := StartNode(t, t.TempDir(), outlivesRemoval, func(c *env.Config) { c.Certs, c.Join = certs, first.Addr().String() })
+	remove(t, first, second)
+	if revoked := first.Catalog.State().CurrentAccess().Revoked; len(revoked) > 0 {
+		t.Errorf("revoked are %+v", revoked)
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 	// stampEvery is how often a node that writes to its logs raises its count and tells the others, and how often
 	// they store that. An older copy of its disk is recognised even after all nodes have lost their power.
 	stampEvery = time.Second
-	// announceEvery is how often the count goes into the catalog, for older builds and nodes that join later.
+	// announceEvery is how often the count goes into the catalog, for nodes that join later.
 	announceEvery = time.Minute
 	// tellTime is how long a node waits until the others have its stamp.
 	tellTime = 250 * time.Millisecond

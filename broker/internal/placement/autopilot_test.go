@@ -44,7 +44,7 @@ func TestAutopilotReplacesVoter(t *testing.T) {
 			return f.Kind == "autopilot-would" && f.About == "node 3" && strings.Contains(f.Why, "would move 1 replica") && strings.Contains(f.Why, "to node 4")
 		})
 	})
-	if s := nodes[0].Catalog.State(); s.Autopilot != nil || s.Uses(catalog.FormatAutopilot) || !votes(nodes[0], "3.1") || slices.Contains(s.Stream("s").Partitions[0].Nodes, 4) {
+	if s := nodes[0].Catalog.State(); s.Autopilot != nil || !votes(nodes[0], "3.1") || slices.Contains(s.Stream("s").Partitions[0].Nodes, 4) {
 		t.Fatalf("the advice has changed something: %+v", s)
 	}
 	_, err := pilot.SetAutopilot(a.Ctx, &adminv1.SetAutopilotRequest{Mode: "yes"})

@@ -73,7 +73,7 @@ func (pl *Placer) KeepBridged() {
 	}
 }
 
-// askLinks asks the nodes to which this one has a link whom they reach. Nodes of older versions do not answer.
+// askLinks asks the nodes to which this one has a link whom they reach.
 func (pl *Placer) askLinks() reach {
 	ctx, cancel := context.WithTimeout(pl.Ctx, peer.HeardWithin)
 	defer cancel()

@@ -67,7 +67,7 @@ func (pl *Placer) HandOver(ctx context.Context) {
 
 // HandOverWhileStalled runs until the node stops. A node whose disk hangs refuses clients, so it must not lead. Its idle
 // groups would not elect another leader, because none of their own writes hangs. The other nodes depose it sooner,
-// unless probation is off or they run an older build.
+// unless probation is off.
 func (pl *Placer) HandOverWhileStalled() {
 	for range pl.Every(time.Second) {
 		if pl.Stalled.Load() && health.DiskHangs(pl.replicas.WriteAge(), pl.disk.SyncTimes.Median(time.Now())) {

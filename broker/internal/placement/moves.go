@@ -87,8 +87,6 @@ func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) 
 			}
 			if p.Target != nil {
 				now = append(now, pl.moving(state, st, i, on))
-			} else if m, waits := waitingMove(state, st, i, targets[p.Group]); waits && len(now) < catalog.MovesAtOnce {
-				now = append(now, m)
 			} else if leader, reason := keepsLeading(state, st, i, on); reason != "" && (from == 0 || from == leader) {
 				now = append(now, api.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
 			}
@@ -175,12 +173,13 @@ func (pl *Placer) moving(state *catalog.State, st *catalog.Stream, number int, o
 			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node, state.Nodes[node].Address)
 		}
 	}
-	err := state.MoveWaits(catalog.Move{Group: p.Group, Target: p.Target})
-	if err != nil && slices.ContainsFunc(m.To, func(id uint64) bool { return on[id].Leader == "" }) {
-		m.WaitsFor = err.Error()
-	}
 	if on.Leader() == "" {
 		m.WaitsFor = "the partition has no leader: if that lasts, start the nodes that do not answer"
 	}
 	return m
+}
+
+// onlyIn returns the nodes of a that b lacks.
+func onlyIn(a, b []uint64) []uint64 {
+	return slices.DeleteFunc(slices.Clone(a), func(id uint64) bool { return slices.Contains(b, id) })
 }

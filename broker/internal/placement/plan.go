@@ -56,7 +56,6 @@ func (pl *Placer) plan(even *time.Time) error {
 	}
 	state := pl.Catalog.State()
 	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), catalog.MovesAtOnce, pl.NodesDown()...)
-	moves = slices.DeleteFunc(moves, func(m catalog.Move) bool { return state.MoveWaits(m) != nil })
 	if len(moves) > 0 {
 		if err := pl.Catalog.MoveReplicas(ctx, moves); err != nil {
 			return err

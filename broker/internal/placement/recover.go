@@ -48,9 +48,6 @@ func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*api.Recovery
 
 func (pl *Placer) planRecovery(ctx context.Context, state *catalog.State, at *catalog.Partition,
 	statuses map[uint64]NodeStatus) (*api.RecoveryPlan, error) {
-	if err := state.AllRead(catalog.FormatKnownLosses); err != nil {
-		return nil, err
-	}
 	all, absent, err := pl.candidates(ctx, state, at, statuses)
 	if err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ type NodeStatus struct {
 	Tiering string `json:"tiering,omitempty"` // why old records do not move to the object store; empty: they do
 	Unread  string `json:"unread,omitempty"`  // why readers wait for the object store; empty: none does
 
-	// Older versions do not send these. They are those of diagnose.NodeFacts.
+	// These are the fields of diagnose.NodeFacts.
 	Reaches      []uint64               `json:"reaches,omitempty"`
 	Hears        []uint64               `json:"hears,omitempty"`
 	Starting     bool                   `json:"starting,omitempty"`
@@ -47,14 +47,14 @@ type NodeStatus struct {
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 
-	HasAbout bool `json:"has_about,omitempty"` // Failures name what they concern; older versions have only words
-	DiskFull bool `json:"disk_full,omitempty"` // the node refuses publishes; older versions do not send it
+	HasAbout bool `json:"has_about,omitempty"` // true with Failures: without it, a node of 0.3.0 guesses what they concern
+	DiskFull bool `json:"disk_full,omitempty"` // the node refuses publishes
 
 	CatalogUnheard []raft.ServerID `json:"catalog_unheard,omitempty"` // see raft.Group.Doubt
 
 	Decision *api.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
 
-	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
+	Activity *NodeActivity `json:"activity,omitempty"` // only on request
 
 	// These come with Activity.
 	Load        diagnose.ConnectionLoad     `json:"load,omitzero"`

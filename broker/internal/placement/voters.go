@@ -162,10 +162,6 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 	}
 	group := p.Raft.Group()
 	wanted := ServersOf(state, at)
-	if voters, learners, paused := pausedMembers(state, at, group.Members()); paused {
-		_, err := group.Reconcile(ctx, voters, learners)
-		return true, err
-	}
 	if len(wanted) > 0 && !pl.replicas.MayShrink(ctx, at, wanted) {
 		return true, nil
 	}

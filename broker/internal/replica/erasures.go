@@ -258,7 +258,7 @@ type ErasureProgress struct {
 	Clean []string `json:"clean,omitempty"` // those whose records are gone here
 	// Waiting are those that go on here when all replicas have caught up.
 	Waiting []string `json:"waiting,omitempty"`
-	// Instances has erase.Erasure.Instance of those in Clean. Version 0.2.0 leaves it out.
+	// Instances has erase.Erasure.Instance of those in Clean.
 	Instances []string `json:"instances,omitempty"`
 	// Run changes when records come to the replica from others, and when the node starts.
 	Run  uint64 `json:"run"`

@@ -11,10 +11,8 @@ import (
 
 func (rs *Replicas) AnswerReadable(ctx context.Context, r readableRequest) (bool, error) {
 	reply, err := rs.answerReadable(ctx, r)
-	return reply == true, err
+	return reply == r.Offset, err
 }
-
-var FirstReadable = firstReadable
 
 const ExpiryInterval = expiryInterval
 

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -41,8 +39,8 @@ func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime)
 	defer cancel()
 	request := readableRequest{p.Group, storage.Offset(start), storage.Offset(end)}
-	for r := range peer.AskAll[json.RawMessage](ctx, rs.peers, others, peer.AskReadable, request) {
-		end = min(end, firstReadable(r.Reply, start))
+	for r := range peer.AskAll[uint64](ctx, rs.peers, others, peer.AskReadable, request) {
+		end = min(end, max(r.Reply, start)) // without an answer, Reply is 0
 		if end == start {
 			break
 		}
@@ -67,20 +65,7 @@ func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) ui
 
 // goodCopyForPeer is raft.GroupConfig.GoodCopy.
 func (p *Partition) goodCopyForPeer(from, to storage.Offset) storage.Offset {
-	good := storage.Offset(p.goodCopyFrom(uint64(from), uint64(to)))
-	if good > from && p.replicas.UseFormat(catalog.FormatRecovery) != nil {
-		return from
-	}
-	return good
-}
-
-// firstReadable returns the offset below which a replica cannot read the records from start on, by its reply to AskReadable.
-func firstReadable(reply []byte, start uint64) (first uint64) {
-	if string(reply) == "false" { // an older version has looked only at start
-		return start + 1
-	}
-	_ = json.Unmarshal(reply, &first) // it stays 0 for true, and without a reply
-	return max(first, start)
+	return storage.Offset(p.goodCopyFrom(uint64(from), uint64(to)))
 }
 
 // YieldIfDamaged has another replica lead the partition if err has the reason Damaged. It is for readers that only the leader serves. It does not wait.
@@ -103,8 +88,7 @@ func (p *Partition) YieldIfDamaged(err error) {
 	}
 }
 
-// readableRequest asks for the first offset of [Offset, End) that a replica can read; End if there is none. Older versions know no End. They ask and
-// answer whether the replica can read at Offset.
+// readableRequest asks for the first offset of [Offset, End) that a replica can read; End if there is none.
 type readableRequest struct {
 	Group  uint64         `json:"group"`
 	Offset storage.Offset `json:"offset"`
@@ -112,16 +96,12 @@ type readableRequest struct {
 }
 
 // answerReadable answers AskReadable.
-func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (any, error) {
+func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (storage.Offset, error) {
 	p := rs.Partitions.Group(r.Group)
 	if p == nil { // it may be starting, with a good copy
-		return nil, &raft.NotLeaderError{Group: r.Group}
+		return 0, &raft.NotLeaderError{Group: r.Group}
 	}
-	first := p.readableFrom(r.Offset, max(r.End, r.Offset+1))
-	if r.End == 0 {
-		return first == r.Offset, nil
-	}
-	return first, nil
+	return p.readableFrom(r.Offset, r.End), nil
 }
 
 // readableFrom returns the first offset of [from, end) at which this replica can read, or end.

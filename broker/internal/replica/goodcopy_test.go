@@ -34,15 +34,6 @@ func TestPartOfDamageIsLost(t *testing.T) {
 	}
 }
 
-// The "no" of an older version counts only for the first offset. Without a reply, no record is lost.
-func TestFirstReadable(t *testing.T) {
-	for reply, want := range map[string]uint64{"true": 5, "false": 6, "": 5, "5": 5, "9": 9} {
-		if got := replica.FirstReadable([]byte(reply), 5); got != want {
-			t.Errorf("%q: %d, want %d", reply, got, want)
-		}
-	}
-}
-
 // A replica has a good copy also while it does not know that the records are committed, as after a start.
 func TestGoodCopyAboveHighWatermark(t *testing.T) {
 	t.Parallel()

@@ -142,10 +142,7 @@ func (p *Partition) noteLoss(start, end uint64) bool {
 	}
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime) // a reader may be waiting
 	defer cancel()
-	err := rs.Catalog.State().AllRead(catalog.FormatKnownLosses)
-	if err == nil {
-		err = rs.Catalog.NoteCorruption(ctx, p.Group, start, end)
-	}
+	err := rs.Catalog.NoteCorruption(ctx, p.Group, start, end)
 	if err != nil {
 		rs.Log.Debug("the catalog learns of lost records later", zap.Stringer("partition", p), zap.Error(err))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica/latest"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/replica/tier"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -358,9 +359,9 @@ func (rs *Replicas) addKeeper(p *Partition, st *catalog.Stream) error {
 		Clock: func() time.Time { return rs.Config().Clock() }, Created: st.Created,
 		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
 		KeepsReplaced: func() bool { return streamrules.RulesOf(p.Stream()).RemovesReplaced() },
-		LongerGrace:   func() time.Duration { return rs.EnforceTopicConfigs(p.Stream()).TombstoneTime() },
+		LongerGrace:   func() time.Duration { return streamnotes.Kafka(p.Stream().Notes).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {
-			lag := rs.EnforceTopicConfigs(p.Stream()).CompactionLag()
+			lag := streamnotes.Kafka(p.Stream().Notes).CompactionLag()
 			now := rs.Config().Clock().UnixMilli()
 			return lag > 0 && (rs.disk.ClockDoubt.Load() || p.StoredBy(uint64(at), stamp, now) > now-lag.Milliseconds())
 		},

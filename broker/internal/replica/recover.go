@@ -49,7 +49,7 @@ func (rs *Replicas) lostWithDisk(at *catalog.Partition) bool {
 		return false
 	}
 	votes, err := rs.disk.Stable.Group(at.Group)
-	return err == nil && !votes.Voted() && rs.Catalog.State().AllRead(catalog.FormatKnownLosses) == nil
+	return err == nil && !votes.Voted()
 }
 
 // awaitsRecovery reports whether a replica that is closed must stay so until Recover has run.
@@ -64,8 +64,7 @@ func (p *Partition) outlivesPartner(at *catalog.Partition) bool {
 	}
 	rs, c := p.replicas, p.candidate()
 	replaced := func(server raft.ServerID) bool { return rs.NodeOf(server) == 0 }
-	return c.Complete(at) && c.Damaged == 0 && slices.ContainsFunc(c.Voters, replaced) &&
-		rs.Catalog.State().AllRead(catalog.FormatKnownLosses) == nil
+	return c.Complete(at) && c.Damaged == 0 && slices.ContainsFunc(c.Voters, replaced)
 }
 
 // ToRecover returns the partitions of a stream for which Recover has something to do.

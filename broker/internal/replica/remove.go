@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica/erase"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -14,23 +13,20 @@ import (
 // Remove takes records from all readers, for good. It works only on the leader, and returns when a majority has stored that. The records leave the
 // disks with the next erasure that CollectRemoved begins; with soon, without delay.
 func (p *Partition) Remove(records offsets.Set, soon bool) error {
-	return p.remove(erase.Remove(records, soon), catalog.FormatRemovals)
+	return p.remove(erase.Remove(records, soon))
 }
 
-// Drop is Remove with the commands of erase.Drop. It needs format 21.
+// Drop is Remove with the commands of erase.Drop.
 func (p *Partition) Drop(records offsets.Set, consumed bool) error {
-	return p.remove(erase.Drop(records, consumed), catalog.FormatStandby)
+	return p.remove(erase.Drop(records, consumed))
 }
 
-func (p *Partition) remove(commands [][]byte, format int) error {
+func (p *Partition) remove(commands [][]byte) error {
 	if len(commands) == 0 {
 		return nil
 	}
 	if st := p.Stream(); st.Tiering != nil || p.Tiered() {
 		return ErrNoErasure(st)
-	}
-	if err := p.replicas.UseFormat(format); err != nil {
-		return err
 	}
 	for _, command := range commands {
 		if err := p.Raft.Control(command); err != nil {

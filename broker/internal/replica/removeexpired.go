@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/replica/erase"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -22,8 +21,8 @@ var ErrExpiryNotNoted = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorR
 // of them. It runs on a loop.
 func (p *Partition) ExpectExpiry() error {
 	e := &p.Erasures
-	if err := p.mayExpire(p.Tiered()); err != nil {
-		return err
+	if p.Tiered() {
+		return errNoExpiry(p.Stream())
 	}
 	if e.asking.CompareAndSwap(false, true) && !e.replicas.Requests.Go(func() {
 		defer e.asking.Store(false)
@@ -39,17 +38,10 @@ func (p *Partition) ExpectExpiry() error {
 // NoteExpiry does what ExpectExpiry does for records that are restored, and waits until it is committed. Their stream may have got tiering after them.
 // The partition then moves nothing to the store, as its source did.
 func (p *Partition) NoteExpiry() error {
-	if err := p.mayExpire(p.Tier.State().Count > 0); err != nil {
-		return err
-	}
-	return p.Raft.Control(erase.Expire())
-}
-
-func (p *Partition) mayExpire(tiered bool) error {
-	if tiered {
+	if p.Tier.State().Count > 0 {
 		return errNoExpiry(p.Stream())
 	}
-	return p.Erasures.replicas.UseFormat(catalog.FormatErasures)
+	return p.Raft.Control(erase.Expire())
 }
 
 const (

@@ -76,7 +76,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 	// A reader finds damage too. It gets the records from another node, and soon from this one.
 	Harm(t, nodes[2], parts[2], value(15))
 	readable := func() bool {
-		ok, _ := nodes[2].Replicas.AnswerReadable(t.Context(), replica.ReadableRequest{Group: parts[2].Group, Offset: 15})
+		ok, _ := nodes[2].Replicas.AnswerReadable(t.Context(), replica.ReadableRequest{Group: parts[2].Group, Offset: 15, End: 16})
 		return ok
 	}
 	if readable() {

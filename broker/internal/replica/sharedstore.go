@@ -102,8 +102,6 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 		switch r, asked := said[m.Server]; {
 		case r.Reply != "":
 			return errUnseen(rs.NodeOf(m.Server), r.Reply)
-		case errors.Is(r.Err, raft.ErrRefused):
-			return fmt.Errorf("the version of Tidewire on node %d cannot check that it sees the object storage: upgrade that node", rs.NodeOf(m.Server))
 		case m.Voter:
 			voters++
 			if m.Server == rs.Self || asked && r.Err == nil {
@@ -126,12 +124,10 @@ func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leade
 		asking, cancel := context.WithTimeout(ctx, peer.StatusTime)
 		defer cancel()
 		var known []tier.Chunk
-		switch err := rs.peers.Ask(asking, leader, peer.AskChunks, p.Group, &known); {
-		case err == nil:
-			chunks = known
-		case !errors.Is(err, raft.ErrRefused): // a leader of an older version does not tell
+		if err := rs.peers.Ask(asking, leader, peer.AskChunks, p.Group, &known); err != nil {
 			return err
 		}
+		chunks = known
 	}
 	for _, c := range chunks {
 		if c.End <= from || c.First >= to {

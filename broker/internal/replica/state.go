@@ -34,14 +34,14 @@ type State struct {
 	Votes  bool          `json:"votes,omitempty"` // only in NodeStatus; a new replica does not vote before it has caught up
 	Rate   uint64        `json:"rate,omitempty"`  // bytes a second that a new replica gets
 	Moved  uint64        `json:"moved,omitempty"` // size of the records in the object store
-	Time   uint64        `json:"time,omitempty"`  // of the last record, Unix ms; not from older versions
+	Time   uint64        `json:"time,omitempty"`  // of the last record, Unix ms
 
-	Gapless bool `json:"gapless,omitempty"` // see Partition.Gapless; not from older versions
+	Gapless bool `json:"gapless,omitempty"` // see Partition.Gapless
 
-	Earlier *uint64 `json:"earlier,omitempty"` // Traffic.EarlierHigh; only in NodeStatus, and not from older versions
-	// Learners are the nodes that do not vote yet, as the leader knows them. Only in the NodeStatus of a leader, and not from older versions.
+	Earlier *uint64 `json:"earlier,omitempty"` // Traffic.EarlierHigh; only in NodeStatus
+	// Learners are the nodes that do not vote yet, as the leader knows them. Only in the NodeStatus of a leader.
 	Learners []uint64 `json:"learners,omitempty"`
-	// Doubt and Unheard are the result of raft.Group.Doubt. Only in NodeStatus, and not from older versions.
+	// Doubt and Unheard are the result of raft.Group.Doubt. Only in NodeStatus.
 	Doubt     bool            `json:"doubt,omitempty"`
 	Unheard   []raft.ServerID `json:"unheard,omitempty"`
 	Undecided bool            `json:"undecided,omitempty"` // see raft.Group.Undecided

@@ -42,7 +42,7 @@ func (rs *Replicas) MayShrink(ctx context.Context, at *catalog.Partition, stayin
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	for r := range peer.AskAll[bool](ctx, rs.peers, staying, peer.AskVerified, verifyRequest{Group: at.Group, Move: uint64(at.Since)}) {
-		if r.Reply || errors.Is(r.Err, raft.ErrRefused) { // an older build cannot verify
+		if r.Reply {
 			return true
 		}
 	}

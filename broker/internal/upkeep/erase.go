@@ -33,7 +33,7 @@ type eraseAnswer struct {
 	Erasures []api.Erasure `json:"erasures,omitempty"`
 	Removals uint64        `json:"removals,omitempty"` // of the first partition, the only one in which records are removed by their offsets
 	Refused  *wire.Error   `json:"refused,omitempty"`  // why the node did not do all; nil: it did
-	// DeletesUncovered is false in the answer of an older version, which lacks DeleteUncovered.
+	// DeletesUncovered is always true. Without it, a node of 0.3.0 refuses some erasures in KV buckets.
 	DeletesUncovered bool `json:"deletes_uncovered,omitempty"`
 }
 
@@ -126,9 +126,6 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	if hasBegun(p, r, &e, &out) || r.Check {
 		return out, nil
 	}
-	if err := jb.Catalog.State().AllRead(catalog.FormatErasures); err != nil {
-		return out, err
-	}
 	whole := r.Subject == "" && len(r.Key) == 0
 	if !whole {
 		if err := jb.StoreDropped(p.Stream()); err != nil {
@@ -146,26 +143,13 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
 		}
 	}
-	if err := jb.UseFormat(catalog.FormatErasures); err != nil {
-		return out, err
-	}
 	if sparesOlder(r) {
 		if err := jb.DeleteUncovered(ctx, p, r, out.Below); err != nil {
 			return out, err
 		}
 	}
-	// The erasure moves the log start itself (erase.State.LogStart), but not in version 0.2.0.
-	if whole && !jb.Catalog.State().Uses(catalog.FormatUpgrade) {
-		if err := p.Raft.DeleteBelow(e.Below); err != nil {
-			return out, err
-		}
-	}
 	e.Began = jb.Config().Clock().UnixMilli()
-	begin := erase.Begin
-	if jb.UseFormat(catalog.FormatBackups) == nil {
-		begin = erase.BeginCounted
-	}
-	if err := p.Raft.ControlToFree(begin(&e)); err != nil {
+	if err := p.Raft.ControlToFree(erase.Begin(&e)); err != nil {
 		return out, err
 	}
 	hasBegun(p, r, &e, &out)
@@ -276,9 +260,6 @@ func (jb *Jobs) erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 			return here.Erasures, err
 		}
 	}
-	if err := jb.checkLeaderVersions(ctx, e); err != nil {
-		return nil, err
-	}
 	if e.Partition == nil && !e.Check {
 		jb.prepare(ctx, e)
 	}
@@ -287,24 +268,6 @@ func (jb *Jobs) erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 
 // sparesOlder reports whether an erasure can take a record of a key and leave an older one.
 func sparesOlder(e *api.Erase) bool { return e.Partition != nil || e.Subject != "" }
-
-// checkLeaderVersions refuses an erasure with which a leader of an older version could uncover values of scattered keys.
-func (jb *Jobs) checkLeaderVersions(ctx context.Context, e api.Erase) (err error) {
-	state := jb.Catalog.State()
-	if st := state.Streams[e.Stream]; st == nil || !replica.Scattered(st) || !sparesOlder(&e) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime) // a node that hangs must leave time for the erasure
-	defer cancel()
-	e.Check, e.Count = true, false
-	for r := range peer.AskAll[eraseAnswer](ctx, jb.peers, jb.peers.Everyone(state), peer.AskErase, eraseRequest{Stream: e.Stream, Begin: &e}) {
-		if len(r.Reply.Led) > 0 && !r.Reply.DeletesUncovered {
-			err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("older values of keys could return, because node %d leads "+
-				"partition %d with an older version: upgrade it, or purge all partitions by key or by time", r.Node, r.Reply.Led[0])}
-		}
-	}
-	return err
-}
 
 // prepare keeps older values hidden while an erasure has begun in only some partitions. The erasure continues if this
 // fails: its result is right without it, and it may have to free a full disk.
@@ -319,9 +282,6 @@ func (jb *Jobs) prepare(ctx context.Context, e api.Erase) {
 
 // Removals returns erase.State.Removals of a stream, as its leader knows it.
 func (jb *Jobs) Removals(ctx context.Context, st *catalog.Stream) (uint64, error) {
-	if jb.Catalog.State().AllRead(catalog.FormatRemovals) != nil {
-		return 0, nil
-	}
 	var a eraseAnswer
 	err := jb.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Sum: true}, &a)
 	if err == nil && a.Refused != nil {

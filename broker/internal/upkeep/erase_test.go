@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
@@ -90,36 +89,6 @@ func TestRefusedErasureAnywhere(t *testing.T) {
 			_, err := (n.Jobs).Erase(t.Context(), api.Erase{ID: "e", Stream: st.ID, Before: &beyond})
 			return errors.Is(err, &wire.Error{Code: wire.CodeOffsetRange})
 		})
-	}
-}
-
-// While one node is too old, nothing is erased, and no record gets a time to live.
-func TestAnOldNodeHoldsBackErasures(t *testing.T) {
-	t.Parallel()
-	nodes := StartUpgradedCluster(t, 3)
-	Announce(t, nodes, catalog.FormatErasures-1)
-	created := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "a", Replicas: 1})
-	leader := LeaderOf(t, nodes, created)
-	e := api.Erase{ID: "e", Stream: created.ID, Key: []byte("k")}
-	refused := "node 2.1"
-	if begun, err := (leader.Jobs).Erase(t.Context(), e); len(begun) > 0 || err == nil || !strings.Contains(err.Error(), refused) {
-		t.Errorf("%+v, %v", begun, err)
-	}
-	c, err := client.Connect(t.Context(), leader.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	m := client.Message{Subject: "a", TTL: time.Hour}
-	if _, err := c.Publish(t.Context(), m); !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), refused) {
-		t.Errorf("a record with a time to live: %v", err)
-	}
-	Announce(t, nodes, 0)
-	if _, err := (leader.Jobs).Erase(t.Context(), e); err != nil {
-		t.Error(err)
-	}
-	if _, err := c.Publish(t.Context(), m); err != nil {
-		t.Error(err)
 	}
 }
 

@@ -23,9 +23,8 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 		defer cancel()
 		return do(ctx)
 	}
-	remembers := jb.Catalog.State().Uses(catalog.FormatUpgrade)
 	digest := digestOf(e)
-	if remembers && !e.Check {
+	if !e.Check {
 		_ = briefly(jb.Catalog.Confirm) // another node may have served the first request
 	}
 	ends, err := jb.Catalog.ReplayErasure(e.ID, digest)
@@ -42,7 +41,7 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 	if slices.ContainsFunc(begun, func(one api.Erasure) bool { return one.Other }) {
 		return nil, fmt.Errorf("%w: an erasure of other records has the id %q", catalog.ErrRequestReused, e.ID)
 	}
-	if err != nil || e.Check || !remembers {
+	if err != nil || e.Check {
 		return begun, err
 	}
 	ends = make(map[uint32]uint64)

@@ -112,20 +112,11 @@ func (l Log) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 	return l.p.FollowRemovals(tell)
 }
 
-func (l Log) Removes() bool {
-	return !l.p.Tiered() && l.jobs.Catalog.State().AllRead(catalog.FormatRemovals) == nil
-}
+func (l Log) Removes() bool { return !l.p.Tiered() }
 
-func (l Log) Remove(records offsets.Set) error { return l.drop(records, false) }
+func (l Log) Remove(records offsets.Set) error { return l.p.Drop(records, false) }
 
-func (l Log) Consume(records offsets.Set) error { return l.drop(records, true) }
-
-func (l Log) drop(records offsets.Set, consumed bool) error {
-	if l.jobs.Catalog.State().AllRead(catalog.FormatStandby) != nil {
-		return l.p.Remove(records, false)
-	}
-	return l.p.Drop(records, consumed)
-}
+func (l Log) Consume(records offsets.Set) error { return l.p.Drop(records, true) }
 
 func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }
 

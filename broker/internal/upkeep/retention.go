@@ -126,11 +126,10 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 
 // MarkAges lets records age in partitions whose time is ahead of the clock, until the node stops.
 func (jb *Jobs) MarkAges() {
-	allowed := func() bool { return jb.UseFormat(catalog.FormatAges) == nil }
 	for range jb.Every(raft.AgeInterval) {
 		now := jb.disk.ClusterTime.Cap(jb.Config().Clock())
 		for _, p := range jb.replicas.Partitions.All() {
-			p.Raft.MarkAge(now, allowed)
+			p.Raft.MarkAge(now)
 		}
 	}
 }

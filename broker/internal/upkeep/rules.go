@@ -157,7 +157,7 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *catalog.Stream, u *catalog
 	if !check && endsExpiry(st, u) {
 		return jb.purgeExpired(ctx, st)
 	}
-	if check || !rules.Stores() || jb.Catalog.State().AllRead(catalog.FormatRemovals) != nil {
+	if check || !rules.Stores() {
 		return nil
 	}
 	if err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil); err != nil && streamrules.Raises(st, u) {

@@ -119,7 +119,7 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 		p.NoteDamage(err)
 		return err
 	}
-	if jb.Config().KafkaEnabled && jb.Catalog.State().AllRead(catalog.FormatKafka) == nil {
+	if jb.Config().KafkaEnabled {
 		chunk.Newest = p.NewestTimestamp(uint64(chunk.First), uint64(chunk.End))
 	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, tierTime)

@@ -11,7 +11,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Forecasts has a forecast for each consumer and stream with lag. Nodes of 0.2.0 each give their own part.
+// Forecasts has a forecast for each consumer and stream with lag.
 type Forecasts []*adminv1.ConsumerForecast
 
 // Of returns the forecast of a consumer in some streams, or nil if it has none. The consumer has caught up when it has in

@@ -105,7 +105,7 @@ func TestObserverDiscountsItsOwnPause(t *testing.T) {
 	}
 }
 
-func TestObserverIgnoresOlderBuilds(t *testing.T) {
+func TestObserverIgnoresLinkWithoutBeats(t *testing.T) {
 	var o Observer
 	for silence := MaxBeat; silence < 2*time.Second; silence += MaxBeat {
 		if b, _ := o.Observe(Sample{Slept: MaxBeat, Links: map[uint64]LinkSample{2: {Up: true, Silence: silence}}}); !b.IsZero() {

@@ -68,7 +68,7 @@ func DiskHangs(wait, usualSync time.Duration) bool { return wait >= max(hungAfte
 // LinkSample is the state of the link to another node.
 type LinkSample struct {
 	Up        bool
-	Beats     bool          // the node has sent a beat since the link came up; older builds send none
+	Beats     bool          // the node has sent a beat since the link came up
 	Run       string        // names the start of the node that has sent it
 	Silence   time.Duration // since its last bytes
 	RoundTrip time.Duration // the mean

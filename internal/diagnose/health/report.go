@@ -34,7 +34,7 @@ type Link struct {
 	Lost   float64 `json:"lost,omitempty"`   // their share
 }
 
-// Report is all that Judge knows of a node. Only Beat decides whether it is sick, and older builds lack that.
+// Report is all that Judge knows of a node. Only Beat decides whether it is sick.
 type Report struct {
 	Beat
 	Sync       time.Duration // the usual time of a sync; 0: not known

@@ -9,9 +9,6 @@ import (
 // batchHeader is the size of the header that max.message.bytes counts, and the limit of a node does not.
 const batchHeader = 61
 
-// LeastNoted is the lowest max.message.bytes that a cluster takes before format 21. It only notes such a value.
-const LeastNoted = 1_000_000
-
 // RecordLimit returns the limit of a stream for a valid max.message.bytes; the default for "". Kafka's own default is a
 // few bytes above 1 MiB, and must not let records in that older clients cannot read.
 func RecordLimit(asked string) wire.RecordLimit {
@@ -32,7 +29,7 @@ func (t *Topic) maxMessageBytes(asked string) (value, shortfall string) {
 	case applied && n > wire.MaxRecord+batchHeader:
 		return holds, "A record has at most 16 MiB."
 	case !applied && n > wire.MaxBatch:
-		return holds, "To apply it, set it again, after tidewire cluster upgrade if that is still to be done."
+		return holds, "To apply it, set it again."
 	}
 	return asked, ""
 }

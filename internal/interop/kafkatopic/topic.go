@@ -1,7 +1,6 @@
 package kafkatopic
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
@@ -14,7 +13,6 @@ type Topic struct {
 	Replicas          int
 	Compacted, Tiered bool
 	RecordLimit       wire.RecordLimit
-	OldFormat         bool // the cluster cannot use cluster.FormatKafka yet
 }
 
 // Default returns the value of a config that no client has set, or "" if it has none.
@@ -36,8 +34,6 @@ func (t *Topic) Value(c *Config) (value, shortfall string) {
 		return byDefault, ""
 	case !c.valid(asked):
 		return byDefault, "The value must be " + c.expected() + "."
-	case t.OldFormat && slices.Contains(t.Settings.Enforced(), c.Name):
-		return byDefault, "It holds once all nodes are upgraded, and cluster.max-format allows their data format."
 	}
 	n, _ := strconv.ParseInt(asked, 10, 64)
 	on, limited := strings.EqualFold(asked, "true"), n < number(forever)

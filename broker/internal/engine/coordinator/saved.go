@@ -12,7 +12,7 @@ import (
 const returnTime = 7 * time.Second
 
 // Saved is what the next coordinator needs to continue a generation. The catalog stores it as JSON, so the names of
-// its fields and of those below it are part of cluster.FormatKafka.
+// its fields and of those below it are part of the data format.
 type Saved struct {
 	Stable           bool // otherwise the members have to join again
 	Generation       int32

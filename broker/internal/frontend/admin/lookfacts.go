@@ -18,7 +18,7 @@ import (
 func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 	out := diagnose.NodeFacts{
 		Port: n.Port, DialError: n.DialError, GivenUp: n.GivenUp, Revoked: n.Revoked, Joined: n.Joined, Clock: n.Clock,
-		DelaysMoves: n.DelaysMoves, Reaches: n.Reaches, Hears: n.Hears, Starting: n.Starting, Stopping: n.Stopping,
+		Reaches: n.Reaches, Hears: n.Hears, Starting: n.Starting, Stopping: n.Stopping,
 		DiskHangs: n.DiskHangs, DiskFloor: n.DiskFloor, DiskSpare: n.DiskSpare, Freeing: n.Freeing, NoInodes: n.NoInodes,
 		Certificates: n.Certificates, Restarts: n.Restarts, MoreDamaged: n.MoreDamaged, Budgets: n.Budgets,
 		Beat: n.Beat, Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips, CatalogUnheard: n.CatalogUnheard,

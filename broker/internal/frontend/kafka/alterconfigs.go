@@ -81,10 +81,9 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 	if err != nil {
 		return err
 	}
-	state := f.door.Catalog.State()
 	s := settingsIn(st)
 	changes := maps.Clone(a.changes)
-	for _, holds := range topicConfigs(state, st) {
+	for _, holds := range topicConfigs(st) {
 		if value := changes[holds.Name]; a.whole && value != nil && *value == *holds.Value {
 			delete(changes, holds.Name)
 		}
@@ -94,14 +93,8 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 			return err
 		}
 	}
-	limit, err := s.recordLimit(state)
-	if err != nil {
-		return err
-	}
-	notes, err := s.notes(state, st.Notes)
-	if err != nil {
-		return err
-	}
+	limit := s.recordLimit()
+	notes := s.notes(st.Notes)
 	update := catalog.StreamUpdate{Retention: new(s.retention()), Notes: notes}
 	if limit != nil && *limit != st.RecordLimit {
 		update.RecordLimit = limit

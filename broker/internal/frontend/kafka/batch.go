@@ -66,7 +66,6 @@ type produced struct {
 	records  []byte
 	room     int  // how many bytes the records may have after decompression, if that is more than wire.MaxBatch
 	messages bool // records is a message set. convert sets count and codec
-	emptyKey bool // convert has found a key that is empty, and not null
 }
 
 // parseBatch checks the header and the checksum of b, which must be one batch. The result refers to b.
@@ -155,7 +154,6 @@ func (v *converter) convert(p *produced, st *catalog.Stream, now int64, leftOver
 		if bad, is := errors.AsType[*wire.Error](wire.CheckTime(r.Time)); is {
 			return refused(kerr.InvalidTimestamp, "Record %d of this batch: %s.", i, bad.Message)
 		}
-		p.emptyKey = p.emptyKey || r.Key != nil && len(r.Key) == 0
 		r.Headers = slices.DeleteFunc(r.Headers, leftOver)
 		err := v.records.Append(&v.builder, st.Name, &r)
 		if errors.Is(err, wire.ErrFull) && len(parts) < mostParts-1 {

@@ -28,9 +28,9 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 			told.NumPartitions = int32(len(st.Partitions))
 			told.ReplicationFactor = int16(st.Replicas)
 			if !req.ValidateOnly {
-				told.TopicID = topicID(c.door.Catalog.State(), st)
+				told.TopicID = topicID(st)
 			}
-			for _, s := range topicConfigs(c.door.Catalog.State(), st) {
+			for _, s := range topicConfigs(st) {
 				told.Configs = append(told.Configs, kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, ReadOnly: s.ReadOnly, Source: int8(s.Source)})
 			}
 		}
@@ -56,14 +56,8 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catal
 			return nil, err
 		}
 	}
-	limit, err := s.recordLimit(c.door.Catalog.State())
-	if err != nil {
-		return nil, err
-	}
-	notes, err := s.notes(c.door.Catalog.State(), nil)
-	if err != nil {
-		return nil, err
-	}
+	limit := s.recordLimit()
+	notes := s.notes(nil)
 	spec := c.specOf(t.Topic)
 	spec.Replicas = uint8(max(t.ReplicationFactor, 0))
 	spec.Retention = s.retention()

@@ -22,7 +22,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopi
 		st, err := find.deleteTopic(ctx, t)
 		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
 		if err == nil {
-			told.Topic, told.TopicID = &st.Name, topicID(c.door.Catalog.State(), st)
+			told.Topic, told.TopicID = &st.Name, topicID(st)
 		}
 		resp.Topics = append(resp.Topics, told)
 	}

@@ -52,13 +52,13 @@ func (f *finder) configsOf(kind kmsg.ConfigResourceType, name string) ([]describ
 		if err != nil {
 			return nil, err
 		}
-		return topicConfigs(f.door.Catalog.State(), st), nil
+		return topicConfigs(st), nil
 	}
 	return nil, refused(kerr.InvalidRequest, "Tidewire describes only the settings of topics and brokers.")
 }
 
 // topicConfigs returns the values that hold for a stream.
-func topicConfigs(state *catalog.State, st *catalog.Stream) (all []describedConfig) {
+func topicConfigs(st *catalog.Stream) (all []describedConfig) {
 	add := func(c *kafkatopic.Config, value, byDefault string, isSet bool) {
 		config := describedConfig{Name: c.Name, Value: &value, ConfigType: kmsg.ConfigType(c.Type), IsDefault: !isSet,
 			Source: kmsg.ConfigSourceDefaultConfig}
@@ -75,7 +75,7 @@ func topicConfigs(state *catalog.State, st *catalog.Stream) (all []describedConf
 	add(&kafkatopic.Config{Name: cleanupPolicy, Type: int8(kmsg.ConfigTypeList), Broker: "log.cleanup.policy"},
 		s.policy(), "delete", s.compacts || !s.implied)
 	topic := kafkatopic.Topic{Settings: s.asked(), Replicas: int(st.Replicas), Compacted: s.compacts, Tiered: st.Tiering != nil,
-		RecordLimit: st.RecordLimit, OldFormat: state.AllRead(catalog.FormatKafka) != nil}
+		RecordLimit: st.RecordLimit}
 	if s.atOnce {
 		topic.Settings[kafkatopic.RetentionTime] = "0"
 	}

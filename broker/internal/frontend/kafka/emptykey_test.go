@@ -2,10 +2,8 @@ package kafka_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
@@ -53,13 +51,6 @@ func TestEmptyKeyIsCompactedLikeAnyKey(t *testing.T) {
 	})
 }
 
-func TestEmptyKeyWaitsForTheUpgrade(t *testing.T) {
-	nodes := nodetest.StartUpgradedCluster(t, 3, withDoor)
-	st := nodetest.CreateOn(t, nodes[0], catalog.StreamSpec{Name: "counts", KeepLatest: 1})
-	nodetest.Announce(t, nodes, catalog.FormatKafka-1)
-	dialRaw(t, nodetest.LeaderOf(t, nodes, st)).refuses("counts", batchOf(keyed("", "1")), kerr.PolicyViolation, "")
-}
-
 // Backups and mirrors copy runs as readers get them.
 func TestEmptyKeyIsRestored(t *testing.T) {
 	from, to := loneNode(t), loneNode(t)
@@ -69,13 +60,7 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	reader := nodetest.ReplicaOn(t, from, source).Reader(0)
 	defer reader.Close()
 	chunk, err := reader.Next(1, replica.ChunkBytes)
-	capped := loneNode(t, withOlderFormat)
-	refusing := nodetest.CreateOn(t, capped, catalog.StreamSpec{Name: "counts", KeepLatest: 1, Restoring: true})
 	for run := range chunk.Runs {
-		_, err = nodetest.Operator(capped).Restore(t.Context(), api.Restore{Stream: refusing.ID, Runs: run.AppendTo(nil)})
-		if err == nil || !strings.Contains(err.Error(), "empty key") {
-			t.Errorf("with an older format: %v", err)
-		}
 		_, err = nodetest.Operator(to).Restore(t.Context(), api.Restore{Stream: target.ID, Runs: run.AppendTo(nil)})
 	}
 	if err != nil {
@@ -85,7 +70,6 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 	if err != nil || len(runs) != 1 || dialRaw(t, to).fetch("counts", 0)[0].Key == nil {
 		t.Fatalf("the copy lacks the empty key: %v, %v", runs, err)
 	}
-	nodetest.Eventually(t, "older nodes are kept out", func() bool { return to.Catalog.State().Uses(catalog.FormatKafka) })
 }
 
 func keyed(key, value string) kmsg.Record { return kmsg.Record{Key: []byte(key), Value: []byte(value)} }

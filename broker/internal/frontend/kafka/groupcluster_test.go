@@ -74,7 +74,7 @@ func (r *groupReaders) start() (stop func()) {
 
 func TestGroupsInCluster(t *testing.T) {
 	t.Parallel()
-	nodes := StartUpgradedCluster(t, 3, withDoor)
+	nodes := StartCluster(t, 3, withDoor)
 	CreateOn(t, nodes[0], catalog.StreamSpec{Name: "spread", Subjects: []string{"spread"}, Partitions: 3, Replicas: 3})
 	lone := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "lone", Subjects: []string{"lone"}, Partitions: 3, Replicas: 1})
 	// retried asks the coordinator until no election is in the way.
@@ -86,12 +86,6 @@ func TestGroupsInCluster(t *testing.T) {
 		})
 		return code
 	}
-
-	Announce(t, nodes, catalog.FormatCommits-1)
-	if code := retried("early", func(g *groupClient) int16 { return g.commit("spread", 0, 0, "") }); code != kerr.PolicyViolation.Code {
-		t.Fatalf("a commit beside an older node: %v", kerr.ErrorForCode(code))
-	}
-	Announce(t, nodes, catalog.FormatCommits)
 
 	readers := &groupReaders{t: t, read: make(map[string]int)}
 	for _, n := range nodes {
@@ -145,7 +139,7 @@ func TestGroupsInCluster(t *testing.T) {
 	stopFirst()
 	round()
 
-	// After a new leader of the catalog, the old one answers no more. Beside older nodes, members have to join again.
+	// After a new leader of the catalog, the old one answers no more. The new one knows the members.
 	old := coordinatorOf(t, nodes)
 	member, waiting := dialGroup(t, old, "plain"), dialGroup(t, old, "plain")
 	member.lead("spread")
@@ -166,7 +160,7 @@ func TestGroupsInCluster(t *testing.T) {
 	member.is(retried("plain", func(g *groupClient) int16 {
 		g.member, g.generation = member.member, member.generation
 		return g.heartbeat()
-	}), kerr.UnknownMemberID)
+	}), nil)
 	settled(1)
 	round()
 	stopSecond()

@@ -35,7 +35,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 			continue
 		}
 		t := &resp.Topics[i]
-		t.TopicID = topicID(d.Catalog.State(), st)
+		t.TopicID = topicID(st)
 		t.Partitions = c.describePartitions(st, looked, up)
 		if req.IncludeTopicAuthorizedOperations {
 			t.AuthorizedOperations = c.operationsOn(st)

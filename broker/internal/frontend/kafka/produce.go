@@ -271,19 +271,12 @@ func (p *producing) publish(s *storing, st *catalog.Stream, batch *produced, now
 		p.door.converters <- v
 	}()
 	parts, err := v.convert(batch, st, now, p.leftOver(st))
-	newFormat := batch.emptyKey && st.KeepLatest > 0 // an older replica would compact it as a record without a key
-	if err == nil && newFormat {
-		err = p.door.Catalog.State().AllRead(catalog.FormatKafka)
-	}
 	if err != nil {
 		return err
 	}
 	whole := len(parts) == 1 // an error does not say which part it is about
 	parts = parts[len(s.parts):]
 	sent, err := s.producer.Publish(&v.workspace, parts)
-	if newFormat && len(sent) > 0 {
-		err = cmp.Or(err, p.door.UseFormat(catalog.FormatKafka))
-	}
 	if err != nil && whole {
 		s.causes = p.recordErrors(err, batch.count)
 	}

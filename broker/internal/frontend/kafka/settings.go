@@ -135,21 +135,16 @@ func parseLimit(name string, value *string, most int64) (uint64, error) {
 
 // recordLimit returns the new limit of a stream's records; nil if it stays. Call it before notes, which then keep
 // max.message.bytes only if the limit does not say it.
-func (s *settings) recordLimit(state *catalog.State) (*wire.RecordLimit, error) {
+func (s *settings) recordLimit() *wire.RecordLimit {
 	if !s.resized {
-		return nil, nil
+		return nil
 	}
 	asked := s.others[kafkatopic.MaxMessageBytes]
 	limit := kafkatopic.RecordLimit(asked)
-	if err := state.AllRead(catalog.FormatLarge); err != nil && limit != 0 && limit < kafkatopic.LeastNoted {
-		return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", kafkatopic.MaxMessageBytes, err)
-	} else if err != nil {
-		return nil, nil
-	}
 	if asked == strconv.Itoa(int(limit)) {
 		delete(s.others, kafkatopic.MaxMessageBytes)
 	}
-	return &limit, nil
+	return &limit
 }
 
 // retention returns the limits that apply.
@@ -173,19 +168,10 @@ func (s *settings) asked() kafkatopic.Settings {
 }
 
 // notes returns the change to the notes that a stream has, or nil if they are right.
-func (s *settings) notes(state *catalog.State, has catalog.Notes) (catalog.Notes, error) {
+func (s *settings) notes(has catalog.Notes) catalog.Notes {
 	stored := s.others
 	if s.keeps { // as in Kafka, the limits apply once the policy has "delete"
 		stored = s.asked()
-	}
-	for _, name := range stored.Enforced() {
-		// Older nodes accept delete.retention.ms, so a request with it must not fail during an upgrade.
-		if name == kafkatopic.DeleteRetention || stored[name] == streamnotes.Kafka(has)[name] {
-			continue
-		}
-		if err := state.AllRead(catalog.FormatKafka); err != nil {
-			return nil, refused(kerr.InvalidConfig, "The cluster cannot enforce %s yet: %v", name, err)
-		}
 	}
 	changes := streamnotes.KafkaChanges(stored, has)
 	policy := ""
@@ -201,9 +187,9 @@ func (s *settings) notes(state *catalog.State, has catalog.Notes) (catalog.Notes
 		streamnotes.KafkaAtOnce.Clear(changes)
 	}
 	if len(changes) == 0 {
-		return nil, nil
+		return nil
 	}
-	return changes, nil
+	return changes
 }
 
 // usesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a stream's records.

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
@@ -121,29 +120,6 @@ func TestDescribedConfigsChangeNothing(t *testing.T) {
 		if after := n.Catalog.State().Stream(before.Name); after.Retention != before.Retention || after.RecordLimit != before.RecordLimit || !maps.Equal(after.Notes, before.Notes) {
 			t.Errorf("%+v became %+v", before, after)
 		}
-	}
-}
-
-func TestConfigsDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
-	n := loneNode(t, withOlderFormat)
-	c := dialRaw(t, n)
-	for _, config := range []string{"min.compaction.lag.ms=1", "message.timestamp.type=LogAppendTime"} {
-		told := c.tryCreate(topicWith("a", 1, config))
-		wantCode(t, told.ErrorCode, told.ErrorMessage, kerr.InvalidConfig, "cannot enforce")
-		for _, st := range []*adminv1.Stream{{Restoring: true}, {Mirror: &adminv1.Mirror{Source: "old", Origin: "1"}}} {
-			st.Name, st.KafkaSettings = "copy", []string{config}
-			_, err := nodetest.Administer(t, n).CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: st})
-			if name, _, _ := strings.Cut(config, "="); err == nil || !strings.Contains(err.Error(), name) {
-				t.Errorf("%v: %v", st, err)
-			}
-		}
-	}
-	c.create("a", 1, "cleanup.policy=compact", "delete.retention.ms=604800000", "min.compaction.lag.ms=0", "segment.ms=7")
-	c.describes(kmsg.ConfigResourceTypeTopic, "a", "delete.retention.ms=86400000", "segment.ms=7")
-	whyHas(t, n, "topic-config-unmet", "once all nodes are upgraded")
-	if got := n.Replicas.EnforceTopicConfigs(n.Catalog.State().Stream("a")).TombstoneTime(); got != 24*time.Hour {
-		t.Errorf("tombstones stay for %s", got)
 	}
 }
 

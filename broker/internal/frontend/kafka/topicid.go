@@ -12,13 +12,7 @@ import (
 
 // topicID returns the id of a topic: 8 bytes from a hash of its name, and the id of its stream. So a re-created topic
 // gets another id, while an undeleted or restored one keeps it for as long as its stream does.
-//
-// The id is zero, which means none, while a node of the cluster may answer without ids: once franz-go has seen an id,
-// it ignores metadata that lacks it.
-func topicID(state *catalog.State, st *catalog.Stream) (id [16]byte) {
-	if state.AllRead(catalog.FormatKafka) != nil {
-		return id
-	}
+func topicID(st *catalog.Stream) (id [16]byte) {
 	hash := sha256.Sum256([]byte(st.Name))
 	copy(id[:8], hash[:])
 	id[0] = id[0]&0x7f | 1 // Kafka reserves the ids 0 and 1, and avoids those that start with a dash in base64
@@ -31,7 +25,7 @@ func (f *finder) streamWithID(id [16]byte) (st *catalog.Stream, err error) {
 	err = f.surely(func() error {
 		state := f.door.Catalog.State()
 		if known := state.Streams[binary.BigEndian.Uint64(id[8:])]; known != nil {
-			if living, err := f.caller.Stream(state, known.Name); err == nil && topicID(state, living) == id {
+			if living, err := f.caller.Stream(state, known.Name); err == nil && topicID(living) == id {
 				st = living
 				return nil
 			}

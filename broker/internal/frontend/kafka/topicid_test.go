@@ -5,7 +5,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
 )
@@ -15,9 +14,6 @@ func (c *rawClient) topicID(topic string) [16]byte {
 	req := &kmsg.MetadataRequest{Version: 10, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
 	return askRaw[*kmsg.MetadataResponse](c, req).Topics[0].TopicID
 }
-
-// withOlderFormat keeps the cluster as it is while a node runs an older version.
-func withOlderFormat(c *env.Config) { c.MaxFormat = catalog.FormatKafka - 1 }
 
 func TestTopicIDs(t *testing.T) {
 	t.Parallel()
@@ -45,8 +41,4 @@ func TestTopicIDs(t *testing.T) {
 		t.Errorf("a restored topic has the id %x, want %x", got, first)
 	}
 
-	mixed := dialRaw(t, loneNode(t, withOlderFormat))
-	if mixed.create("a", 1); mixed.topicID("a") != [16]byte{} {
-		t.Error("a topic has an id that older nodes do not send")
-	}
 }

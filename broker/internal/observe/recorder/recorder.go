@@ -7,7 +7,6 @@ package recorder
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -116,16 +115,13 @@ func (r *Recorder) exchangeWithOne(ctx context.Context, to raft.ServerID) (peer.
 	c := r.cursorsOf(to)
 	request, reply := exchange{Cursor: c.got}, exchange{}
 	request.Events, c.sent = r.Timeline.Since(c.sent)
-	err := r.peers.Ask(ctx, to, peer.AskEvents, request, &reply)
-	switch {
-	case err == nil:
-		r.Timeline.Add(reply.Events...)
-		c.got = reply.Cursor
-	case !errors.Is(err, raft.ErrRefused): // a node of 0.2.0 refuses. It asks for all events after its upgrade
+	if err := r.peers.Ask(ctx, to, peer.AskEvents, request, &reply); err != nil {
 		return peer.Nothing{}, err
 	}
+	r.Timeline.Add(reply.Events...)
+	c.got = reply.Cursor
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.cursors[to] = c
-	return peer.Nothing{}, err
+	return peer.Nothing{}, nil
 }

@@ -58,7 +58,7 @@ func inForce(state *catalog.State, e *timeline.Event) bool {
 	case timeline.StreamDeleted:
 		return st != nil && st.Deleted != 0 && state.Stream(st.Name) == nil
 	case timeline.ConsumerPaused:
-		return state.Consumers != nil && slices.ContainsFunc(state.Consumers.Named(e.Name), func(c *definitions.Consumer) bool {
+		return slices.ContainsFunc(state.Consumers.Named(e.Name), func(c *definitions.Consumer) bool {
 			return c.PausedUntil > time.Now().UnixMilli() && definitions.Subset(e.Filters, c.Config.Filters)
 		})
 	case timeline.QuotaChanged:

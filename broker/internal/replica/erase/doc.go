@@ -14,7 +14,7 @@
 //	{"end": "…"}
 //	{"expire": true}
 //
-// With "count", the erasure changes "removals" in the snapshot, from which backups learn of it.
+// With "count", the erasure changes "removals" in the snapshot, from which backups learn of it. Only old entries lack it.
 // The third one notes that the partition has records that expire. Replicas of all others need not look for them.
 //
 // Records can also be removed by their offsets (package internal/record/offsets). That costs one entry, and any number may wait. The second command
@@ -23,7 +23,7 @@
 //	{"remove": "…", "soon": true}
 //	{"collect": {"id": "…", "below": 0}}
 //
-// Since format 21, a NATS work queue or interest stream marks what its own rules remove, so that a standby can tell that
+// A NATS work queue or interest stream marks what its own rules remove, so that a standby can tell that
 // from a purge:
 //
 //	{"remove": "…", "consumed": true}

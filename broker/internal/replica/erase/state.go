@@ -35,11 +35,8 @@ type command struct {
 	Consumed bool `json:"consumed,omitempty"` // only with Dropped
 }
 
-// Begin returns the command that begins an erasure. If there is one with this ID, it changes nothing.
-func Begin(e *Erasure) []byte { return encode(command{Begin: e}) }
-
-// BeginCounted is Begin for an erasure that also changes Removals. Older versions cannot read this command.
-func BeginCounted(e *Erasure) []byte { return encode(command{Begin: e, Count: true}) }
+// Begin returns the command that begins an erasure and changes Removals. If there is an erasure with this ID, it changes nothing.
+func Begin(e *Erasure) []byte { return encode(command{Begin: e, Count: true}) }
 
 // End returns the command that ends an erasure. If there is none with this ID, it changes nothing.
 func End(id string) []byte { return encode(command{End: id}) }
@@ -54,7 +51,7 @@ const mostRanges = 1 << 15
 func Remove(records offsets.Set, soon bool) [][]byte { return removing(records, command{Soon: soon}) }
 
 // Drop is Remove for records that the rules of the stream have dropped, and no client. With consumed, State.Consumed will
-// have them. Older versions cannot read these commands.
+// have them.
 func Drop(records offsets.Set, consumed bool) [][]byte {
 	return removing(records, command{Dropped: true, Consumed: consumed})
 }

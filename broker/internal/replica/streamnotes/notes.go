@@ -1,27 +1,26 @@
 // Package streamnotes lists the notes that nodes keep with a stream in the catalog. Only this package and the catalog
 // index cluster.Notes. It does no I/O.
 //
-// Notes exist since data format 8, and a node ignores those that it does not know. So a note needs a later format only
-// if all nodes must obey it. In a change, an empty text removes its note.
+// A node ignores the notes that it does not know. So a new note needs a new data format only if all nodes must obey it.
+// In a change, an empty text removes its note.
 package streamnotes
 
 import "github.com/tidewire/tidewire/internal/catalog"
 
 // The notes that backups and mirrors keep. copies.go carries them through the admin API.
 const (
-	// NATS is the JSON of jsapi.StreamConfig, if a NATS client has made or changed the stream. Its rules for removing
-	// records need cluster.FormatRemovals.
+	// NATS is the JSON of jsapi.StreamConfig, if a NATS client has made or changed the stream.
 	NATS Text = "nats"
 	// KafkaPolicy is cleanup.policy, if the fields of the stream do not imply it. A copy keeps only "compact,delete".
 	KafkaPolicy Text = catalog.KafkaPolicyNote
-	// kafka has the other topic configs; see Kafka. Those that nodes enforce need cluster.FormatKafka.
+	// kafka has the other topic configs; see Kafka.
 	kafka Family = "kafka."
 )
 
 // The notes that no backup or mirror keeps.
 const (
-	// NATSConsumers has the JSON of jsapi.Kept for each consumer that was made before cluster.FormatConsumerNotes. A backup
-	// has it with the consumer.
+	// NATSConsumers has the JSON of jsapi.Kept for each consumer whose partition lacks it, which happens only in old
+	// data. A backup has it with the consumer.
 	NATSConsumers Family = "nats.consumer."
 	// Copies has the JSON of engine.Copy for each backup or mirror of the stream, by a hash of its kind and place.
 	Copies Family = "copy."
@@ -49,6 +48,6 @@ var (
 // back, so no backup or mirror keeps it.
 var KafkaAtOnce = Flag{"kafka-at-once", "yes"}
 
-// KeyCheck says that the stream is about to become compacted, so leaders hold back records without a key. It needs
-// cluster.FormatUpgrade, and no backup or mirror keeps it.
+// KeyCheck says that the stream is about to become compacted, so leaders hold back records without a key. No backup or
+// mirror keeps it.
 var KeyCheck = Flag{"keys.check", "yes"}

@@ -55,7 +55,7 @@ type Store interface {
 	AgedBelow(age time.Duration) uint64
 	// FollowRemovals has tell called with the records that are removed, until stop. tell must not block.
 	FollowRemovals(tell func(offsets.Set)) (stop func())
-	// Removes reports whether Remove and MoveStart can work: the stream has no tiering, and all nodes know removals.
+	// Removes reports whether Remove and MoveStart can work: the stream has no tiering.
 	Removes() bool
 	// Remove takes records that the rules have dropped from all readers.
 	Remove(records offsets.Set) error

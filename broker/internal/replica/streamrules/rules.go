@@ -83,7 +83,7 @@ func (r *Rules) perSubject() int {
 }
 
 // Trims reports whether the stream has a limit for each subject without being compacted. The leader then removes the older records, as for
-// any other rule. Nodes obey that since cluster.FormatUpgrade.
+// any other rule.
 func (r *Rules) Trims() bool { return r.stream.KeepLatest == 0 && r.MaxPer > 0 }
 
 // marks reports whether a subject gets a marker when its last record expires. A mirror gets those of its source.

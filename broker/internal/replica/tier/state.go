@@ -28,7 +28,7 @@ type Chunk struct {
 	Mark  int64          `json:"m"` // tells objects apart that begin at the same offset: when it was made, in Unix ms
 	Time  int64          `json:"t"` // of the last record, Unix ms
 	Bytes int64          `json:"b"` // size of the object
-	// Newest is an upper bound of the records' own timestamps, in Unix ms; 0: unknown. Since format 18.
+	// Newest is an upper bound of the records' own timestamps, in Unix ms; 0: unknown.
 	Newest int64 `json:"n,omitempty"`
 }
 

@@ -239,18 +239,6 @@ func TestAdviceForTwoReplicas(t *testing.T) {
 	w.awaitFinding("replace or remove its node first", "tidewire partition recover a 0")
 }
 
-func TestAdviceWhileTheFormatIsHeldBack(t *testing.T) {
-	w := newWorld(t)
-	w.configure = func(_ *machine, c *env.Config) { c.MaxFormat = 15 }
-	w.boot(3)
-	w.create(&adminv1.Stream{Name: "a", Replicas: 2})
-	w.placeOn("a", 2, 3)[1].cutPower()
-	w.awaitFinding("cluster.max-format", "tidewire partition recover a 0")
-	if w.dismissLosses("a") == nil {
-		t.Error("the cluster lists no losses, although it cannot store any")
-	}
-}
-
 func TestSkippedOffsetsPushNothingOut(t *testing.T) {
 	w := newCluster(t, 5)
 	w.create(&adminv1.Stream{Name: "a", Retention: &adminv1.Retention{MaxRecords: 1000}})

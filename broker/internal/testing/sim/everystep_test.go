@@ -237,6 +237,7 @@ func TestCrashInPurgeOfRecords(t *testing.T) {
 				purge := &adminv1.EraseRecordsRequest{Name: "a", Before: &adminv1.EraseRecordsRequest_Offset{Offset: 1}}
 				return errorOf(adminv1.NewStreamServiceClient(c).EraseRecords(ctx, purge))
 			})
+			time.Sleep(5 * time.Second) // the disk takes most steps after the answer
 		})
 		if a := m.replicaOfA(); a.Start() == 1 {
 			p.await("erasure", time.Minute, func() error { return p.erased("a secret") })

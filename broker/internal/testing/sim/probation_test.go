@@ -292,15 +292,3 @@ func TestProbationOff(t *testing.T) {
 		t.Errorf("the terms have risen from %d to %d, and the node has %+v", before, l.terms(), m.probation())
 	}
 }
-
-// The catalog must stay readable for older builds.
-func TestSickNodeBeforeClusterUpgrade(t *testing.T) {
-	l, m := newUpgradedCluster(t, 3).startLoad(3)
-	m.stutter(time.Second, m.pause)
-	time.Sleep(10 * time.Second)
-	if format := m.next().node().Catalog.State().Format; m.leads() > 0 || format > previousFormat {
-		t.Errorf("the node leads %d groups, and the catalog has format %d", m.leads(), format)
-	}
-	l.heal()
-	l.until("its return", func() bool { return m.leads() > 0 })
-}

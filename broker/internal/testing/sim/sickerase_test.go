@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	client "github.com/tidewire/tidewire/client/go"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -94,7 +95,6 @@ func TestRepeatedErasureErasesNoMore(t *testing.T) {
 	for _, ends := range []bool{false, true} {
 		t.Run(fmt.Sprint("ends=", ends), func(t *testing.T) {
 			w := newWorld(t)
-			w.upgraded = !ends // then no catalog helps
 			w.boot(3)
 			w.storeRecords(3)
 			m := w.leader("a")
@@ -130,16 +130,14 @@ func TestRepeatedErasureErasesNoMore(t *testing.T) {
 	}
 }
 
-// Before format 21, the cluster forgets an id when its erasure ends.
+// An id can return if the catalog does not remember it.
 func TestErasureWithAForgottenID(t *testing.T) {
-	w := newWorld(t)
-	w.upgraded = true
-	w.boot(3)
+	w := newCluster(t, 3)
 	w.create(&adminv1.Stream{Name: "a"})
 	m, c := w.leader("a"), w.connect()
 	for _, secret := range []string{"first secret", "second secret"} {
 		must(c.Publish(w.ctx, client.Message{Subject: "a", Key: []byte("k"), Value: []byte(secret)}))
-		w.beginErasure(m, &adminv1.EraseRecordsRequest{Key: []byte("k"), RequestId: "again"})
+		must(m.node().Jobs.Erase(w.ctx, api.Erase{ID: "again", Stream: m.replicaOfA().Stream().ID, Key: []byte("k")}))
 		w.await("erase", time.Minute, func() error { return w.erased(secret) })
 	}
 }

@@ -15,9 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	client "github.com/tidewire/tidewire/client/go"
@@ -335,42 +332,4 @@ func TestStandbyOfAWorkQueueFreesItsDisk(t *testing.T) {
 	if state := must(stream.Info(w.ctx)).State; state.Msgs != 2 || state.FirstSeq != 100 {
 		t.Errorf("the stream has %+v, want the sequences 100 and 101", state)
 	}
-}
-
-func TestStandbyNeedsTheUpgrade(t *testing.T) {
-	w := newUpgradedCluster(t, 3)
-	w.create(&adminv1.Stream{Name: "a"})
-	w.create(&adminv1.Stream{Name: "m", Restoring: true, Mirror: &adminv1.Mirror{Source: "elsewhere"}})
-	standby := &adminv1.Mirror{Source: "elsewhere", Standby: true}
-	w.ok(w.admin(w.machines[1], func(ctx context.Context, conn *grpc.ClientConn) error {
-		streams, mirrors := adminv1.NewStreamServiceClient(conn), adminv1.NewMirrorServiceClient(conn)
-		update := func(to *adminv1.Stream, path string) error {
-			return errorOf(streams.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{path}}}))
-		}
-		for i, err := range []error{
-			errorOf(streams.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "b", Restoring: true, Mirror: standby}})),
-			update(&adminv1.Stream{Name: "a", ReadOnly: &adminv1.ReadOnly{MovesTo: "elsewhere"}}, "read_only"),
-			update(&adminv1.Stream{Name: "a"}, "read_only"),
-			update(&adminv1.Stream{Name: "m", Mirror: standby}, "mirror"),
-			errorOf(mirrors.SettleStream(ctx, &adminv1.SettleStreamRequest{Id: 1})),
-			errorOf(mirrors.MirrorConsumers(ctx, &adminv1.MirrorConsumersRequest{Partitions: []*adminv1.MirroredConsumers{{Id: 2}}})),
-			errorOf(mirrors.ReportMirrors(ctx, &adminv1.ReportMirrorsRequest{Reports: []*adminv1.MirrorReport{{Name: "m", Id: 2}}})),
-		} {
-			if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "`tidewire cluster upgrade`") {
-				t.Errorf("call %d: %v", i, err)
-			}
-		}
-		return update(&adminv1.Stream{Name: "m"}, "restoring")
-	}), "promote a mirror")
-
-	js := w.connectNATS(w.addresses(natsPort, nil))
-	stream := must(js.CreateStream(w.ctx, jetstream.StreamConfig{Name: "N", Retention: jetstream.WorkQueuePolicy}))
-	must(js.Publish(w.ctx, "N", nil))
-	w.ok(must(must(stream.CreateConsumer(w.ctx, jetstream.ConsumerConfig{Durable: "d"})).Next()).DoubleAck(w.ctx), "ack")
-	for _, st := range w.leadersCatalog().Living() {
-		if p := w.leader(st.Name).replica(st.ID, 0); st.Fork != nil || p.Fence.Load() != 0 || p.Erasures.Consumed() != nil {
-			t.Errorf("stream %s has data of format 21", st.Name)
-		}
-	}
-	w.checkUpgraded(false)
 }

@@ -302,7 +302,7 @@ func (c *ConsumerConfig) Samples() bool { return c.Sample != "" && rand.IntN(100
 type Kept struct {
 	Config  *ConsumerConfig `json:"config"`
 	Created time.Time       `json:"created"`
-	Maker   *auth.Identity  `json:"maker,omitempty"` // of a push consumer; nil if an older version has made it
+	Maker   *auth.Identity  `json:"maker,omitempty"` // of a push consumer; old data lack it
 }
 
 // MadeBy returns the consumer with the settings of a client. A push consumer has that client's rights from then on.

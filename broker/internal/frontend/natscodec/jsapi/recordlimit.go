@@ -6,10 +6,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// max_msg_size sets max_record_bytes of a stream, from format 21 on. The note of the stream has the value that the client
-// asked for, and the limit that the stream had then. If the stream has another limit now, an operator has changed it, and
-// max_msg_size reports that. If it has none, as in a copy that version 0.2.0 has made, the value of the note holds for
-// NATS clients.
+// max_msg_size sets max_record_bytes of a stream. The note of the stream has the value that the client asked for, and
+// the limit that the stream had then. If the stream has another limit now, an operator has changed it, and max_msg_size
+// reports that. If it has none, as in old data, the value of the note holds for NATS clients.
 //
 // Without max_msg_size, nats-server takes all that max_payload admits. So such a stream gets the max_payload of the node
 // that creates or updates it.
@@ -30,13 +29,12 @@ func (c *StreamConfig) readLimit(st *catalog.Stream, noted wire.RecordLimit) {
 }
 
 // chooseLimit decides the limit of a stream that gets these settings. has is nil for a new stream.
-func (c *StreamConfig) chooseLimit(state *catalog.State, has *StreamConfig, maxPayload int) {
+func (c *StreamConfig) chooseLimit(has *StreamConfig, maxPayload int) {
 	if has != nil {
 		c.limit = has.limit
 	}
 	switch {
-	case state.AllRead(catalog.FormatLarge) != nil:
-	case c.MaxSize > 0 && has != nil && c.MaxSize == has.MaxSize: // each update repeats it, also one that version 0.2.0 has stored
+	case c.MaxSize > 0 && has != nil && c.MaxSize == has.MaxSize: // each update repeats it, also if the stream lacks that limit
 	case c.MaxSize > 0:
 		c.MaxSize = min(c.MaxSize, wire.MaxRecord)
 		c.limit = wire.RecordLimit(c.MaxSize)

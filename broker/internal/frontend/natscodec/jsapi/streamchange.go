@@ -24,15 +24,10 @@ func (c *StreamConfig) Spec(state *catalog.State, maxPayload int) (catalog.Strea
 		return catalog.StreamSpec{}, Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", nodes, c.Replicas)
 	}
 	name := importnames.StreamName(c.Name)
-	if name != c.Name { // an older node would not find the stream
-		if err := state.AllRead(catalog.FormatUpgrade); err != nil {
-			return catalog.StreamSpec{}, err
-		}
-	}
-	c.chooseLimit(state, nil, maxPayload)
+	c.chooseLimit(nil, maxPayload)
 	notes, err := c.Notes()
 	return catalog.StreamSpec{Name: name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
-		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), RecordLimit: c.limit, Notes: notes}, cmp.Or(err, c.Possible(state, nil))
+		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), RecordLimit: c.limit, Notes: notes}, cmp.Or(err, c.Possible(nil))
 }
 
 // Finds returns an error unless an existing stream is the one that a client asks to create.
@@ -52,7 +47,7 @@ func (c *StreamConfig) Finds(st *catalog.Stream) error {
 
 // Update returns the change that gives a stream these settings.
 func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPayload int) (change catalog.StreamUpdate, err error) {
-	if err := cmp.Or(ConfigOf(st).Changes(c), c.Possible(state, st)); err != nil {
+	if err := cmp.Or(ConfigOf(st).Changes(c), c.Possible(st)); err != nil {
 		return change, err
 	}
 	change.Seal = c.Sealed && !st.Sealed
@@ -69,7 +64,7 @@ func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPaylo
 		}
 		change.Replicas = new(uint8(c.Replicas))
 	}
-	c.chooseLimit(state, ConfigOf(st), maxPayload)
+	c.chooseLimit(ConfigOf(st), maxPayload)
 	if c.limit != st.RecordLimit {
 		change.RecordLimit = new(c.limit)
 	}
@@ -84,7 +79,6 @@ func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPaylo
 	default:
 		change.Uncompact = true
 		change.Notes = streamnotes.KafkaPolicy.Set(change.Notes, "")
-		err = state.AllRead(catalog.FormatUpgrade)
 	}
-	return change, err
+	return change, nil
 }

@@ -51,21 +51,20 @@ func (c *StreamConfig) Changes(next *StreamConfig) error {
 	)
 }
 
-// Possible returns an error if the settings need something that an older node or the stream cannot do. st is nil for a new stream.
-func (c *StreamConfig) Possible(state *catalog.State, st *catalog.Stream) error {
-	switch removes, trims := c.AllowTTL || c.Retention != "limits", c.MaxPer > 0 && c.keepLatest(st) == 0; {
+// Possible returns an error if the settings need something that the stream cannot do. st is nil for a new stream.
+func (c *StreamConfig) Possible(st *catalog.Stream) error {
+	tiered := st != nil && st.Tiering != nil
+	trims := c.MaxPer > 0 && c.keepLatest(st) == 0
+	removes := c.AllowTTL || c.Retention != "limits"
+	switch {
 	case c.Sealed && st == nil:
 		return Refuse(500, 10052, "stream configuration for create can not be sealed")
-	case trims && st != nil && st.Tiering != nil:
+	case trims && tiered:
 		return Refuse(400, 10052, "a stream with tiered storage removes no single messages, so it has no max_msgs_per_subject")
-	case trims:
-		return state.AllRead(catalog.FormatUpgrade)
-	case !removes && !c.NoAck && c.Duplicates <= LongestWindow:
-		return nil
-	case removes && st != nil && st.Tiering != nil:
+	case removes && tiered:
 		return Refuse(400, 10052, "a stream with tiered storage removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", streamrules.WorkQueue, streamrules.Interest)
 	}
-	return state.AllRead(catalog.FormatRemovals)
+	return nil
 }
 
 // ErrSealed refuses a change of the messages of a sealed stream.
