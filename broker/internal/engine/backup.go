@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -118,6 +117,12 @@ func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte
 	return one, halted, made, nil
 }
 
+// AdoptNATS checks the note of a NATS consumer from a backup, and derives its name and settings from the note. If by is
+// not nil, that client becomes the creator of a push consumer. It returns the creator, if there is one.
+//
+// The NATS front end provides it, because only that knows the settings.
+type AdoptNATS func(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (creator *auth.Identity, err error)
+
 // adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a
 // backup. So only an administrator can keep the creator. Any other client becomes the creator itself.
 func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
@@ -125,7 +130,7 @@ func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator boo
 	if keepsCreator && c.Could(auth.ChangeAccess, "") {
 		by = nil
 	}
-	creator, err := jsapi.AdoptConsumer(st, one, by)
+	creator, err := c.engine.adoptNATS(st, one, by)
 	if creator != nil {
 		if invalid := c.engine.guard.Valid(creator, time.Now()); invalid != nil {
 			halted = c.engine.WireError(invalid).Message

@@ -30,6 +30,7 @@ type Engine struct {
 	consumers *consume.Consumers
 	jobs      *upkeep.Jobs
 	placer    *placement.Placer
+	adoptNATS AdoptNATS
 
 	Offsets  *kafkaoffsets.Store
 	Saver    *saving.Saver
@@ -48,8 +49,10 @@ type Engine struct {
 }
 
 // New returns the Engine of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, jb *upkeep.Jobs, pl *placement.Placer) *Engine {
-	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers,
+	jb *upkeep.Jobs, pl *placement.Placer, adopt AdoptNATS) *Engine {
+	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl,
+		adoptNATS: adopt}
 	en.Saver = saving.New(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
 	en.Offsets = kafkaoffsets.New(cs, ps, rs)
 	en.Redriver = redrive.New(cs, ps, rs)

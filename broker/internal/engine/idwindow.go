@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
 // setWindows says how long the ids of a batch are remembered, among the last 262,144 of the partition. It does not block.
@@ -14,7 +14,7 @@ func (p *Producer) setWindows(batch *Batch) {
 		return
 	}
 	if st != p.windowOf {
-		p.window = jsapi.ConfigOf(st).Duplicates
+		p.window = streamrules.RulesOf(st).Window()
 		p.windowOf = st
 	}
 	if st.IDWindow > 0 {

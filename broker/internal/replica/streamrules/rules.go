@@ -1,6 +1,7 @@
 package streamrules
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 
@@ -24,6 +25,7 @@ type Rules struct {
 	Rollups    bool          `json:"allow_rollup_hdrs"`
 	TTL        bool          `json:"allow_msg_ttl"`
 	Markers    time.Duration `json:"subject_delete_marker_ttl"` // their time to live; 0: there are none
+	Duplicates time.Duration `json:"duplicate_window"`          // see Window
 
 	stream *catalog.Stream
 	limits wire.Retention
@@ -47,6 +49,18 @@ func RulesOf(st *catalog.Stream) *Rules {
 		r.limits.MaxRecords, r.limits.MaxBytes = 0, 0
 	}
 	return r
+}
+
+// Window returns for how long the id of a NATS client's record counts.
+func (r *Rules) Window() time.Duration { return Window(r.Duplicates, r.stream.Retention.MaxAge) }
+
+// Window returns the duplicate_window that holds if a client has asked for one. 0 stands for no value in both arguments.
+func Window(asked, maxAge time.Duration) time.Duration {
+	window := cmp.Or(asked, wire.MinIDWindow)
+	if maxAge > 0 {
+		return min(window, maxAge)
+	}
+	return window
 }
 
 // Stores reports whether the leader stores what the rules drop.

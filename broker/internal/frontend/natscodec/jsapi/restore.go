@@ -40,8 +40,7 @@ func (c *ConsumerConfig) CheckRestored() error {
 	return c.check()
 }
 
-// AdoptConsumer checks the note of a consumer from a backup, and derives its name and settings from the note. If by is not nil,
-// that client becomes the creator of a push consumer. It returns the creator, if there is one.
+// AdoptConsumer is engine.AdoptNATS.
 func AdoptConsumer(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (*auth.Identity, error) {
 	name, note, _ := strings.Cut(c.Note, " ")
 	k := DecodeKept(note)

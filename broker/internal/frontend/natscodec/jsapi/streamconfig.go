@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -141,9 +142,6 @@ func unset(value json.RawMessage) bool {
 	return true
 }
 
-// LongestWindow is for how long the node remembers the ids of messages, at least.
-const LongestWindow = 2 * time.Minute
-
 // Complete fills in defaults, and refuses values that Tidewire does not have.
 func (c *StreamConfig) Complete() error {
 	for _, v := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxPer, &c.MaxSize} {
@@ -158,10 +156,7 @@ func (c *StreamConfig) Complete() error {
 		c.Subjects = []string{c.Name}
 	}
 	if c.Duplicates == 0 {
-		c.Duplicates = LongestWindow
-		if c.MaxAge > 0 {
-			c.Duplicates = min(c.Duplicates, c.MaxAge)
-		}
+		c.Duplicates = streamrules.Window(0, c.MaxAge)
 	}
 	for _, s := range []struct {
 		value *string
@@ -272,9 +267,7 @@ func ConfigOf(st *catalog.Stream) *StreamConfig {
 	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
 		c.MaxAge = st.Retention.MaxAge
 	}
-	if c.MaxAge > 0 {
-		c.Duplicates = min(c.Duplicates, c.MaxAge)
-	}
+	c.Duplicates = streamrules.Window(c.Duplicates, c.MaxAge)
 	_ = c.Complete()
 	return c
 }
