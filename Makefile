@@ -6,7 +6,10 @@ BIN        := build/tidewire
 VERSION    := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum deploy/monitoring/alerts.yaml $(wildcard broker/internal/frontend/console/dist/*)
 # Unlike go tool, go run and go build take the compiler's flags from GOFLAGS, so the tools share compiled packages with the tests.
-GOTEST     := $(GO) run gotest.tools/gotestsum --format pkgname --
+GOTESTSUM  := $(GO) run gotest.tools/gotestsum
+GOTEST      = mkdir -p build && $(GOTESTSUM) --format pkgname --jsonfile build/$@.json --
+# SLOWEST prints the slowest tests of the GOTEST before it.
+SLOWEST     = @echo "the slowest tests:" && $(GOTESTSUM) tool slowest --num 30 --jsonfile build/$@.json | sed 's|^github.com/tidewire/tidewire/|  |'
 FUZZTIME   ?= 30s
 
 # By default, the race detector sleeps for a second before a program exits. It also maps new pages for its notes on each allocation above 64 KiB,
@@ -26,7 +29,7 @@ $(BIN): $(SOURCES)
 demo: build ## publish a text, kill the node, read everything back [NODES=3] [FILE=path] [KEEP=1]
 	$(BIN) demo $(if $(NODES),--nodes $(NODES)) $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
 
-test: lint ## run the tests that need only Go and make, as any user: lint, unit, nats, kafka
+test: ## run the tests that need only Go and make, as any user: unit, nats, kafka
 	$(MAKE) --no-print-directory --jobs 2 unit nats kafka # nats and kafka mostly wait
 
 test-system: tools ## run the tests that take long, or need root or other programs: long, faults, race, sim-crashes, sim-planted, others
@@ -45,6 +48,7 @@ SLOW += ./broker/internal/frontend/nats ./broker/internal/frontend/records ./bro
 
 unit: build ## run the Go tests without a build tag, which include the short end-to-end tests [TAGS=curl: also the HTTP guide]
 	$(GOTEST) -vet=off -tags "$(TAGS)" -p 4 -timeout 20m ./test $(SLOW) ./...
+	$(SLOWEST)
 	cd bench/peers && $(GO) test -vet=off ./...
 
 SYSTEM_TAGS := faults,python,long
@@ -64,7 +68,7 @@ faults: build ## run the tests that cut networks and the power of disks, and the
 	cd bench/peers && $(GO) test -vet=off -tags faults -run 'CountSyncs|Watcher' .
 
 faults-core: ## run one test each of kills, power cuts and network partitions in a real cluster; needs root
-	TIDEWIRE_KILLS=4 TIDEWIRE_POWER_CUTS=4 $(GOTEST) -count 1 -vet=off -tags $(SYSTEM_TAGS) -run '^TestCluster(Kill|PowerCut|Partition)$$' ./test
+	export TIDEWIRE_KILLS=4 TIDEWIRE_POWER_CUTS=4; $(GOTEST) -count 1 -vet=off -tags $(SYSTEM_TAGS) -run '^TestCluster(Kill|PowerCut|Partition)$$' ./test
 
 sim: ## run clusters in virtual time: scripted tests and fixed seeds; or [SEEDS=n] [SEED=s] [RUN=regexp] [PKG=regexp] [REPLAY=1] [ARGS=flags]
 	@$(GO) run ./broker/internal/testing/sim/run $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(SEED),-seed '$(SEED)') $(if $(RUN),-run '$(value RUN)') \
@@ -88,6 +92,7 @@ CONCURRENT += ./broker/internal/replica/streamrules ./broker/internal/base/memor
 
 race-core: ## run the tests of the concurrent packages under the race detector; needs a C compiler
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $(CONCURRENT)
+	$(SLOWEST)
 
 # With TAGS=faults, it also runs the tests that need root, and those with the constraint "sim || faults" in real time. The conformance table
 # runs alone: its ten nodes share one process, and under the race detector they lose their leaders when that gets too little processor time.

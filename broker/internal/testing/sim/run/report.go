@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -33,13 +34,11 @@ func runAll(ctx context.Context, jobs []job) error {
 	p := progress{total: len(jobs), printed: began}
 	var failed []string
 	var cpu time.Duration
-	var slowest result
+	var costs []cost
 	for r := range results(ctx, jobs) {
 		p.add()
 		cpu += r.cpu
-		if r.cpu > slowest.cpu {
-			slowest = r
-		}
+		costs = append(costs, cost{r.cpu, r.command()})
 		if r.err != nil {
 			failed = append(failed, r.command())
 			fmt.Printf("FAIL (%v): %s\n", r.err, r.command())
@@ -52,12 +51,27 @@ func runAll(ctx context.Context, jobs []job) error {
 			break
 		}
 	}
-	fmt.Printf("%d of %d runs passed in %.0f s, with %.0f s of CPU time. The slowest took %.1f s: %s\n",
-		p.ended-len(failed), p.total, time.Since(began).Seconds(), cpu.Seconds(), slowest.cpu.Seconds(), slowest.command())
+	printSlowest(costs)
+	fmt.Printf("%d of %d runs passed in %.0f s, with %.0f s of CPU time\n",
+		p.ended-len(failed), p.total, time.Since(began).Seconds(), cpu.Seconds())
 	if len(failed) > 0 {
 		return fmt.Errorf("to replay the failures:\n\t%s", strings.Join(failed, "\n\t"))
 	}
 	return ctx.Err()
+}
+
+// cost is the processor time of a run.
+type cost struct {
+	cpu     time.Duration
+	command string
+}
+
+// printSlowest prints the slowest tenth of the runs, but at most 30.
+func printSlowest(costs []cost) {
+	slices.SortFunc(costs, func(a, b cost) int { return cmp.Compare(b.cpu, a.cpu) })
+	for _, c := range costs[:min(len(costs)/10, 30)] {
+		fmt.Printf("%6.1f s  %s\n", c.cpu.Seconds(), c.command)
+	}
 }
 
 // excerpt returns the start and the end of a test's output, without the lines that only report progress.
