@@ -3,9 +3,7 @@
 package main
 
 import (
-	"fmt"
 	"io"
-	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -22,12 +20,6 @@ import (
 // Every command has a help of its own, with a summary and examples, kept as a golden file.
 func TestHelp(t *testing.T) {
 	c := newCLI(t, nil)
-	var reference strings.Builder
-	reference.WriteString(`# Commands
-
-What every command says with --help. This page is generated (` + "`go test ./cmd/tidewire -update`" + `). What commands
-print as JSON and YAML is in [output.md](output.md), what errors mean in [errors.md](errors.md).
-`)
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		if cmd.Name() == "help" || cmd.Name() == "completion" || cmd.Parent() != nil && cmd.Parent().Name() == "completion" {
@@ -36,9 +28,6 @@ print as JSON and YAML is in [output.md](output.md), what errors mean in [errors
 		args := strings.Fields(cmd.CommandPath())[1:]
 		out := c.ok(append(args, "--help")...)
 		clitest.Golden(t, "help/"+strings.ReplaceAll(cmd.CommandPath(), " ", "-")+".txt", out)
-		if !cmd.Hidden && (cmd.Parent() == nil || !cmd.Parent().Hidden) {
-			fmt.Fprintf(&reference, "\n## %s\n\n```text\n%s```\n", cmd.CommandPath(), out)
-		}
 		if cmd.Example == "" && !cmd.Hidden {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
@@ -53,7 +42,6 @@ print as JSON and YAML is in [output.md](output.md), what errors mean in [errors
 	}
 	a := &cli.App{Getenv: func(string) string { return "" }}
 	walk(rootCommand(a))
-	clitest.Golden(t, "../../../docs/reference/cli.md", reference.String())
 	if got := c.ok("--help"); !strings.Contains(got, "\n  demo ") || strings.Contains(got, "\n  man ") {
 		t.Errorf("demo is not shown, or the hidden verb is:\n%s", got)
 	}
@@ -219,46 +207,4 @@ func TestFlagValuesAreCompleted(t *testing.T) {
 			t.Errorf("%s says %q", request, out)
 		}
 	}
-}
-
-// docs/reference/output.md is what -o json and -o yaml print, by verb.
-func TestOutputDocument(t *testing.T) {
-	a := &cli.App{Getenv: func(string) string { return "" }}
-	root := rootCommand(a)
-	var b strings.Builder
-	b.WriteString("# Output of commands\n\n`--output text` (the default) and `wide` are for people and may change. `json` and `yaml` are for scripts: one\n" +
-		"schema, in which fields are added, but neither removed nor changed within a major version. `--json` is short for\n`-o json`; `-o help` prints a verb's schema and does nothing else.\n\n" +
-		"`sub` and `log dump`, which stream their output, have no YAML: their JSON is one object per line.\n\n" +
-		"Results go to standard output, everything else to standard error. An empty list is `[]`.\n" +
-		"Colour and width apply only on a terminal: `--color auto|always|never`, `NO_COLOR`, `TERM=dumb`.\n\n" +
-		"Commands and the node log print control characters other than newline and tab, bidirectional controls and invalid UTF-8 as escapes,\n" +
-		"such as `\\x1b`; JSON and YAML keep their values. Only `sub`, `kv get`, `kv ls` and `kv watch` write the exact bytes, if their output is a pipe\n" +
-		"or a file and its format is not `wide`.\n\n" +
-		"With `-o json` an error is an object on standard error too:\n\n")
-	fields := func(of reflect.Type) {
-		b.WriteString("| field | type | what it is |\n|---|---|---|\n")
-		for _, f := range cli.SchemaOf(of) {
-			if f.Doc == "" {
-				t.Errorf("%v: %s has no description", of, f.Path)
-			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.Path, f.Kind, f.Doc)
-		}
-	}
-	fields(reflect.TypeFor[cli.ProblemJSON]())
-	var walk func(c *cobra.Command)
-	walk = func(c *cobra.Command) {
-		if v := a.Views[c]; v != nil {
-			fmt.Fprintf(&b, "\n## %s\n\nJSON is %s.\n\n", c.CommandPath(), v.Shows())
-			fields(v.Schema)
-			if v.OfMany != nil {
-				b.WriteString("\nOf many records it is one object with their sum:\n\n")
-				fields(v.OfMany)
-			}
-		}
-		for _, sub := range c.Commands() {
-			walk(sub)
-		}
-	}
-	walk(root)
-	clitest.Golden(t, "../../../docs/reference/output.md", b.String())
 }

@@ -68,8 +68,9 @@ const rootExample = `  tidewire dev                          # run a node in thi
   tidewire sub 'orders.>'               # read this record and all later ones
 
   seq 1000000 | tidewire pub numbers -  # publish each line as a record
+  tidewire sub 'orders.>' --as billing  # read in a consumer group, which remembers its offsets
   tidewire stream ls                    # list the streams
-  tidewire bench pub                    # measure how fast the node is`
+  tidewire why                          # ask what is wrong`
 
 func rootCommand(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
@@ -118,29 +119,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 			a.OutColor = a.Color
 		}
 	}
-	root.AddGroup(
-		&cobra.Group{ID: "node", Title: "Run a node:"},
-		&cobra.Group{ID: "use", Title: "Use a node:"},
-		&cobra.Group{ID: "look", Title: "Measure and examine:"},
-	)
-	add := func(group string, verbs ...*cobra.Command) {
-		for _, c := range verbs {
-			c.GroupID = group
-			root.AddCommand(c)
-		}
-	}
-	add("node",
-		serve.DevCommand(a), serve.ServerCommand(a), serve.ConfigCommand(a), access.CertCommand(a))
-	add("use",
-		records.PubCommand(a), records.SubCommand(a), streams.Command(a), cluster.PartitionCommand(a),
-		consumers.Command(a), access.ClientCommand(a), records.KVCommand(a), contexts.Command(a),
-		cluster.NodeCommand(a), cluster.Command(a), cluster.AutopilotCommand(a), copies.BackupCommand(a),
-		copies.MirrorCommand(a), access.ACLCommand(a), access.QuotaCommand(a), access.TokenCommand(a),
-		access.LoginCommand(a), access.LogoutCommand(a), access.WhoAmICommand(a), apply.Command(a), apply.ExportCommand(a))
-	add("look",
-		examine.HealthCommand(a), examine.WhyCommand(a), examine.EventsCommand(a), examine.TopCommand(a), examine.ForecastCommand(a),
-		records.BenchCommand(a), examine.LogCommand(a), explainCommand(a), serve.GenerateCommand(a),
-		serve.DemoCommand(a), mcp.Command(a, rootCommand))
+	addCommands(root, a)
 	root.AddCommand(versionCommand(a), manCommand(root))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
@@ -151,6 +130,33 @@ func rootCommand(a *cli.App) *cobra.Command {
 	typeFlags(root)
 	shortenUsage(root)
 	return root
+}
+
+// addCommands adds the commands in the sections of the help. The first three have what a user needs in the first week.
+func addCommands(root *cobra.Command, a *cli.App) {
+	section := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, c := range commands {
+			c.GroupID = title
+			root.AddCommand(c)
+		}
+	}
+	section("Get started",
+		serve.DemoCommand(a), serve.DevCommand(a), records.PubCommand(a), records.SubCommand(a))
+	section("Work with streams",
+		consumers.Command(a), records.KVCommand(a), streams.Command(a))
+	section("Find out what is wrong",
+		examine.EventsCommand(a), explainCommand(a), examine.HealthCommand(a), examine.TopCommand(a),
+		examine.WhyCommand(a))
+	section("Run in production",
+		apply.Command(a), copies.BackupCommand(a), cluster.Command(a), serve.ConfigCommand(a), contexts.Command(a),
+		apply.ExportCommand(a), serve.GenerateCommand(a), cluster.NodeCommand(a), serve.ServerCommand(a))
+	section("Control access",
+		access.ACLCommand(a), access.CertCommand(a), access.ClientCommand(a), access.LoginCommand(a),
+		access.LogoutCommand(a), access.QuotaCommand(a), access.TokenCommand(a), access.WhoAmICommand(a))
+	section("Advanced",
+		cluster.AutopilotCommand(a), records.BenchCommand(a), examine.ForecastCommand(a), examine.LogCommand(a),
+		mcp.Command(a, rootCommand), copies.MirrorCommand(a), cluster.PartitionCommand(a))
 }
 
 // shortenUsage keeps pflag from printing [=true|false] after each flag that takes no value.

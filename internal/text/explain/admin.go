@@ -67,7 +67,7 @@ var adminEntries = []Entry{
 		"Add a node, start one that is down, undrain one, or give the stream fewer replicas: the message says what is missing. " +
 			"Then repeat the command. `tidewire cluster status` shows the nodes and their problems."},
 	{UnknownConsumer, "no such consumer",
-		"The cluster remembers no consumer or queue with this name. A consumer is created when a client uses it for the first time.",
+		"The cluster remembers no consumer with this name. A consumer is created when a client uses it for the first time.",
 		"List the consumers with `tidewire consumer ls`."},
 	{UnknownClient, "no such client",
 		"No client with this id is connected. An id belongs to one connection: a client that connects again gets a new one.",
@@ -76,7 +76,7 @@ var adminEntries = []Entry{
 		"Only the node to which a client is connected knows it. That node does not answer, or runs a version that cannot list its clients.",
 		"`tidewire cluster status -o wide` shows the nodes and their versions. Start or update the node, and repeat the command."},
 	{GroupInUse, "a Kafka group has members",
-		"Kafka clients keep their offsets in memory. So nobody can move or remove the consumer of a group while the group has members that read its streams.",
+		"Kafka clients keep their offsets in memory. So nobody can move or remove a Kafka group while it has members that read its streams.",
 		"Stop the clients of the group, and repeat the command. A client that was killed stays a member for its `session.timeout.ms`."},
 	{NotRecoverable, "partition recovery refused",
 		"`tidewire partition recover` discards all replicas but one. So it refuses a partition that has a leader or can elect one, " +

@@ -206,7 +206,7 @@ var commandEntries = []Entry{
 		"The cluster has no token with this id. It may have expired, or somebody may have revoked it before.",
 		"`tidewire token ls` shows the tokens that are valid."},
 	{ConsumerRequest, "consumer request failed",
-		"The node did not carry out a request about a consumer or queue, for the reason that the message gives.",
+		"The node did not carry out a request about a consumer, for the reason that the message gives.",
 		"Correct that and try again. Repeating the request does no harm."},
 	{SomeConsumers, "the list may lack consumers",
 		"Some partitions have no leader that answers. `tidewire consumer ls` lists the consumers of all others.",

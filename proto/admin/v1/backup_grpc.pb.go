@@ -33,8 +33,8 @@ const (
 // BackupService saves and restores consumers, and tracks where the records of a stream were copied to.
 // `tidewire backup` and `tidewire mirror` use it. Every node can answer, and every call is safe to repeat.
 type BackupServiceClient interface {
-	// SavePartition returns the consumers of a partition in pages, with every ack and commit that was confirmed before
-	// the call. It fails with FAILED_PRECONDITION until the upgrade of the cluster is complete.
+	// SavePartition returns the consumers of a partition in pages, with every ack and commit that was confirmed
+	// before the call.
 	SavePartition(ctx context.Context, in *SavePartitionRequest, opts ...grpc.CallOption) (*SavePartitionResponse, error)
 	// RestoreConsumer adds a consumer to a partition of a stream that is being restored from a backup. Restore the
 	// records first: the node drops acks beyond the end of the partition. The caller needs the permissions to create the
@@ -113,8 +113,8 @@ func (c *backupServiceClient) ForgetCopy(ctx context.Context, in *ForgetCopyRequ
 // BackupService saves and restores consumers, and tracks where the records of a stream were copied to.
 // `tidewire backup` and `tidewire mirror` use it. Every node can answer, and every call is safe to repeat.
 type BackupServiceServer interface {
-	// SavePartition returns the consumers of a partition in pages, with every ack and commit that was confirmed before
-	// the call. It fails with FAILED_PRECONDITION until the upgrade of the cluster is complete.
+	// SavePartition returns the consumers of a partition in pages, with every ack and commit that was confirmed
+	// before the call.
 	SavePartition(context.Context, *SavePartitionRequest) (*SavePartitionResponse, error)
 	// RestoreConsumer adds a consumer to a partition of a stream that is being restored from a backup. Restore the
 	// records first: the node drops acks beyond the end of the partition. The caller needs the permissions to create the

@@ -265,13 +265,13 @@ func (x *ClientTraffic) GetByteRate() float64 {
 // ClientUse is something that a client has done.
 type ClientUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "publish", "subscribe", "consume" (as a member of a consumer or queue) or "fetch" (by offset or key).
+	// "publish", "subscribe", "consume" (as a member of a consumer) or "fetch" (by offset or key).
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The stream. Empty if the client has named only subjects.
 	Stream string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The subject or filter, if stream is empty.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// The consumer or queue, for "consume".
+	// The consumer, for "consume".
 	Consumer      string `protobuf:"bytes,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -68,10 +68,10 @@ type Consumer struct {
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
 	// Kafka clients have committed its offsets, and it has no other members. Only ListConsumers with separate sets this.
 	Kafka bool `protobuf:"varint,21,opt,name=kafka,proto3" json:"kafka,omitempty"`
-	// Tells it from other consumers with its name. 0 for NATS consumers, Kafka groups and before `tidewire cluster upgrade`,
-	// and if this message sums up several consumers.
+	// Tells it from other consumers with its name. 0 for NATS consumers and Kafka groups, and if this message sums up
+	// several consumers.
 	Id uint64 `protobuf:"varint,22,opt,name=id,proto3" json:"id,omitempty"`
-	// What `tidewire cluster upgrade` or a restore had to decide, because the partitions differed. An update clears it.
+	// What an upgrade or a restore had to decide, because the partitions differed. An update clears it.
 	ImportNote string `protobuf:"bytes,23,opt,name=import_note,json=importNote,proto3" json:"import_note,omitempty"`
 	// If this message sums up several consumers, and at least one has an id: each of them, without partition_states.
 	SameName      []*Consumer `protobuf:"bytes,24,rep,name=same_name,json=sameName,proto3" json:"same_name,omitempty"`
@@ -899,7 +899,7 @@ type ListConsumersResponse struct {
 	Unanswered []*UnansweredPartitions `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	// The list lacks consumers in streams that the caller sees, because the caller may not read all that they read.
 	Withheld bool `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
-	// The catalog defines consumer groups and queues, as in data format 21.
+	// The catalog defines the consumers, except for those of Kafka and NATS clients.
 	InCatalog     bool `protobuf:"varint,5,opt,name=in_catalog,json=inCatalog,proto3" json:"in_catalog,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

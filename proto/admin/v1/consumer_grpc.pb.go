@@ -350,7 +350,7 @@ type QueueServiceClient interface {
 	// RejectRecord dead-letters an unacked record of a queue, as if a worker had rejected it. The next record of its key then follows. A
 	// worker that has the record is not stopped.
 	RejectRecord(ctx context.Context, in *RejectRecordRequest, opts ...grpc.CallOption) (*RejectRecordResponse, error)
-	// CheckQueue fails if the caller lacks a permission that a queue or consumer with these settings needs. It changes nothing.
+	// CheckQueue fails if the caller lacks a permission that a consumer with these settings needs. It changes nothing.
 	CheckQueue(ctx context.Context, in *CheckQueueRequest, opts ...grpc.CallOption) (*CheckQueueResponse, error)
 }
 
@@ -391,7 +391,7 @@ type QueueServiceServer interface {
 	// RejectRecord dead-letters an unacked record of a queue, as if a worker had rejected it. The next record of its key then follows. A
 	// worker that has the record is not stopped.
 	RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error)
-	// CheckQueue fails if the caller lacks a permission that a queue or consumer with these settings needs. It changes nothing.
+	// CheckQueue fails if the caller lacks a permission that a consumer with these settings needs. It changes nothing.
 	CheckQueue(context.Context, *CheckQueueRequest) (*CheckQueueResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()
 }

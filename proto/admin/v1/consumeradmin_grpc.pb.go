@@ -30,14 +30,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ConsumerAdminService creates, updates, pauses and resumes consumer groups and work queues. The caller needs the
-// permissions of a member.
+// ConsumerAdminService creates, updates, pauses and resumes consumers. The caller needs the permissions of a member.
 //
 // A change applies to all partitions or to none. It also works while partitions are down: they follow when they return.
 // All calls are idempotent, so repeat one that fails with UNAVAILABLE or times out.
-//
-// Below data format 21, each partition stores its own copy of a consumer. All partitions must then answer, a failed call
-// may have changed only some, and filters can change only while there are no members. See `tidewire cluster upgrade`.
 type ConsumerAdminServiceClient interface {
 	// CreateConsumer creates a consumer in the streams that its filters match. It also succeeds if the consumer exists
 	// with this kind, these filters and the settings that are set. Otherwise the reason is CONSUMER_EXISTS.
@@ -118,14 +114,10 @@ func (c *consumerAdminServiceClient) ResumeConsumer(ctx context.Context, in *Res
 // All implementations must embed UnimplementedConsumerAdminServiceServer
 // for forward compatibility.
 //
-// ConsumerAdminService creates, updates, pauses and resumes consumer groups and work queues. The caller needs the
-// permissions of a member.
+// ConsumerAdminService creates, updates, pauses and resumes consumers. The caller needs the permissions of a member.
 //
 // A change applies to all partitions or to none. It also works while partitions are down: they follow when they return.
 // All calls are idempotent, so repeat one that fails with UNAVAILABLE or times out.
-//
-// Below data format 21, each partition stores its own copy of a consumer. All partitions must then answer, a failed call
-// may have changed only some, and filters can change only while there are no members. See `tidewire cluster upgrade`.
 type ConsumerAdminServiceServer interface {
 	// CreateConsumer creates a consumer in the streams that its filters match. It also succeeds if the consumer exists
 	// with this kind, these filters and the settings that are set. Otherwise the reason is CONSUMER_EXISTS.

@@ -146,7 +146,7 @@ type ListEventsResponse struct {
 	Events []*Event `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
 	// Empty if there are no older events.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// The nodes that did not answer, or that run version 0.2.0. Their latest events may be missing.
+	// The nodes that did not answer. Their latest events may be missing.
 	UnansweredNodes []uint64 `protobuf:"varint,3,rep,packed,name=unanswered_nodes,json=unansweredNodes,proto3" json:"unanswered_nodes,omitempty"`
 	// The clock of the node that answers.
 	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`

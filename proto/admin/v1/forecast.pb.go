@@ -400,7 +400,7 @@ type NodeOutlook struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in GetForecast, but under the assumptions, and after the moves that are under way. If the node is unknown, stored.reason says why.
 	Forecast *Forecast `protobuf:"bytes,1,opt,name=forecast,proto3" json:"forecast,omitempty"`
-	// Whether the node is down, runs an older version or has no forecast yet. The forecast of the cluster then assumes that its disk does
+	// Whether the node is down or has no forecast yet. The forecast of the cluster then assumes that its disk does
 	// not fill, and that a node that is down stays down.
 	Unknown bool `protobuf:"varint,2,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// Whether the node is assumed to be lost.

@@ -187,6 +187,7 @@ func testReferenceIsCurrent(t *testing.T, a api) {
 	files := a.described(t)
 	slices.SortFunc(files, func(x, y *descriptorpb.FileDescriptorProto) int { return strings.Compare(y.GetName(), x.GetName()) })
 	cell := func(s string) string { return strings.ReplaceAll(s, "|", `\|`) }
+	writeServices(&b, files)
 	for _, f := range files {
 		for _, e := range elements(f) {
 			switch e.kind {
@@ -228,4 +229,20 @@ func testReferenceIsCurrent(t *testing.T, a api) {
 	} else if tables != want {
 		t.Errorf("%s does not match the .proto files: run make generate", a.reference)
 	}
+}
+
+// writeServices writes a table of the services and their files, if there are several.
+func writeServices(b *strings.Builder, files []*descriptorpb.FileDescriptorProto) {
+	var rows []string
+	for _, f := range files {
+		for _, s := range f.Service {
+			name := s.GetName()
+			rows = append(rows, fmt.Sprintf("| [%s](#%s) | `proto/%s` |\n", name, strings.ToLower(name), f.GetName()))
+		}
+	}
+	if len(rows) < 2 {
+		return
+	}
+	slices.Sort(rows)
+	fmt.Fprintf(b, "## Services\n\n| service | file |\n|---|---|\n%s\n", strings.Join(rows, ""))
 }

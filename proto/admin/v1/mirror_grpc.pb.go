@@ -30,7 +30,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // MirrorService has the calls with which `tidewire mirror` keeps a second cluster up to date. Every node can answer, and
-// every call is safe to repeat. All calls but SaveConsumers need `tidewire cluster upgrade`.
+// every call is safe to repeat.
 type MirrorServiceClient interface {
 	// SaveConsumers is BackupService.SavePartition for several partitions.
 	SaveConsumers(ctx context.Context, in *SaveConsumersRequest, opts ...grpc.CallOption) (*SaveConsumersResponse, error)
@@ -98,7 +98,7 @@ func (c *mirrorServiceClient) SettleStream(ctx context.Context, in *SettleStream
 // for forward compatibility.
 //
 // MirrorService has the calls with which `tidewire mirror` keeps a second cluster up to date. Every node can answer, and
-// every call is safe to repeat. All calls but SaveConsumers need `tidewire cluster upgrade`.
+// every call is safe to repeat.
 type MirrorServiceServer interface {
 	// SaveConsumers is BackupService.SavePartition for several partitions.
 	SaveConsumers(context.Context, *SaveConsumersRequest) (*SaveConsumersResponse, error)

@@ -636,7 +636,7 @@ type RateForecast struct {
 	YesterdayError float64 `protobuf:"fixed64,10,opt,name=yesterday_error,json=yesterdayError,proto3" json:"yesterday_error,omitempty"`
 	// Highest half hour that the node knows. It knows up to eight weeks.
 	Highest float64 `protobuf:"fixed64,11,opt,name=highest,proto3" json:"highest,omitempty"`
-	// What the values rest on. Unspecified if there are none, or if the node runs an older version, whose forecasts are all learned.
+	// What the values rest on. Unspecified if there are none.
 	Basis ForecastBasis `protobuf:"varint,12,opt,name=basis,proto3,enum=tidewire.admin.v1.ForecastBasis" json:"basis,omitempty"`
 	// The measured rates of up to a day, oldest first, one for each past_step. NaN: not known, because the node was down or its disk was full.
 	Past []float64 `protobuf:"fixed64,13,rep,packed,name=past,proto3" json:"past,omitempty"`

@@ -111,7 +111,7 @@ type QuotaAmounts struct {
 	Subscriptions uint64 `protobuf:"varint,6,opt,name=subscriptions,proto3" json:"subscriptions,omitempty"`
 	// Streams that the clients have the permission to create.
 	Streams uint64 `protobuf:"varint,7,opt,name=streams,proto3" json:"streams,omitempty"`
-	// Consumers and queues that the clients have the permissions to use.
+	// Consumers that the clients have the permissions to use.
 	Consumers uint64 `protobuf:"varint,8,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// Bytes in the streams that the clients may publish to. The replicas of a partition count once.
 	StoredBytes   uint64 `protobuf:"varint,9,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`

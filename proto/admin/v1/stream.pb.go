@@ -750,10 +750,10 @@ type Partition struct {
 	ArchivedBytes uint64 `protobuf:"varint,8,opt,name=archived_bytes,json=archivedBytes,proto3" json:"archived_bytes,omitempty"`
 	// How many offsets from start_offset on recoveries have skipped.
 	SkippedOffsets uint64 `protobuf:"varint,9,opt,name=skipped_offsets,json=skippedOffsets,proto3" json:"skipped_offsets,omitempty"`
-	// Where recoveries have skipped offsets, in ascending order. Older nodes do not tell.
+	// Where recoveries have skipped offsets, in ascending order.
 	SkippedRanges []*OffsetRange `protobuf:"bytes,10,rep,name=skipped_ranges,json=skippedRanges,proto3" json:"skipped_ranges,omitempty"`
 	// Whether the partition has exactly high_watermark - start_offset - skipped_offsets records. Otherwise some in between may be compacted,
-	// erased, expired or lost. Older nodes never set it.
+	// erased, expired or lost.
 	RecordsExact  bool `protobuf:"varint,11,opt,name=records_exact,json=recordsExact,proto3" json:"records_exact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2444,7 +2444,7 @@ type RestoreRecordsRequest struct {
 	// The first offset of a range that the source has lost; see lost_end_offset.
 	LostStartOffset uint64 `protobuf:"varint,6,opt,name=lost_start_offset,json=lostStartOffset,proto3" json:"lost_start_offset,omitempty"`
 	// The offset after that range, which must have no record. The part of it that the partition has after this call becomes an
-	// open loss. This needs data format 16, and a partition takes at most 256 losses. 0: none.
+	// open loss. A partition takes at most 256 losses. 0: none.
 	LostEndOffset uint64 `protobuf:"varint,7,opt,name=lost_end_offset,json=lostEndOffset,proto3" json:"lost_end_offset,omitempty"`
 	// Records that the caller sends before its earlier calls for the partition have their answers. The fields from runs to
 	// lost_end_offset must be empty then. So a node that does not know this field stores nothing.

@@ -639,7 +639,7 @@ type Record struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=time,proto3" json:"time,omitempty"`
 	// When the broker received the record.
 	StoredTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=stored_time,json=storedTime,proto3" json:"stored_time,omitempty"`
-	// From a queue or a consumer: the number of this delivery in the call, from 1. The answer or the position names it.
+	// From a group or a queue: the number of this delivery in the call, from 1. The answer or the position names it.
 	Delivery uint64 `protobuf:"varint,11,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// From a queue: how often it has delivered the record, with this time. After a failure of a node the number can be too low.
 	Deliveries uint32 `protobuf:"varint,12,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
@@ -971,8 +971,8 @@ type Position struct {
 	Partition uint32 `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
 	// Offset after the last record that the client has processed.
 	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
-	// For a consumer: the delivery of that record. If the record has been redelivered since, the node does not store the position, and sends the
-	// problem NOT_HELD. 0: the node takes the position for that of the newest copy.
+	// For a consumer group: the delivery of that record. If the record has been redelivered since, the node does not store the position, and
+	// sends the problem NOT_HELD. 0: the node takes the position for that of the newest copy.
 	Delivery uint64 `protobuf:"varint,5,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// In the first request: when the position was valid. Use the stored_time of that record, or keep the value that the node has reported.
 	// If the stream was restored from a backup since, and the position is beyond the restored records, the node sends the problem OFFSET_RANGE
@@ -1071,10 +1071,10 @@ type ConsumeStreamRequest struct {
 	// Where to begin. Absent: with the records that are published from now on, and for a new consumer with the oldest. Only in the first
 	// request.
 	Start *Start `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
-	// In the first request: continue at these positions, and begin at start in the partitions that are not in the list. After that, if there is a
-	// consumer: the client has processed everything before these positions, and the cluster remembers it.
+	// In the first request: continue at these positions, and begin at start in the partitions that are not in the list. After that, in a consumer
+	// group: the client has processed everything before these positions, and the cluster remembers it.
 	Positions []*Position `protobuf:"bytes,3,rep,name=positions,proto3" json:"positions,omitempty"`
-	// Name of a consumer. All clients that use the same name share the partitions, and continue where they were. Only in the first request.
+	// Name of a consumer group. All clients that use the same name share the partitions, and continue where they were. Only in the first request.
 	Consumer string `protobuf:"bytes,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// The node may send this many records more. If the first request has none, the node sends records as fast as the client reads them. With a
 	// queue, it is how many records the client may have without an answer, by default 1.
@@ -1087,10 +1087,9 @@ type ConsumeStreamRequest struct {
 	// records without an answer to other clients.
 	Answers []*Answer `protobuf:"bytes,8,rep,name=answers,proto3" json:"answers,omitempty"`
 	// The node sends positions before the first record, and then at this interval, which is at least 100 ms. Before that, it sends the problem
-	// UNKNOWN_STREAM for each stream in positions that is deleted. Absent: never. Only in the first request, and not with a consumer or a queue.
+	// UNKNOWN_STREAM for each stream in positions that is deleted. Absent: never. Only in the first request, and not with a group or a queue.
 	PositionsInterval *durationpb.Duration `protobuf:"bytes,9,opt,name=positions_interval,json=positionsInterval,proto3" json:"positions_interval,omitempty"`
-	// Further filters of a consumer or a queue. All members must give the same filters, in any order. Only in the first request. A node before
-	// 0.2.0 ignores them.
+	// Further filters of a group or a queue, in any order. A member can add filters to its consumer, but removes none. Only in the first request.
 	MoreFilters []string `protobuf:"bytes,10,rep,name=more_filters,json=moreFilters,proto3" json:"more_filters,omitempty"`
 	// A new JWT of an issuer, for the same name and groups. The call then lasts until this one expires. If the node refuses it, the call ends.
 	// Only in later requests.
@@ -1414,7 +1413,7 @@ type ConsumeStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The next records.
 	Records []*Record `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
-	// Positions of the consumer that the cluster has stored.
+	// Positions of the consumer group that the cluster has stored.
 	Committed []*Position `protobuf:"bytes,2,rep,name=committed,proto3" json:"committed,omitempty"`
 	// Records are missing at this place. Reading continues after them.
 	Problem *Problem `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
@@ -1487,7 +1486,7 @@ func (x *ConsumeStreamResponse) GetPositions() []*Position {
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The reason, as in the errors: "OFFSET_RANGE" (retention has deleted the records), "DATA_LOSS" (they are corrupt in every copy),
-	// "UNKNOWN_STREAM" (the stream was deleted), "MALFORMED" or "BAD_CHECKSUM". "NOT_HELD" means that a position of a consumer was not stored,
+	// "UNKNOWN_STREAM" (the stream was deleted), "MALFORMED" or "BAD_CHECKSUM". "NOT_HELD" means that a position of a group was not stored,
 	// and that these records are redelivered.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// What happened, in words.
@@ -1646,7 +1645,7 @@ type WatchNodeResponse struct {
 	Nodes []*Node `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The streams that the caller may see.
 	Streams []*StreamPlace `protobuf:"bytes,4,rep,name=streams,proto3" json:"streams,omitempty"`
-	// Id of the cluster. Older builds leave it empty.
+	// Id of the cluster.
 	ClusterId     string `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

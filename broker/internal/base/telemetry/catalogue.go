@@ -88,7 +88,7 @@ var (
 	logBytes       = define("tidewire_log_bytes", gauge, "bytes", "Bytes in the segments of all partitions that are open here.")
 	logSegments    = define("tidewire_log_segments", gauge, "segments", "Segments of all partitions that are open here.")
 	poolBytes      = define("tidewire_pool_bytes", gauge, "bytes", "Bytes of recycled segment files.")
-	walBytes       = define("tidewire_wal_bytes", gauge, "bytes", "Size of the write-ahead log. 0 while it is off, because the cluster holds back its data format or the disk has no room for it.")
+	walBytes       = define("tidewire_wal_bytes", gauge, "bytes", "Size of the write-ahead log. 0 while it is off, because the disk has no room for it.")
 	walSyncs       = define("tidewire_wal_syncs_total", counter, "syncs", "Syncs of the write-ahead log that acks waited for. One covers the small entries of any number of partitions.")
 	walCheckpoints = define("tidewire_wal_checkpoints_total", counter, "checkpoints", "Checkpoints of the write-ahead log. Each syncs the segment of every partition that has new entries.")
 	walOverflows   = define("tidewire_wal_overflows_total", counter, "writes", "Writes that synced their own segment because the write-ahead log was full. If this keeps rising, the disk is too slow for the checkpoints.")

@@ -352,7 +352,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 	case used:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: "workers read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
 	case !isQueue:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer, but the redrive needs a queue of this name: remove the consumer"}
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer group, but the redrive needs a queue of this name: remove the group"}
 	case (c == nil || c.Dormant) && !n.check:
 		return n.Command(func(out *consumers.Commands) {
 			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})

@@ -173,10 +173,10 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 		return nil, calls.BadField("token", "only a later request can have it: send the first token in the metadata authorization")
 	}
 	if interval > 0 && (r.Queue != "" || r.Consumer != "") {
-		return nil, calls.BadField("positions_interval", "the cluster knows where a consumer or a queue continues: leave it out")
+		return nil, calls.BadField("positions_interval", "the cluster knows where a consumer group or a queue continues: leave it out")
 	}
 	if n := len(r.MoreFilters); n >= wire.MaxStreamSubjects || n > 0 && r.Queue == "" && r.Consumer == "" {
-		return nil, calls.BadField("more_filters", fmt.Sprintf("only a consumer or a queue can have several filters, and at most %d", wire.MaxStreamSubjects))
+		return nil, calls.BadField("more_filters", fmt.Sprintf("only a consumer group or a queue can have several filters, and at most %d", wire.MaxStreamSubjects))
 	}
 	if r.Queue != "" {
 		return openQueue(ctx, c, r, f, transit)

@@ -138,7 +138,7 @@ type clientUseJSON struct {
 	Kind     string `json:"kind" doc:"publish, subscribe, consume or fetch"`
 	Stream   string `json:"stream,omitempty" doc:"missing if the client has named only subjects"`
 	Subject  string `json:"subject,omitempty" doc:"subject or filter, if stream is missing"`
-	Consumer string `json:"consumer,omitempty" doc:"consumer or queue, for consume"`
+	Consumer string `json:"consumer,omitempty" doc:"name of the consumer, for consume"`
 }
 
 func (u clientUseJSON) String() string {

@@ -111,7 +111,7 @@ var limitUsage = [len(auth.Amounts{})]string{
 	auth.Connections:    "have at most `N` connections to each node",
 	auth.Subscriptions:  "have at most `N` subscriptions at each node",
 	auth.Streams:        "have at most `N` streams",
-	auth.Consumers:      "have at most `N` consumers and queues",
+	auth.Consumers:      "have at most `N` consumers",
 	auth.StoredBytes:    "store at most this many `BYTES`, such as 10GiB; replicas count once",
 }
 

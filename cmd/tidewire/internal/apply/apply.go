@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-var applyLong = `Make the streams, consumer groups, queues, ACLs and quotas of a cluster match a YAML file.
+var applyLong = `Make the streams, consumers, ACLs and quotas of a cluster match a YAML file.
 tidewire export writes such a file. Each section may be missing:
 
   streams:

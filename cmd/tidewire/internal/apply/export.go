@@ -26,9 +26,9 @@ func ExportCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "export",
 		Short: "Print the streams, consumers, ACLs and quotas as a file for apply",
-		Long: `Print the streams, consumer groups, queues, ACLs and quotas as a YAML file for tidewire apply. The
-file has settings only: no records, offsets or tokens. Without the admin permission, it has
-only the streams and consumers that you may see.
+		Long: `Print the streams, consumers, ACLs and quotas as a YAML file for tidewire apply. The file has
+settings only: no records, offsets or tokens. Without the admin permission, it has only the
+streams and consumers that you may see.
 
 The file lacks what apply cannot create: mirrors, and the streams and consumers of NATS
 clients. A note on standard error names each of them.`,

@@ -31,7 +31,7 @@ func Command(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "consumer",
 		Aliases: []string{"consumers"},
-		Short:   "Create, change, seek, pause and remove consumer groups and work queues",
+		Short:   "Create, change, seek, pause and remove consumers: groups and queues",
 		Long:    consumerLong,
 		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
 	}
@@ -218,7 +218,7 @@ func consumerLsCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
-		Short:   "List the consumer groups and queues with their lag",
+		Short:   "List the consumers with their lag",
 		Example: "  tidewire consumer ls\n  tidewire consumer ls --json | jq '.[] | select(.lag.age_s > 60) | .name'",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -305,10 +305,10 @@ func consumerShowCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "show NAME",
 		Aliases: []string{"info"},
-		Short:   "Show a consumer group or queue, and its progress in each partition",
-		Long: `Show a consumer group or queue, and its progress in each partition. All records below the
-committed offset are processed. The lag counts the records that the consumer still has to
-process. It says "at most" if the nodes have not counted all of them yet.
+		Short:   "Show a consumer, and its progress in each partition",
+		Long: `Show a consumer, and its progress in each partition. All records below the committed offset are
+processed. The lag counts the records that the consumer still has to process. It says "at most"
+if the nodes have not counted all of them yet.
 
 A consumer keeps its settings when its last stream is removed, and reads any new stream that
 its filters match. If several consumers have the name, the command lists their ids.

@@ -33,7 +33,7 @@ func consumerCreateCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create a consumer group or queue before its first member starts",
+		Short: "Create a consumer before its first member starts",
 		Long: `Create a consumer group, or a work queue with --queue. It has offsets and lag from now on,
 although it has no members yet. A stream must capture some of its subjects.
 

@@ -21,8 +21,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-const editLong = `Change the filters and settings of a consumer group or queue. Only the given flags change
-anything, and none returns a setting to its default. Running members follow the change.
+const editLong = `Change the filters and settings of a consumer. Only the given flags change anything, and none
+returns a setting to its default. Running members follow the change.
 
 All filters share the consumer's offsets. So without a filter, the consumer skips the
 unprocessed records that only this filter matches. The command counts them, and asks first.
@@ -44,7 +44,7 @@ func consumerEditCommand(a *cli.App) *cobra.Command {
 	e := new(consumerEdit)
 	c := &cobra.Command{
 		Use:   "edit NAME",
-		Short: "Change the filters and settings of a consumer group or queue",
+		Short: "Change the filters and settings of a consumer",
 		Long:  editLong,
 		Example: "  tidewire consumer edit billing --add-filter 'refunds.>'\n" +
 			"  tidewire consumer edit billing --filter orders.paid --dry-run\n" +

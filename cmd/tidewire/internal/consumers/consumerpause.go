@@ -32,8 +32,8 @@ func consumerPauseCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:   "pause NAME",
-		Short: "Stop delivering records to a consumer group or queue",
-		Long: `Stop delivering records to a consumer group, a queue or a NATS consumer. The pause survives
+		Short: "Stop delivering records to a consumer",
+		Long: `Stop delivering records to a consumer, also to one of a NATS client. The pause survives
 restarts, and also holds for members that join later. Members stay connected, and complete
 the records that they have. Retention continues, so a long pause can lose records.
 
@@ -76,7 +76,7 @@ func consumerResumeCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:     "resume NAME",
-		Short:   "End the pause of a consumer group or queue",
+		Short:   "End the pause of a consumer",
 		Example: "  tidewire consumer resume billing",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -29,9 +29,9 @@ func consumerRmCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "rm NAME",
 		Aliases: []string{"delete"},
-		Short:   "Remove a consumer group or queue with its offsets",
-		Long: `Remove a consumer group or queue with its offsets. The records stay. Running members get an
-error. A member that joins later creates a new consumer.
+		Short:   "Remove a consumer with its offsets",
+		Long: `Remove a consumer with its offsets. The records stay. Running members get an error. A member
+that joins later creates a new consumer.
 
 Without --stream, it is removed from all streams that have a consumer of this name.
 If several consumers have the name, consumer show lists their ids, and --id removes one.`,

@@ -41,11 +41,10 @@ func consumerSeekCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	c := &cobra.Command{
 		Use:   "seek NAME WHERE",
-		Short: "Reset the offsets of a consumer group or queue, to replay or skip records",
-		Long: `Reset the offsets of a consumer group or queue. The command first shows how many records
-this repeats or skips, and asks. Running members continue at the new offset at once.
-Partitions that do not answer follow when they return. A seek to an offset or with
---partition needs its partition.
+		Short: "Reset the offsets of a consumer, to replay or skip records",
+		Long: `Reset the offsets of a consumer. The command first shows how many records this repeats or skips,
+and asks. Running members continue at the new offset at once. Partitions that do not answer
+follow when they return. A seek to an offset or with --partition needs its partition.
 
 If a queue moves forward, its acked records stay acked. After any other move, all records
 from the new offset on are redelivered.

@@ -64,8 +64,8 @@ func backupRestoreCommand(a *cli.App) *cobra.Command {
 		Use:   "restore REPOSITORY [BACKUP]",
 		Short: "Restore streams from a backup, by default the newest",
 		Long: `Restore streams from a backup into a running cluster. Offsets, times, keys, headers and order
-are those of the backup, so offsets that applications have saved stay valid. Consumer groups,
-queues and NATS consumers continue where they were when the backup began.
+are those of the backup, so offsets that applications have saved stay valid. Consumers, also
+those of Kafka and NATS clients, continue where they were when the backup began.
 
 With --until, they get the acks of the last backup before that time, or none: a job that was
 acked later must run again, because its results are left out. --keep-acks keeps such acks.

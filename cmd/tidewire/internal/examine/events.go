@@ -37,7 +37,7 @@ const eventsExample = `  tidewire events                          # the last 50
 type eventsJSON struct {
 	Events     []eventJSON `json:"events" doc:"the events, the oldest first"`
 	More       bool        `json:"more" doc:"there are older events, which --limit has left out"`
-	Unanswered []uint64    `json:"unanswered_nodes" doc:"nodes that did not answer or run version 0.2.0; their latest events may be missing"`
+	Unanswered []uint64    `json:"unanswered_nodes" doc:"nodes that did not answer; their latest events may be missing"`
 }
 
 type eventJSON struct {

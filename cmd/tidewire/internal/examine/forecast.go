@@ -22,7 +22,7 @@ const forecastLong = `Show when a partition loses its majority because disks fil
 first, and whether the peak of the next day fits. If a disk fills, show the smallest changes
 that prevent it.
 
-15 seconds after its start, a node forecasts from the present rate. It switches to a model
+15 seconds after its start, a node forecasts from the current rate. It switches to a model
 learned from up to eight weeks of traffic whenever that has been more accurate. BASIS says which
 it is.
 

@@ -117,7 +117,7 @@ func readingTools() []*tool {
 		},
 		{
 			name: "consumers",
-			doc: "List the consumer groups and work queues with their lag, or show one with its progress in each partition. " +
+			doc: "List the consumers (groups and queues) with their lag, or show one with its progress in each partition. " +
 				"Runs `tidewire consumer ls` or `show`.",
 			params: []param{{name: "name", doc: "Show this consumer."}, skipParam("consumers or partitions")},
 			run: read(func(in arguments) (query, error) {

@@ -377,7 +377,7 @@ func kvWatchCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "watch NAME [KEY]...",
 		Short: "Print the values of all keys, and then each change",
-		Long: `Print the present value of each key, and then each change, until Ctrl-C or --count. With keys,
+		Long: `Print the current value of each key, and then each change, until Ctrl-C or --count. With keys,
 print only these.`,
 		Example: "  tidewire kv watch users\n  tidewire kv watch users 4711\n  tidewire kv watch users --json | jq .key",
 		Args:    cobra.MinimumNArgs(1),

@@ -55,9 +55,10 @@ instead. --spread sends records without a key to all partitions, so they have no
 
 With --delay, work queues deliver the records after that time. Other readers get them at once.
 
-With --id, you can repeat the command after a failure, and no record is stored twice. Use the
-same subject and key. Each partition remembers an id for two minutes or longer. Line number N
-has the id ID-N, unless it has its own with --from-json.`
+With --id, you can repeat the command after a failure, with the same subject and key. Line
+number N has the id ID-N, unless it has its own with --from-json. A partition skips a record
+while it remembers the id: for the stream's --id-window, by default two minutes, and only among
+its last 262,144 ids. So a later repeat, or that of a longer input, can store records twice.`
 
 const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub orders.new '{"id": 7}' --key customer-9 --header trace=4bf92f

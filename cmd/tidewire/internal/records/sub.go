@@ -56,8 +56,8 @@ oldest first.
 continues there, on any machine. Commands that run at the same time share the partitions.
 --queue NAME shares the records of a work queue. Each record goes to one reader, which
 acks it after printing it. With either flag, --from applies only to partitions in which the
-consumer is new, and you can give several filters. All members must give the same start,
-and the same filters in any order. See tidewire consumer --help.
+consumer is new, and you can give several filters. If the consumer exists, give its filters, in
+any order; tidewire consumer edit changes them. See tidewire consumer --help.
 
 In a pipe, a record counts as printed when the other process has read it. A queue writes
 the next job only then. If that process dies, the jobs that it has not read stay in the queue.
