@@ -1,27 +1,18 @@
 package main
 
 import (
-	"bufio"
-	"context"
 	"encoding/json"
-	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/timeline"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 type shownEvent struct{ Kind, Text, Undo string }
@@ -165,58 +156,6 @@ func TestEventsCommand(t *testing.T) {
 	} {
 		c.fails(problem.ExitUsage, strings.Fields("events "+args), says)
 	}
-}
-
-// nodeWithoutEvents is the admin API of a node of version 0.2.0, as far as `tidewire events` uses it.
-type nodeWithoutEvents struct {
-	adminv1.UnimplementedNodeServiceServer
-	node *grpc.ClientConn
-}
-
-func (n nodeWithoutEvents) GetNode(ctx context.Context, r *adminv1.GetNodeRequest) (*adminv1.GetNodeResponse, error) {
-	return adminv1.NewNodeServiceClient(n.node).GetNode(ctx, r)
-}
-
-// withoutEvents returns an address that passes the native protocol on to a node, but has no EventService.
-func withoutEvents(t *testing.T, node string) string {
-	conn := sure(grpc.NewClient(node, grpc.WithTransportCredentials(insecure.NewCredentials())))
-	front, admin, server := sure(net.Listen("tcp", "127.0.0.1:0")), sure(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
-	adminv1.RegisterNodeServiceServer(server, nodeWithoutEvents{node: conn})
-	var running sync.WaitGroup
-	t.Cleanup(func() {
-		front.Close()
-		server.Stop()
-		conn.Close()
-		running.Wait()
-	})
-	pass := func(from net.Conn) {
-		defer from.Close()
-		in, address := bufio.NewReader(from), node
-		if first, _ := in.Peek(3); string(first) == "PRI" { // HTTP/2
-			address = admin.Addr().String()
-		}
-		if to, err := net.Dial("tcp", address); err == nil {
-			running.Go(func() { _, _ = in.WriteTo(to); to.Close() })
-			_, _ = io.Copy(from, to)
-		}
-	}
-	running.Go(func() { _ = server.Serve(admin) })
-	running.Go(func() {
-		for from, err := front.Accept(); err == nil; from, err = front.Accept() {
-			running.Go(func() { pass(from) })
-		}
-	})
-	return front.Addr().String()
-}
-
-func TestEventsDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
-	n := clitest.StartNode(t, t.TempDir(), false)
-	c := newCLI(t, n)
-	c.ok("stream", "create", "orders")
-	older := withoutEvents(t, n.Addr().String()) + "," + withoutEvents(t, n.Addr().String())
-	c.prints("events --server "+older+","+n.Addr().String(), "created stream orders")
-	c.fails(problem.ExitError, []string{"events", "--server", older}, "a version without a timeline")
 }
 
 func TestReferenceHasAllEvents(t *testing.T) {

@@ -17,10 +17,10 @@ import (
 
 // cluster is a model of a target in virtual time. Each request has one record, whose offset begins its runs.
 type cluster struct {
-	t     *testing.T
-	delay func(bytes int) time.Duration // until a request arrives
-	old   func() bool                   // whether the node that gets a request ignores ahead
-	fails func() bool                   // asked before and after a request is stored
+	t       *testing.T
+	delay   func(bytes int) time.Duration // until a request arrives
+	ignores func() bool                   // whether the leader stores nothing of a request that is ahead
+	fails   func() bool                   // asked before and after a request is stored
 
 	mu                            sync.Mutex
 	ends                          map[uint32]uint64
@@ -30,7 +30,7 @@ type cluster struct {
 
 func newCluster(t *testing.T, delay time.Duration) *cluster {
 	never := func() bool { return false }
-	return &cluster{t: t, delay: func(int) time.Duration { return delay }, old: never, fails: never, ends: make(map[uint32]uint64)}
+	return &cluster{t: t, delay: func(int) time.Duration { return delay }, ignores: never, fails: never, ends: make(map[uint32]uint64)}
 }
 
 var errFault = errors.New("fault")
@@ -51,9 +51,8 @@ func (c *cluster) call(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*
 	if c.fails() {
 		return nil, errFault
 	}
-	got := new(adminv1.RestoreRecordsResponse)
-	if !c.old() {
-		got.WindowBytes = link.MaxWindow
+	got := &adminv1.RestoreRecordsResponse{WindowBytes: link.MaxWindow}
+	if !c.ignores() {
 		for waits := 0; c.ends[r.Partition] < r.Ahead.GetAfterOffset() && waits < 50; waits++ {
 			pass(time.Millisecond)
 		}
@@ -102,7 +101,7 @@ func TestTwoWritersLeaveNoGap(t *testing.T) {
 			const records = 300
 			c, random := newCluster(t, 0), rand.New(rand.NewPCG(seed, 0))
 			c.delay = func(int) time.Duration { return time.Duration(random.Int64N(int64(30 * time.Millisecond))) }
-			c.old = func() bool { return seed%2 == 0 && random.IntN(20) == 0 }
+			c.ignores = func() bool { return seed%2 == 0 && random.IntN(20) == 0 }
 			c.fails = func() bool { return random.IntN(40) == 0 }
 			var writers sync.WaitGroup
 			for range 2 {
@@ -125,21 +124,17 @@ func TestTwoWritersLeaveNoGap(t *testing.T) {
 func TestWindowFollowsTheLink(t *testing.T) {
 	for name, test := range map[string]struct {
 		delay            time.Duration
-		old              bool
 		partitions, size int
 		least, most      int // calls at once
 	}{
-		"long link":                    {100 * time.Millisecond, false, 1, 1 << 20, 15, 16},
-		"long link, many partitions":   {100 * time.Millisecond, false, 100, 1 << 10, 100, 1000},
-		"narrow link":                  {time.Minute, false, 1, 1 << 20, 1, 1},
-		"narrow link, many partitions": {5 * time.Second, false, 100, 1 << 10, 4, 4},
-		"old node":                     {100 * time.Millisecond, true, 1, 1 << 20, 1, 1},
-		"old node, many partitions":    {100 * time.Millisecond, true, 100, 1 << 10, 4, 4},
+		"long link":                    {100 * time.Millisecond, 1, 1 << 20, 15, 16},
+		"long link, many partitions":   {100 * time.Millisecond, 100, 1 << 10, 100, 1000},
+		"narrow link":                  {time.Minute, 1, 1 << 20, 1, 1},
+		"narrow link, many partitions": {5 * time.Second, 100, 1 << 10, 4, 4},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const records = 40
 			c, w := newCluster(t, test.delay), new(Window)
-			c.old = func() bool { return test.old }
 			var partitions sync.WaitGroup
 			for i := range uint32(test.partitions) {
 				partitions.Go(func() {
@@ -156,7 +151,7 @@ func TestWindowFollowsTheLink(t *testing.T) {
 	}
 }
 
-// A new node in front of an old leader allows a window, but stores nothing that comes ahead.
+// The node allows a window, but stores nothing that comes ahead.
 func TestPipeStopsSendingAheadInVain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ahead := 0

@@ -2,8 +2,8 @@
 //
 // A plain call leaves all offsets before its records free, so it must never overtake the call before it. A Pipe sends a
 // call plain only after that one has succeeded. Until then it sends the records in the field ahead, which the leader
-// stores only if it has all before them, and which an older node ignores. If that attempt stores too little, for any
-// reason, the Pipe sends the records again as a plain call when their turn has come.
+// stores only if it has all before them. If that attempt stores too little, for any reason, the Pipe sends the records
+// again as a plain call when their turn has come.
 package inflight
 
 import (
@@ -25,7 +25,7 @@ const (
 // Window limits the calls that are in flight to one cluster. It grows while answers come quickly, up to the size that
 // the node allows. It is safe for concurrent use, and the zero value is ready to use.
 type Window struct {
-	// Calls is how many plain calls may be in flight whatever their size. Default 4. An older node gets no others.
+	// Calls is how many plain calls may be in flight whatever their size. Default 4.
 	Calls int
 
 	mu      sync.Mutex

@@ -75,9 +75,6 @@ type unlistedJSON struct {
 }
 
 func (u unlistedJSON) String() string {
-	if u.Outdated {
-		return fmt.Sprintf("node %d runs an older version", u.Node)
-	}
 	return fmt.Sprintf("node %d does not answer", u.Node)
 }
 

@@ -29,8 +29,8 @@ func TestShowClients(t *testing.T) {
 func TestUnlistedNodes(t *testing.T) {
 	out := disconnectedJSON{0, newClientsJSON()}
 	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}})
-	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}, {Node: 3, Outdated: true}})
-	if err := out.missed(nil); err == nil || !strings.HasSuffix(err.Error(), ": node 2 does not answer, node 3 runs an older version") {
+	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}, {Node: 3}})
+	if err := out.missed(nil); err == nil || !strings.HasSuffix(err.Error(), ": node 2 does not answer, node 3 does not answer") {
 		t.Error(err)
 	}
 }

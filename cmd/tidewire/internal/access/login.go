@@ -125,7 +125,7 @@ func issuersOf(ctx context.Context, cn *cli.Connection) (_ []cli.Issuer, err err
 		}
 		var said struct{ Issuers []cli.Issuer }
 		if answer.StatusCode != http.StatusOK || json.Unmarshal([]byte(text), &said) != nil {
-			return nil, &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Todo: "check the address, and upgrade the node if it is too old for issuers",
+			return nil, &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Todo: "check the address",
 				Err: fmt.Errorf("%s does not say where to sign in: it answers with the status %d", address, answer.StatusCode)}
 		}
 		return said.Issuers, nil

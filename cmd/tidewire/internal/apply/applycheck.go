@@ -2,7 +2,6 @@ package apply
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -51,22 +50,16 @@ func planned(ctx context.Context, cn *cli.Connection, want *applyplan.File, prun
 	return p.Steps, notes, nil
 }
 
-// checkTogether returns an error if a node is too old for a quota or a rule of the steps, or if their new streams together exceed a quota of the user.
+// checkTogether returns an error if the new streams of the steps together exceed a quota of the user.
 func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.Step) error {
-	newFormat := slices.IndexFunc(steps, func(s applyplan.Step) bool {
-		return s.Action != applyplan.Remove && (s.Kind == applyplan.KindQuota || s.Kind == applyplan.KindRule && len(s.Rule.Filters()) > 1)
-	})
 	creates := slices.ContainsFunc(steps, func(s applyplan.Step) bool { return s.Kind == applyplan.KindStream && s.Action == applyplan.Create })
-	if newFormat < 0 && !creates {
+	if !creates {
 		return nil
 	}
 	var got *adminv1.ListQuotasResponse
 	err := cn.Quotas(ctx, notApplied, func(ctx context.Context, api adminv1.QuotaServiceClient) (err error) {
-		switch got, err = api.ListQuotas(ctx, &adminv1.ListQuotasRequest{Usage: creates}); status.Code(err) {
-		case codes.Unimplemented:
-			got = &adminv1.ListQuotasResponse{Unsupported: "the version of Tidewire on the node that answers is too old for this: upgrade it first"}
-			err = nil
-		case codes.PermissionDenied: // by an Authorizer of a program that embeds the node
+		got, err = api.ListQuotas(ctx, &adminv1.ListQuotasRequest{Usage: true})
+		if status.Code(err) == codes.PermissionDenied { // by an Authorizer of a program that embeds the node
 			got = new(adminv1.ListQuotasResponse)
 			err = nil
 		}
@@ -74,9 +67,6 @@ func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.St
 	})
 	if err != nil {
 		return err
-	}
-	if newFormat >= 0 && got.Unsupported != "" {
-		return &problem.Error{ID: explain.Wire(4), What: refused(&steps[newFormat]), Err: errors.New(got.Unsupported)}
 	}
 	for _, q := range got.Quotas {
 		over, limit := applyplan.OverQuota(steps, q)
@@ -229,7 +219,7 @@ func mayUse(ctx context.Context, cn *cli.Connection, what string, s *applyplan.S
 		for _, dead := range slices.Compact([]string{s.Consumer.DeadLetter, s.OldConsumer.GetQueue().GetDeadLetter()}) {
 			for _, filter := range s.Consumer.Filters {
 				_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: filter, DeadLetter: dead})
-				if err != nil && status.Code(err) != codes.Unimplemented { // at an older node, the step itself meets the error
+				if err != nil {
 					return err
 				}
 			}

@@ -7,8 +7,6 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -21,19 +19,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// putConsumer creates or changes a consumer. It joins one that the catalog does not define, as before format 21, because
-// only a member can bring that to the partitions that lack it.
+// putConsumer creates or changes a consumer. It joins one that the catalog does not define, because only a member can
+// bring the change to the partitions that lack it.
 func putConsumer(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
 	if s.Action == applyplan.Create || applyplan.InCatalog(s.OldConsumer) {
-		tooOld := false
-		err := cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
-			err := defineConsumer(ctx, adminv1.NewConsumerAdminServiceClient(conn), s)
-			tooOld = status.Code(err) == codes.Unimplemented
-			return err
+		return cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+			return defineConsumer(ctx, adminv1.NewConsumerAdminServiceClient(conn), s)
 		})
-		if !tooOld {
-			return err
-		}
 	}
 	return cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {
 		if err := joinConsumer(ctx, cl, s); err != nil {
@@ -78,7 +70,7 @@ func joinConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (er
 	if c.FromNext && !slices.ContainsFunc(s.Differences, func(d applyplan.Difference) bool { return d.Key == "streams" }) {
 		start = client.FromNext()
 	}
-	if s.Action == applyplan.Change && c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
+	if c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
 		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
 	}
 	var member io.Closer

@@ -4,14 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -65,12 +62,7 @@ func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applypla
 	}
 	open := proto.CloneOf(s.Stream)
 	open.Sealed = false // only an update can seal a stream
-	made, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
-	for _, setting := range streamsettings.All { // an older node ignores a field that it does not know, also in the check
-		if err == nil && setting.Get(open) != 0 && setting.Get(made.Stream) == 0 {
-			return nil, status.Errorf(codes.FailedPrecondition, "the node is too old for %s: upgrade all nodes first", setting.Key)
-		}
-	}
+	_, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
 	if err == nil && s.Stream.Sealed && !check {
 		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}}, RequestId: request + "-seal"})
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -108,34 +107,6 @@ func readRules(ctx context.Context, cn *cli.Connection, s adminv1.AccessServiceC
 		me, err = s.WhoAmI(ctx, &adminv1.WhoAmIRequest{})
 		now.User = strings.Join(append([]string{me.GetName()}, me.GetGroups()...), ",")
 		now.OfIssuer = me.GetMethod() == auth.MethodOIDC
-		if status.Code(err) == codes.Unimplemented {
-			now.User, err = user(ctx, cn.Proof, s)
-		}
 	}
 	return err
-}
-
-// user returns the name that p proves, or "" if that is not known, at a node without WhoAmI. For a token it asks the node, which needs the right admin.
-func user(ctx context.Context, p *cli.Proof, s adminv1.AccessServiceClient) (string, error) {
-	if p == nil {
-		return "", nil
-	}
-	text, err := p.Token(ctx)
-	if err != nil {
-		return "", err
-	}
-	if token, err := creds.ParseToken(text); err == nil {
-		got, err := s.ListTokens(ctx, &adminv1.ListTokensRequest{})
-		for _, t := range got.GetTokens() {
-			if t.Id == token.ID {
-				return t.Who, nil
-			}
-		}
-		return "", err
-	}
-	if p.Certs == nil || p.Certs.Leaf() == nil {
-		return "", nil
-	}
-	holder, err := creds.HolderOf(p.Certs.Leaf())
-	return holder.Name, err
 }

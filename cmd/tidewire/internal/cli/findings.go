@@ -80,9 +80,6 @@ func (cn *Connection) notJudged(ctx context.Context, err error) error {
 		}
 		return p
 	}
-	if p, ok := errors.AsType[*problem.Error](failed); ok && status.Code(err) == codes.Unimplemented {
-		p.Todo = "the node runs an older version: use `tidewire cluster status --wait 10m` and `tidewire consumer ls`, or ask another node with --server"
-	}
 	return failed
 }
 

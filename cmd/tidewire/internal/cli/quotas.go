@@ -7,8 +7,6 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/applyplan"
@@ -17,12 +15,9 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// ListQuotas returns the quotas that the user may see. A node of an older version has none.
+// ListQuotas returns the quotas that the user may see.
 func ListQuotas(ctx context.Context, s adminv1.QuotaServiceClient) (all []auth.Quota, err error) {
 	got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{})
-	if status.Code(err) == codes.Unimplemented {
-		return nil, nil
-	}
 	for _, q := range got.GetQuotas() {
 		all = append(all, auth.Quota{Who: q.Who, Limits: applyplan.Amounts(q.Limits)})
 	}

@@ -9,8 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -117,16 +115,7 @@ func AutopilotCommand(a *cli.App) *cobra.Command {
 
 func setAutopilot(ctx context.Context, cn *cli.Connection, r *adminv1.SetAutopilotRequest) (j autopilotJSON, err error) {
 	err = cn.AdminCall(ctx, explain.NodeRequest, "the mode of the autopilot was not set", func(ctx context.Context, conn *grpc.ClientConn) error {
-		pilot := adminv1.NewAutopilotServiceClient(conn)
-		if r.Throttle != nil { // an older node would ignore it, and set the mode
-			trial, err := pilot.SetAutopilot(ctx, &adminv1.SetAutopilotRequest{Mode: string(catalog.ModeAdvise), ValidateOnly: true})
-			if err != nil {
-				return err
-			} else if trial.Throttle == nil {
-				return status.Error(codes.FailedPrecondition, "the node is too old for --throttle: upgrade the cluster, and run `tidewire cluster upgrade`")
-			}
-		}
-		got, err := pilot.SetAutopilot(ctx, r)
+		got, err := adminv1.NewAutopilotServiceClient(conn).SetAutopilot(ctx, r)
 		j = autopilotJSON{Mode: cmp.Or(r.Mode, got.GetPreviousMode()), Throttle: got.GetThrottle(), Previous: got.GetPreviousMode(),
 			Steps: []stepJSON{}, Actions: []stepJSON{}}
 		return err

@@ -149,7 +149,7 @@ func clusterStatus(ctx context.Context, cn *cli.Connection, findings bool) (j cl
 		if err != nil {
 			return err
 		}
-		moving, err := moves.ListMoves(ctx, conn, &adminv1.ListMovesRequest{})
+		moving, err := adminv1.NewClusterServiceClient(conn).ListMoves(ctx, &adminv1.ListMovesRequest{})
 		j = toClusterJSON(got.Cluster, moving)
 		if findings && err == nil {
 			// The state of the nodes is worth showing even if the user may not list streams.
@@ -189,8 +189,6 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 	}
 	state := "no problems"
 	switch {
-	case len(c.Findings) == 0 && len(c.Problems) > 0: // from an older version
-		state = prose.Plural(len(c.Problems), "problem")
 	case len(c.Problems) > 0 || len(c.Findings) > 0 && c.Findings[0].Level == diagnose.LevelProblem:
 		state = c.Findings.Summary()
 	case len(c.Findings) > 0:
@@ -258,11 +256,6 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 	fmt.Fprint(a.Out, describeVersions(c))
 	showMoves(a, c.Moves, &c.Left)
 	a.ShowFindings(c.Findings, wide)
-	if len(c.Findings) == 0 {
-		for _, p := range c.Problems {
-			fmt.Fprintf(a.Out, "\n%s\n", p)
-		}
-	}
 }
 
 // transferJSON is the result of a transfer, as --json prints it.

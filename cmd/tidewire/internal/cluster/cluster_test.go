@@ -8,16 +8,19 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/clitest"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 func TestShowCluster(t *testing.T) {
 	heard := timestamppb.New(time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC))
+	down := diagnose.Findings{{Level: diagnose.LevelProblem, Kind: "node-down", About: "node 3",
+		What: "Node 3 at 10.0.0.3:7420 has not answered yet."}}
 	c := toClusterJSON(&adminv1.Cluster{Id: "0123456789abcdef0123456789abcdef", Quorum: 2, Nodes: []*adminv1.Member{
 		{Id: 1, Incarnation: 1, Address: "10.0.0.1:7420", Role: "leader", Reachable: true, HeardTime: heard, Version: "1.0", Partitions: 8, Leads: 5, Disk: &adminv1.Disk{TotalBytes: 2 << 30, FreeBytes: 1 << 30}},
 		{Id: 2, Incarnation: 1, Address: "10.0.0.2:7420", Role: "voter", Reachable: true, HeardTime: heard, Version: "1.0", Partitions: 8, Leads: 3, Lag: 12, Disk: &adminv1.Disk{TotalBytes: 2 << 30, FreeBytes: 1 << 30}},
 		{Id: 3, Incarnation: 2, Address: "10.0.0.3:7420", Role: "voter", Partitions: 8, Lag: 12345},
-	}, Problems: []string{"Node 3 at 10.0.0.3:7420 has not answered yet. Start it again; if its disk is lost, start a new one with --replace 3."}}, &adminv1.ListMovesResponse{})
+	}, Problems: []string{down[0].Text()}, Findings: down.Proto()}, &adminv1.ListMovesResponse{})
 	moving := toClusterJSON(&adminv1.Cluster{Id: "0123456789abcdef0123456789abcdef", Quorum: 2, Nodes: []*adminv1.Member{
 		{Id: 1, Address: "10.0.0.1:7420", Role: "leader", Reachable: true, Drained: true},
 		{Id: 2, Address: "10.0.0.2:7420", Role: "voter", Reachable: true, Removing: true, Successor: 4},

@@ -13,8 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/backup"
@@ -453,9 +451,8 @@ func noteLosses(streams []backup.Stream, note func(string)) {
 	}
 }
 
-// restoreLosses makes the losses of st open losses of the restored stream. If the cluster cannot store one, that is only
-// a note, because the other records are still needed.
-func (t *restoreTarget) restoreLosses(ctx context.Context, into *adminv1.Stream, st *backup.Stream, note func(string, ...any)) error {
+// restoreLosses makes the losses of st open losses of the restored stream.
+func (t *restoreTarget) restoreLosses(ctx context.Context, into *adminv1.Stream, st *backup.Stream) error {
 	for number, p := range st.Partitions {
 		for _, r := range p.Lost {
 			request := &adminv1.RestoreRecordsRequest{Id: into.Id, Partition: uint32(number), LostStartOffset: r.First, LostEndOffset: r.End}
@@ -463,9 +460,7 @@ func (t *restoreTarget) restoreLosses(ctx context.Context, into *adminv1.Stream,
 				_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
 				return err
 			})
-			if refusal := status.Convert(err); refusal.Code() == codes.FailedPrecondition {
-				note("readers of stream %s, partition %d, will not be told of all its losses: %s", into.Name, number, refusal.Message())
-			} else if err != nil {
+			if err != nil {
 				return cli.AdminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", number), err)
 			}
 		}

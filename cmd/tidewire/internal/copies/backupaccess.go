@@ -41,11 +41,7 @@ func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, n
 		}
 		err := cn.Quotas(ctx, "the streams are restored, but not all quotas, and no ACLs", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
 			got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
-			switch {
-			case status.Code(err) == codes.Unimplemented:
-				note("the quota of %s is not restored: the node has an older version, without quotas", q.Who)
-				return nil
-			case err != nil || cli.QuotaOf(got.Quotas, q.Who) != nil:
+			if err != nil || cli.QuotaOf(got.Quotas, q.Who) != nil {
 				return err
 			}
 			return cli.PutQuota(ctx, s, q)
@@ -57,11 +53,11 @@ func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, n
 	return nil
 }
 
-// backupRevocations returns the revocations, if the user may see them. A node of an older version has none.
+// backupRevocations returns the revocations, if the user may see them.
 func backupRevocations(ctx context.Context, cn *cli.Connection) (out []backup.Revocation, err error) {
 	err = cn.Access(ctx, "the revocations cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.ListRevocations(ctx, &adminv1.ListRevocationsRequest{})
-		if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unimplemented {
+		if status.Code(err) == codes.PermissionDenied {
 			return nil
 		}
 		for _, r := range got.GetRevocations() {
@@ -79,7 +75,7 @@ func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revoca
 		what := "the streams are restored, but no ACLs, because the certificate of " + prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
 		err := cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
 			_, err := s.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.Key, Role: r.Role, Who: r.Who})
-			if status.Code(err) == codes.Unimplemented || errorinfo.Decode(err).Detail == wire.DetailNoCertificates {
+			if errorinfo.Decode(err).Detail == wire.DetailNoCertificates {
 				unable, err = err, nil
 			}
 			return err

@@ -79,9 +79,6 @@ func (p *savedPartition) save(ctx context.Context, s adminv1.BackupServiceClient
 		page, err := s.SavePartition(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 		switch told := status.Convert(err).Proto(); status.Code(err) {
 		case codes.OK:
-		case codes.Unimplemented:
-			p.refused = "the version of Tidewire on the node is too old"
-			return nil
 		case codes.FailedPrecondition, codes.NotFound: // the backup leaves out a deleted stream
 			p.refused = told.Message
 			return nil

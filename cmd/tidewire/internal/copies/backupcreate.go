@@ -340,7 +340,7 @@ func addRemovals(ctx context.Context, cn *cli.Connection, streams []backup.Strea
 			for i := range some {
 				asking.Go(func() error {
 					got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: some[i].Name, RemovalsOnly: true})
-					if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound { // the backup leaves out a deleted stream
+					if status.Code(err) == codes.NotFound { // the backup leaves out a deleted stream
 						return nil
 					}
 					some[i].Removals = got.GetRemovals()
@@ -359,7 +359,7 @@ func addRemovals(ctx context.Context, cn *cli.Connection, streams []backup.Strea
 func rules(ctx context.Context, cn *cli.Connection) (out []backup.Rule, err error) {
 	err = cn.Access(ctx, "the ACLs cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
-		if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unimplemented {
+		if status.Code(err) == codes.PermissionDenied {
 			return nil
 		}
 		for _, r := range got.GetRules() {

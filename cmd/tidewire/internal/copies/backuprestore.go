@@ -213,7 +213,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 		}
 		records, err := r.Restore(ctx, store)
 		if err == nil {
-			err = t.restoreLosses(ctx, into, st, note)
+			err = t.restoreLosses(ctx, into, st)
 		}
 		if err != nil {
 			return out, t.incomplete(into.Name, err, len(streams) > 1)

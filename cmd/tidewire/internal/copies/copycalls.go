@@ -19,10 +19,8 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/internal/network/localname"
-	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -30,8 +28,6 @@ const (
 	silentNode = 40 * time.Second
 	// copiesAtOnce is how many partitions share the link.
 	copiesAtOnce = 4
-	// largeRequest is the size of the largest request that a node without large records takes, in bytes.
-	largeRequest = wire.MaxFilteredBatch + 64<<10
 )
 
 // copyOptions returns the options for a connection on which a restore or a mirror sends records. Each call
@@ -49,8 +45,6 @@ func copyOptions(address, cluster string, timeout time.Duration) []grpc.DialOpti
 		}
 		err := invoke(call, method, request, answer, conn, options...)
 		switch {
-		case size > largeRequest && status.Code(err) == codes.ResourceExhausted && errorinfo.Decode(err).Reason == "": // of gRPC itself
-			return status.Error(codes.FailedPrecondition, "the node is too old for a record above 1 MiB: upgrade the cluster, and run `tidewire cluster upgrade`")
 		case status.Code(err) != codes.Canceled || ctx.Err() != nil:
 			return err
 		case call.Err() != nil:
@@ -93,7 +87,7 @@ func addCopies(ctx context.Context, cn *cli.Connection, kind, place string, note
 			for _, id := range some {
 				adding.Go(func() error {
 					_, err := s.AddCopy(ctx, &adminv1.AddCopyRequest{Id: id, Copy: &adminv1.Copy{Kind: kind, Place: place}})
-					if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound {
+					if status.Code(err) == codes.NotFound {
 						return nil
 					}
 					return err

@@ -8,8 +8,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/backup"
@@ -135,7 +133,7 @@ func (t *restoreTarget) restoreConsumers(ctx context.Context, into *adminv1.Stre
 			}
 			if t.resumed[into.Name] { // the interrupted command may have used another backup
 				request.Change = &adminv1.RestoreConsumerRequest_RemoveAll{RemoveAll: true}
-				if err := t.patiently(ctx, send); err != nil && status.Code(err) != codes.Unimplemented {
+				if err := t.patiently(ctx, send); err != nil {
 					return consumerNotRestored("the consumers of stream "+into.Name+" were not restored", err)
 				}
 			}
@@ -164,13 +162,9 @@ func consumerNotRestored(what string, err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
-	fix := "fix that"
-	if status.Code(err) == codes.Unimplemented {
-		fix = "upgrade the nodes"
-	}
 	err = cli.AdminProblem(explain.StreamRequest, what, err)
 	if p, ok := errors.AsType[*problem.Error](err); ok {
-		p.Todo = fix + " and run the same command again: it continues. With --no-consumers, it restores only the records"
+		p.Todo = "fix that and run the same command again: it continues. With --no-consumers, it restores only the records"
 	}
 	return err
 }

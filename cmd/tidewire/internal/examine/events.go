@@ -10,13 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/text/explain"
-	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/internal/timeline"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -156,8 +153,6 @@ func checkEvents(c *cobra.Command, r *adminv1.ListEventsRequest, limit int) erro
 
 func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRequest, limit int) (out eventsJSON, err error) {
 	const mostPage = 1000
-	older := false
-	untried := len(cli.HostPorts(cn.Address())) - 1
 	list := func(ctx context.Context, conn *grpc.ClientConn) error {
 		out = eventsJSON{Events: []eventJSON{}}
 		r.PageToken = ""
@@ -175,18 +170,7 @@ func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRe
 			}
 		}
 	}
-	err = cn.AdminCall(ctx, explain.NodeRequest, "the events cannot be listed", func(ctx context.Context, conn *grpc.ClientConn) error {
-		err := list(ctx, conn)
-		older = status.Code(err) == codes.Unimplemented
-		if older && untried > 0 {
-			untried--
-			return status.Error(codes.Unavailable, "the node has no timeline") // during an upgrade, the next one may have one
-		}
-		return err
-	})
-	if p, ok := errors.AsType[*problem.Error](err); ok && older {
-		p.Todo = "the node runs a version without a timeline: upgrade it, or ask another node with --server"
-	}
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the events cannot be listed", list)
 	slices.Reverse(out.Events)
 	return out, err
 }
@@ -202,7 +186,7 @@ func toEventJSON(e *adminv1.Event) eventJSON {
 
 func showEvents(a *cli.App, out *eventsJSON, wide bool) {
 	for _, node := range out.Unanswered {
-		fmt.Fprintf(a.Err, "note: node %d does not answer or runs version 0.2.0, so its latest events may be missing\n", node)
+		fmt.Fprintf(a.Err, "note: node %d does not answer, so its latest events may be missing\n", node)
 	}
 	if len(out.Events) == 0 {
 		fmt.Fprintln(a.Err, "no event was found")

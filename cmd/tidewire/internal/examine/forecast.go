@@ -9,12 +9,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	"github.com/tidewire/tidewire/internal/text/explain"
-	"github.com/tidewire/tidewire/internal/text/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -63,14 +61,9 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 			}
 			var out *adminv1.GetClusterForecastResponse
 			err := cn.AdminCall(c.Context(), explain.NodeRequest, "there is no forecast", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				switch out, err = adminv1.NewForecastServiceClient(conn).GetClusterForecast(ctx, request); {
-				case status.Code(err) == codes.InvalidArgument:
+				out, err = adminv1.NewForecastServiceClient(conn).GetClusterForecast(ctx, request)
+				if status.Code(err) == codes.InvalidArgument {
 					return cli.Usage(c, errors.New("--if: "+errorinfo.Decode(err).What))
-				case status.Code(err) == codes.Unimplemented && len(ifs) > 0:
-					return &problem.Error{ID: explain.NoAdminService, What: "there is no forecast", Err: errors.New("the node runs an older version, which does not know --if"),
-						Todo: "upgrade the node, or ask another one with --server"}
-				case status.Code(err) == codes.Unimplemented:
-					out, err = nodeForecasts(ctx, cn, conn)
 				}
 				return err
 			})
@@ -88,48 +81,4 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 	v = a.View(c, []forecastJSON{})
 	completeIf(cn, c)
 	return c
-}
-
-// aWeek is how far a forecast looks ahead, unless it says something else.
-const aWeek = 7 * 24 * time.Hour
-
-// nodeForecasts asks each node of the cluster that answers. conn leads to one of them, which is too old to answer for the cluster. The
-// result has no Time, and nothing about the cluster.
-func nodeForecasts(ctx context.Context, cn *cli.Connection, conn *grpc.ClientConn) (*adminv1.GetClusterForecastResponse, error) {
-	got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
-	if err != nil && status.Code(err) != codes.FailedPrecondition {
-		return nil, err
-	}
-	out := &adminv1.GetClusterForecastResponse{Horizon: durationpb.New(aWeek)}
-	add := func(f *adminv1.Forecast) {
-		out.Nodes = append(out.Nodes, &adminv1.NodeOutlook{Forecast: f, Unknown: f.GetDisk() == nil})
-	}
-	ask := func(ctx context.Context, conn *grpc.ClientConn) error {
-		r, err := adminv1.NewNodeServiceClient(conn).GetForecast(ctx, &adminv1.GetForecastRequest{})
-		if err == nil {
-			add(r.Forecast)
-		}
-		return err
-	}
-	nodes := got.GetCluster().GetNodes()
-	if len(nodes) < 2 {
-		return out, ask(ctx, conn)
-	}
-	for _, n := range nodes {
-		why := "the node is down"
-		if n.Reachable {
-			each, cancel := context.WithTimeout(ctx, cn.Timeout/time.Duration(len(nodes)))
-			err := cn.AskAdminAt(each, []string{n.Address}, ask)
-			cancel()
-			if err == nil {
-				continue
-			}
-			why = "no answer: " + cli.Reason(err)
-			if status.Code(err) == codes.Unimplemented {
-				why = "the node runs an older version"
-			}
-		}
-		add(&adminv1.Forecast{Node: n.Id, Stored: &adminv1.RateForecast{Reason: why}})
-	}
-	return out, nil
 }

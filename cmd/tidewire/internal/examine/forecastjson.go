@@ -133,7 +133,7 @@ func horizonDays(r *adminv1.GetClusterForecastResponse) int {
 	return int(r.Horizon.AsDuration() / (24 * time.Hour))
 }
 
-// basisText names the basis of a forecast. Older nodes name none, and have only learned forecasts.
+// basisText names the basis of a forecast.
 func basisText(b adminv1.ForecastBasis) string {
 	if b == adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE {
 		return "present rate"

@@ -47,7 +47,7 @@ func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*
 		paragraph([]string{"If " + clause + ":"})
 	}
 	switch {
-	case r.Time != nil && len(t.known) > 0:
+	case len(t.known) > 0:
 		paragraph([]string{t.majority(), t.firstLoss(), t.peak()})
 	case r.MajorityLoss != nil:
 		paragraph([]string{t.majority()})
@@ -62,6 +62,9 @@ func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*
 	paragraph(notes)
 	paragraph(t.fixes())
 }
+
+// aWeek is how far a forecast looks ahead, unless it says something else.
+const aWeek = 7 * 24 * time.Hour
 
 // within is how far the forecast of the disks looks ahead.
 func (t *forecastText) within() string {
@@ -278,9 +281,6 @@ func (t *forecastText) notes() (lines []string) {
 	}
 	if slices.ContainsFunc(t.Nodes, byPresentRate) {
 		lines = append(lines, `"Present rate" assumes that the traffic of the last minutes continues.`)
-	}
-	if t.Time == nil {
-		lines = append(lines, "The node that was asked runs an older version, which does not forecast for the cluster.")
 	}
 	return lines
 }

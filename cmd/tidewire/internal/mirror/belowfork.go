@@ -41,11 +41,11 @@ func newBelowFork(ctx context.Context, h *holding, old, theirs history) (b *belo
 		return nil, atSource(err)
 	}
 	b.lost, err = h.from.losses(ctx, h.source)
-	if err != nil && !tooOld(err) { // the source of a plain mirror may be old
+	if err != nil {
 		return nil, atSource(err)
 	}
 	b.former, err = h.from.formerLimits(ctx, h.source)
-	if err != nil && !tooOld(err) {
+	if err != nil {
 		return nil, atSource(err)
 	}
 	return b, nil

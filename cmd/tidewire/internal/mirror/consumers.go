@@ -1,22 +1,17 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"time"
 
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file joins and moves consumers as their clients would. It serves Kafka, NATS, and clusters that are too old for savedconsumers.go.
+// This file creates and moves the consumers of a foreignSource, as their clients would.
 
 // errNotCopied means that the target cannot get a consumer until somebody changes something. The mirror goes on without it.
 var errNotCopied = errors.New("is not copied")
@@ -58,10 +53,6 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 			return err
 		}
 	}
-	if isNew && c.Native != nil && len(c.Positions) < len(m.partitions) {
-		m.note("partial "+c.Name, "consumer %s has an offset in only %d of %d partitions at the source; in the others, its copy begins with the first record",
-			c.Name, len(c.Positions), len(m.partitions))
-	}
 	for number, position := range c.Positions {
 		at, exists := has.Positions[number]
 		if !exists && stale != nil {
@@ -83,7 +74,7 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 			return err
 		}
 	}
-	return cmp.Or(m.copyPause(ctx, c, &has), stale)
+	return stale
 }
 
 // positionOf returns where a consumer of the source belongs in a partition of the target.
@@ -108,7 +99,7 @@ func (c *Consumer) covers(other *Consumer) bool {
 
 // startOf returns the first offset of a partition that a consumer of Cluster.consumer reads.
 func (c *Consumer) startOf(stream string, number int) uint64 {
-	for _, p := range c.Native.GetPartitionStates() {
+	for _, p := range c.state.GetPartitionStates() {
 		if p.Stream == stream && int(p.Partition) == number {
 			return p.StartOffset
 		}
@@ -121,10 +112,6 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	switch {
 	case c.Group:
 		return m.createGroup(ctx, c, has)
-	case c.Native != nil:
-		return m.createNative(ctx, c)
-	case c.NATS == nil:
-		return fmt.Errorf("%w: its settings are those of a NATS or Kafka client: give the nats:// or kafka:// URL of the source as --from, or create it at the target", errNotCopied)
 	case m.TargetNATS == nil:
 		return fmt.Errorf("%w: it needs --to-nats", errNotCopied)
 	}
@@ -146,39 +133,4 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	}
 	m.sent[c.Name] = string(c.NATS)
 	return nil
-}
-
-// joinPause is the wait before the mirror looks again whether a new consumer exists in all partitions.
-const joinPause = 20 * time.Millisecond
-
-// createNative joins a consumer without taking a record, and leaves it when it exists in all its partitions.
-func (m *Mirror) createNative(ctx context.Context, c *Consumer) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTime)
-	defer cancel()
-	var member io.Closer
-	filter := c.Native.Filters[0]
-	expire := client.ExpireAfter(c.Native.Expire.AsDuration())
-	more := client.MoreFilters(c.Native.Filters[1:]...)
-	if q := c.Native.Queue; q == nil {
-		member, err = m.Target.Client.Consumer(ctx, c.Name, filter, more, client.FromFirst(), client.ManualCommit(), expire)
-	} else {
-		var backoff []time.Duration
-		for _, d := range q.Backoff {
-			backoff = append(backoff, d.AsDuration())
-		}
-		member, err = m.Target.Client.Queue(ctx, c.Name, filter, more, client.FromFirst(), client.OnDemand(), expire, client.AckWait(q.AckWait.AsDuration()),
-			client.MaxDeliveries(int(q.MaxDeliveries)), client.Backoff(backoff...), client.DeadLetter(q.DeadLetter))
-	}
-	if e, ok := errors.AsType[*client.Error](err); ok && !e.Retriable && e.Code != wire.CodeUnknownStream {
-		return fmt.Errorf("%w: %s", errNotCopied, e.Message)
-	} else if err != nil {
-		return err
-	}
-	defer member.Close()
-	for {
-		if has, err := m.Target.consumer(ctx, m.Name, c.Name); err != nil || has.covers(c) {
-			return err
-		}
-		time.Sleep(joinPause)
-	}
 }

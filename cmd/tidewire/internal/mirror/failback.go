@@ -46,18 +46,14 @@ func (s *Standby) Check(ctx context.Context) error {
 	if s.Source.clusterOrigin() == s.Target.clusterOrigin() {
 		return errors.New("--from and --to lead to the same cluster")
 	}
-	return s.Target.checkUpgraded(ctx, atTarget)
+	return atTarget(s.Target.checkStandbys(ctx))
 }
 
-// checkUpgraded asks for something that only a cluster with standby streams does, and that changes nothing.
-func (c *Cluster) checkUpgraded(ctx context.Context, side func(error) error) error {
+// checkStandbys returns an error if the cluster would refuse the consumers of a standby. It changes nothing.
+func (c *Cluster) checkStandbys(ctx context.Context) error {
 	request := &adminv1.MirrorConsumersRequest{Partitions: []*adminv1.MirroredConsumers{{}}}
-	if _, err := adminv1.NewMirrorServiceClient(c.Admin).MirrorConsumers(ctx, request); tooOld(err) {
-		return side(errTooOld)
-	} else if err != nil {
-		return side(err)
-	}
-	return nil
+	_, err := adminv1.NewMirrorServiceClient(c.Admin).MirrorConsumers(ctx, request)
+	return err
 }
 
 // PlanFailback returns the streams of the target that become standbys only after a confirmation. If there are some, it

@@ -54,12 +54,10 @@ type Mirror struct {
 	fresh      bool       // this Mirror has created the target, and has not finished a round
 	widen      sync.Mutex // guards target while partitions are copied
 
-	limitRefused bool // see adaptLimit
-	overlaps     int  // rounds in a row in which another stream has had one of its subjects
+	overlaps int // rounds in a row in which another stream has had one of its subjects
 
-	restorer    *restorer // nil unless the consumers are copied as in backups
+	restorer    restorer // for the consumers of a Tidewire source
 	restoreMode restoreMode
-	joins       bool // a cluster is too old for that
 	reporter    reporter
 	notes       notes
 
@@ -158,12 +156,12 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 		// A user with rights to only some subjects is not told that a stream does not exist. CreateStream then decides.
 		return false, missing
 	}
-	if st.JetStream != nil && m.TargetNATS == nil && !m.SkipConsumers {
-		consumers, err := m.Source.Consumers(ctx)
+	if source, ofNATS := m.Source.(*natsSource); ofNATS && m.TargetNATS == nil && !m.SkipConsumers {
+		consumers, err := source.Consumers(ctx)
 		if err != nil {
 			return false, atSource(err)
 		}
-		if slices.ContainsFunc(consumers, func(c Consumer) bool { return c.NATS != nil }) {
+		if len(consumers) > 0 {
 			return false, ErrNeedsNATS
 		}
 	}
@@ -178,17 +176,11 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	want.Restoring = true
 	want.MaxRecordBytes = 0 // see adaptLimit
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
-	// An older node ignores the field mirror, and would create a stream that waits for a backup.
-	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), ValidateOnly: true})
+	request := &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), RequestId: rand.Text()}
+	made, err := m.streams().CreateStream(ctx, request)
 	if told := errorinfo.Decode(err); told.Field == "jetstream_config" {
 		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, told.What)
-	} else if err != nil {
-		return false, atTarget(err)
 	}
-	if trial.Stream.Mirror == nil {
-		return false, fmt.Errorf("%w: its version of Tidewire has no mirrors: upgrade it first", ErrRefused)
-	}
-	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), RequestId: rand.Text()})
 	m.target = made.GetStream()
 	m.fresh = true
 	return err == nil, atTarget(err)

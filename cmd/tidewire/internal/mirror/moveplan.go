@@ -39,8 +39,8 @@ var moving = []Relation{Following, Missing, Discarded, Orphaned}
 
 // PlanMove returns the streams that Move would promote, and counts those that are promoted already. It changes nothing.
 func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err error) {
-	if err := s.Source.checkUpgraded(ctx, atSource); err != nil {
-		return nil, 0, err
+	if err := s.Source.checkStandbys(ctx); err != nil {
+		return nil, 0, atSource(err)
 	}
 	err = patiently(ctx, func() error {
 		v, err := s.surveyForMove(ctx)

@@ -62,7 +62,7 @@ func (m *Mirror) storeOrigin(ctx context.Context) error {
 		return nil
 	}
 	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Origin: origin}}, "mirror.origin")
-	if code := status.Code(err); code != codes.InvalidArgument && code != codes.PermissionDenied { // the first: an older node
+	if status.Code(err) != codes.PermissionDenied {
 		return err
 	}
 	m.refused = origin

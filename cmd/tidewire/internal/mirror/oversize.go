@@ -118,7 +118,7 @@ func (m *Mirror) storeOversize(ctx context.Context) error {
 		return nil
 	}
 	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Oversize: m.Oversize.String()}}, "mirror.oversize")
-	if code := status.Code(err); code != codes.InvalidArgument && code != codes.PermissionDenied { // the first: an older node
+	if status.Code(err) != codes.PermissionDenied {
 		return err
 	}
 	m.note("refused oversize", "the target does not remember that it lacks such records, so give --oversize to the promotion too: %v", err)
@@ -131,7 +131,7 @@ func (m *Mirror) saved(ctx context.Context) (place string, err error) {
 	if place != "" || m.Oversize == nil || m.source == nil {
 		return place, nil
 	}
-	for _, err := range m.Oversize.List(ctx, m.savedPrefix(), "") { // the target may be too old to remember it
+	for _, err := range m.Oversize.List(ctx, m.savedPrefix(), "") { // storeOversize may have been denied
 		return m.Oversize.String(), err
 	}
 	return "", nil
@@ -147,19 +147,13 @@ func (c *copier) readCopyable(ctx context.Context, st *Stream, from, end uint64)
 }
 
 // adaptLimit gives the target the largest record size of the source. The setting binds only publishers, after the
-// promotion. So if the target is too old for it, the mirror continues.
+// promotion.
 func (m *Mirror) adaptLimit(ctx context.Context) error {
 	want := m.source.Settings.MaxRecordBytes
-	if want == m.target.MaxRecordBytes || m.limitRefused {
+	if want == m.target.MaxRecordBytes {
 		return nil
 	}
-	err := m.change(ctx, &adminv1.Stream{MaxRecordBytes: want}, "max_record_bytes")
-	if code := status.Code(err); code != codes.FailedPrecondition && code != codes.InvalidArgument {
-		return err
-	}
-	m.limitRefused = true
-	m.note("limit", "the source takes records of up to %s, and the target does not get this limit: %v", prose.Size(uint64(wire.RecordLimit(want).Bytes())), err)
-	return nil
+	return m.change(ctx, &adminv1.Stream{MaxRecordBytes: want}, "max_record_bytes")
 }
 
 // notePayload warns if NATS clients may be unable to publish the large messages that the stream takes.

@@ -69,15 +69,16 @@ func (m *Mirror) compare(ctx context.Context) error {
 	if m.source.Unstable > 0 {
 		m.note("unstable", "a transaction is open at the source, so up to %s cannot be copied yet: wait until it ends", prose.Plural(m.source.Unstable, "record"))
 	}
-	if m.SkipConsumers || m.restorer != nil { // the round has compared them
+	source, foreign := m.Source.(foreignSource)
+	if m.SkipConsumers || !foreign { // the round has compared those of a Tidewire source
 		return nil
 	}
-	return m.compareConsumers(ctx)
+	return m.compareConsumers(ctx, source)
 }
 
 // compareConsumers notes which consumers will not go on exactly as at the source.
-func (m *Mirror) compareConsumers(ctx context.Context) error {
-	theirs, err := m.Source.Consumers(ctx)
+func (m *Mirror) compareConsumers(ctx context.Context, source foreignSource) error {
+	theirs, err := source.Consumers(ctx)
 	if err != nil {
 		return atSource(err)
 	}

@@ -215,7 +215,7 @@ const checkedOffsets = 64
 func (c *copier) checkRecords(ctx context.Context) error {
 	last := offsets.Set{{Start: max(c.want.Start, c.at-min(c.at, checkedOffsets)), End: c.at}}
 	sumOf := func(r *wire.Record) [sha256.Size]byte {
-		ms := time.Unix(0, r.Time*1e6).UnixMilli() // older versions have stored the time with this overflow; see millisOf
+		ms := time.Unix(0, r.Time*1e6).UnixMilli() // a target may hold times with this overflow; see millisOf
 		return sha256.Sum256(append(fmt.Appendf(nil, "%d %q", ms, r.Key), r.Value...))
 	}
 	ours := make(map[uint64][sha256.Size]byte)

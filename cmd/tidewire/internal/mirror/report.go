@@ -27,7 +27,7 @@ func reportOf(name string, id uint64, complete time.Time, problem error) *adminv
 	return r
 }
 
-// report sends reports in one call. A cluster that is too old gets none, and after another error the next report follows soon.
+// report sends reports in one call. After an error, the next report follows soon.
 func (c *Cluster) report(ctx context.Context, reports ...*adminv1.MirrorReport) {
 	ctx, cancel := context.WithTimeout(ctx, reportTime)
 	defer cancel()

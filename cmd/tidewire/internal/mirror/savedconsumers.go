@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/internal/backup/saved"
@@ -32,13 +30,6 @@ const (
 	// mirror may have sent older ones meanwhile.
 	compareEvery = 30 * time.Second
 )
-
-// errTooOld means that one of the clusters cannot carry saved consumers.
-var errTooOld = errors.New("the cluster has an older version, or has not finished `tidewire cluster upgrade`")
-
-func tooOld(err error) bool {
-	return status.Code(err) == codes.Unimplemented || status.Code(err) == codes.FailedPrecondition
-}
 
 // route names a stream in both clusters.
 type route struct {
@@ -65,7 +56,7 @@ type snapshot struct {
 	partitions   []*savedPartition
 }
 
-// saveConsumers asks a cluster for the consumers of streams. Errors: errTooOld; those of the connection.
+// saveConsumers asks a cluster for the consumers of streams.
 func (c *Cluster) saveConsumers(ctx context.Context, routes ...route) (*snapshot, error) {
 	s := &snapshot{began: time.Now()}
 	for _, r := range routes {
@@ -79,17 +70,13 @@ func (c *Cluster) saveConsumers(ctx context.Context, routes ...route) (*snapshot
 			request.Partitions = append(request.Partitions, &adminv1.SavePartitionRequest{Id: p.source, Partition: p.number})
 		}
 		got, err := adminv1.NewMirrorServiceClient(c.Admin).SaveConsumers(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
-		if status.Code(err) == codes.Unimplemented { // version 0.2.0 saves one partition in a call
-			got = &adminv1.SaveConsumersResponse{Partitions: []*adminv1.SavedConsumers{{}}}
-			err = nil
-		}
-		for i := 0; i < len(got.GetPartitions()) && err == nil; i++ {
-			err = c.savePages(ctx, left[i], got.Partitions[i])
-		}
-		if tooOld(err) {
-			return nil, errTooOld
-		} else if err != nil {
+		if err != nil {
 			return nil, err
+		}
+		for i, first := range got.Partitions {
+			if err := c.savePages(ctx, left[i], first); err != nil {
+				return nil, err
+			}
 		}
 		left = left[len(got.Partitions):]
 	}
@@ -97,7 +84,7 @@ func (c *Cluster) saveConsumers(ctx context.Context, routes ...route) (*snapshot
 	return s, nil
 }
 
-// savePages takes the first page of a partition, if there is one, and asks for the others.
+// savePages takes the first page of a partition, and asks for the others.
 func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *adminv1.SavedConsumers) (err error) {
 	if first.Problem != "" {
 		p.err = atSource(errors.New(first.Problem))
@@ -118,7 +105,7 @@ func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *admin
 		if page.GetWithheld() {
 			p.err = atSource(errWithheld)
 		}
-		if page != nil && page.NextPageToken == "" {
+		if page.GetNextPageToken() == "" {
 			return nil
 		}
 		request := &adminv1.SavePartitionRequest{Id: p.source, Partition: p.number, PageToken: page.GetNextPageToken()}
@@ -154,7 +141,7 @@ const (
 	exactly                // and a standby drops the consumers that its source lacks
 )
 
-// restore sends the consumers. It sets the err of each partition that lacks some. Errors: errTooOld; those of the connection.
+// restore sends the consumers. It sets the err of each partition that lacks some.
 func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) error {
 	before := r.sent
 	r.sent = make(map[wire.PartitionRef]*sentPartition) // after an error, all are sent again
@@ -181,9 +168,7 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 			size += proto.Size(parts[n])
 		}
 		got, err := adminv1.NewMirrorServiceClient(r.target.Admin).MirrorConsumers(ctx, &adminv1.MirrorConsumersRequest{Partitions: parts[:n]})
-		if tooOld(err) {
-			return errTooOld
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		for i, result := range got.Partitions {
@@ -295,29 +280,24 @@ func (m *Mirror) planConsumers(ctx context.Context) (copyThem func() error) {
 	if m.SkipConsumers {
 		return func() error { return nil }
 	}
-	source, ofCluster := m.Source.(*tidewireSource)
-	if m.restorer == nil && ofCluster && !m.joins {
-		m.restorer = &restorer{target: m.Target, note: m.note}
-	}
-	if m.restorer == nil {
-		all, err := m.Source.Consumers(ctx)
+	if source, foreign := m.Source.(foreignSource); foreign {
+		all, err := source.Consumers(ctx)
 		return func() error { return cmp.Or(atSource(err), m.copyConsumers(ctx, all)) }
 	}
+	source := m.Source.(*tidewireSource)
 	st, err := source.get(ctx)
 	var s *snapshot
 	if err == nil {
 		s, err = source.saveConsumers(ctx, route{m.Name, st.Id, int(st.Partitions), m.target})
 	}
 	return func() error {
-		if err = atSource(err); err == nil {
-			err = atTarget(m.restorer.restore(ctx, s, m.restoreMode))
+		if err != nil {
+			return atSource(err)
 		}
-		m.joins = errors.Is(err, errTooOld)
-		if m.joins {
-			m.restorer = nil
-			return m.planConsumers(ctx)()
-		} else if err != nil {
-			return err
+		m.restorer.target = m.Target
+		m.restorer.note = m.note
+		if err := m.restorer.restore(ctx, s, m.restoreMode); err != nil {
+			return atTarget(err)
 		}
 		errs, count := s.outcome()
 		m.update(func() { m.progress.Consumers = count })

@@ -37,6 +37,10 @@ type Source interface {
 	// If the first record fits into no batch, the error is an *unfitError.
 	// st is from Describe: Read fails if the stream is another one by now. Several partitions may be read at once.
 	Read(ctx context.Context, st *Stream, partition int, from, end uint64) (runs []wire.Run, next uint64, err error)
+}
+
+// foreignSource is a Source of Kafka or NATS. The consumers of a Tidewire source travel as in backups; see savedconsumers.go.
+type foreignSource interface {
 	// Consumers returns the consumers that outlast their programs.
 	Consumers(ctx context.Context) ([]Consumer, error)
 }
@@ -67,17 +71,18 @@ type Stream struct {
 // Range has the offsets of a partition: [Start, End).
 type Range struct{ Start, End uint64 }
 
-// Consumer describes a consumer of a source. With none of NATS, Native and Group, the mirror cannot create it, and moves it only if it exists.
+// Consumer describes a consumer of a foreignSource, or its copy at the target.
 type Consumer struct {
 	Name      string         // in the target's cluster
 	Positions map[int]uint64 // by partition: all records below are finished
 	Above     uint64         // at most so many records above the positions are finished too
 
-	NATS    json.RawMessage   // the settings of a consumer for NATS clients
-	Native  *adminv1.Consumer // those of a consumer for Tidewire's clients
-	Group   bool              // it is a group of Kafka's clients
-	GroupID string            // of that group; it may differ from Name
-	Hidden  bool              // the user may not see its positions, so it may have none in this stream
+	NATS    json.RawMessage // the settings of a consumer for NATS clients
+	Group   bool            // it is a group of Kafka's clients
+	GroupID string          // of that group; it may differ from Name
+	Hidden  bool            // the user may not see its positions, so it may have none in this stream
+
+	state *adminv1.Consumer // of a copy
 }
 
 // Cluster has the connections to a Tidewire cluster. Admin goes to another node if one fails.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -87,9 +86,8 @@ func (m *Mirror) register(ctx context.Context) {
 	defer cancel()
 	_, err := adminv1.NewBackupServiceClient(source.Admin).AddCopy(ctx,
 		&adminv1.AddCopyRequest{Id: m.source.Settings.Id, Copy: &adminv1.Copy{Kind: "mirror", Place: m.TargetAddress}})
-	old := status.Code(err) == codes.Unimplemented // the source may be upgraded later
-	m.registered = err == nil || lasting(err) && !old
-	if err != nil && !old {
+	m.registered = err == nil || lasting(err)
+	if err != nil {
 		m.note("register", "an erasure at the source may not name this mirror: %s", textOf(err))
 	}
 }
@@ -164,28 +162,6 @@ func (c *Cluster) read(ctx context.Context, name string, id uint64, partition in
 	return got.Runs, min(got.Next, end), nil
 }
 
-func (s *tidewireSource) Consumers(ctx context.Context) ([]Consumer, error) {
-	names, err := s.consumerNames(ctx, s.name)
-	if err != nil {
-		return nil, err
-	}
-	var all []Consumer
-	for _, name := range names {
-		c, err := s.consumer(ctx, s.name, name)
-		if err != nil {
-			return nil, err
-		}
-		if len(c.Positions) == 0 {
-			continue
-		}
-		if ofNATS := c.Native.Queue != nil && strings.HasPrefix(name, s.name+"."); ofNATS || len(c.Native.Filters) == 0 {
-			c.Native = nil // the admin API does not tell all its settings
-		}
-		all = append(all, c)
-	}
-	return all, nil
-}
-
 // consumerNames returns the consumers that read a stream.
 func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []string, err error) {
 	for token := ""; ; {
@@ -215,11 +191,10 @@ func (c *Cluster) consumer(ctx context.Context, stream, name string) (Consumer, 
 	if err != nil && status.Code(err) != codes.NotFound {
 		return Consumer{}, err
 	}
-	out := Consumer{Name: name, Positions: make(map[int]uint64), Native: got.GetConsumer()}
-	for _, p := range out.Native.GetPartitionStates() {
+	out := Consumer{Name: name, Positions: make(map[int]uint64), state: got.GetConsumer()}
+	for _, p := range out.state.GetPartitionStates() {
 		if p.Stream == stream {
 			out.Positions[int(p.Partition)] = p.Position
-			out.Above += p.FinishedAbove
 		}
 	}
 	return out, nil

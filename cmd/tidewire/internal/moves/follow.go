@@ -85,12 +85,13 @@ func look(ctx context.Context, cn *cli.Connection, addresses []string, r *adminv
 	ctx, cancel := cn.Request(ctx)
 	defer cancel()
 	err = cn.AskAdminAt(ctx, addresses, func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+		api := adminv1.NewClusterServiceClient(conn)
+		got, err := api.GetCluster(ctx, &adminv1.GetClusterRequest{})
 		if err != nil {
 			return err
 		}
 		now = got.Cluster
-		moves, err = ListMoves(ctx, conn, r)
+		moves, err = api.ListMoves(ctx, r)
 		return err
 	})
 	return now, moves, err

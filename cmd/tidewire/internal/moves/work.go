@@ -1,12 +1,6 @@
 package moves
 
 import (
-	"context"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/tidewire/tidewire/internal/catalog/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -26,13 +20,4 @@ func ToWorkJSON(w *adminv1.Work) WorkJSON {
 // Copies is the number and the size of the replicas.
 func (w *WorkJSON) Copies() string {
 	return impact.Copies(w.Replicas, w.Bytes)
-}
-
-// ListMoves asks for the moves. Nodes of older versions have none.
-func ListMoves(ctx context.Context, conn *grpc.ClientConn, r *adminv1.ListMovesRequest) (*adminv1.ListMovesResponse, error) {
-	got, err := adminv1.NewClusterServiceClient(conn).ListMoves(ctx, r)
-	if status.Code(err) == codes.Unimplemented {
-		return &adminv1.ListMovesResponse{}, nil
-	}
-	return got, err
 }

@@ -64,9 +64,6 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	if err != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: v.Blamed(err)}
 	}
-	if changed := joined.Changed(); changed != "" { // only at an older node
-		fmt.Fprintln(v.App.Err, "note:", changed)
-	}
 	v.notePause(old)
 	for _, filter := range filters {
 		v.sayIfNone(asking, cl, filter)
@@ -89,7 +86,6 @@ type member interface {
 	// serve returns the records, and a sink that passes them to out. It commits or acks those that out has taken, and that
 	// have left the pipe.
 	serve(ctx context.Context, out sink, piped *pipe) (iter.Seq2[client.Record, error], sink)
-	Changed() string
 	Close() error
 }
 

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -69,15 +67,7 @@ func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg
 	}
 	want := toAdmin(cfg, more)
 	err = cn.Admin(ctx, what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
-		if err == nil {
-			for _, setting := range streamsettings.All { // an older node ignores a field that it does not know
-				if more[setting] != 0 && setting.Get(got.Stream) == 0 {
-					return status.Errorf(codes.FailedPrecondition, "the node is too old for --%s: upgrade the cluster, and run `tidewire cluster upgrade`", setting.Flag())
-				}
-			}
-			got, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
-		}
+		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
 		made = got.GetStream()
 		if cli.HasCode(err, wire.CodeStreamExists) { // create compares it
 			return nil

@@ -20,7 +20,7 @@ import (
 // copiesJSON has the places that an erasure does not reach.
 type copiesJSON struct {
 	Copies  []copyJSON `json:"copies,omitzero" doc:"the dead letters, mirrors and backups that may have records of the stream"`
-	Partial bool       `json:"copies_partial,omitempty" doc:"there may be more: a leader is missing, you may not see a queue, or the node is too old"`
+	Partial bool       `json:"copies_partial,omitempty" doc:"there may be more: a leader is missing, or you may not see a queue"`
 }
 
 type copyJSON struct {
@@ -31,9 +31,8 @@ type copyJSON struct {
 	Since  *time.Time `json:"since,omitempty" doc:"when the copy was first registered"`
 }
 
-// toCopiesJSON converts an answer, which is nil if the node is too old.
 func toCopiesJSON(got *adminv1.ListCopiesResponse) copiesJSON {
-	out := copiesJSON{Copies: []copyJSON{}, Partial: got == nil || got.Partial}
+	out := copiesJSON{Copies: []copyJSON{}, Partial: got.GetPartial()}
 	for _, c := range got.GetCopies() {
 		one := copyJSON{Kind: c.Kind, Place: c.Place, By: c.By, Stream: c.Stream}
 		if c.CreateTime != nil {
@@ -68,7 +67,7 @@ func (c *copiesJSON) write(w io.Writer, heading string) {
 		fmt.Fprintln(w, "  "+one.text())
 	}
 	if c.Partial {
-		fmt.Fprintln(w, "  (this list is incomplete: a leader is missing, you may not see a queue, or the node is too old)")
+		fmt.Fprintln(w, "  (this list is incomplete: a leader is missing, or you may not see a queue)")
 	}
 }
 

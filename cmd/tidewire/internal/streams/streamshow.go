@@ -63,7 +63,7 @@ compacted, erased, expired or lost.`,
 	return c
 }
 
-// addErasures asks for unfinished erasures. It leaves st as it is if the node does not answer, or is too old.
+// addErasures asks for unfinished erasures. It leaves st as it is if the node does not answer.
 func addErasures(ctx context.Context, cn *cli.Connection, st *streamops.StreamJSON) {
 	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: st.Name})
