@@ -72,7 +72,8 @@ func (b *budget) allows(p *producer, n, limit int64) bool {
 	}
 	own := p.share.used.Load()
 	little := limit / 16 / int64(len(*p.stream.producers.Load()))
-	return p.stall.Load() == nil && (own == 0 || own+n <= little)
+	staysSmall := own == 0 || own+n <= little
+	return staysSmall && p.stall.Load() == nil
 }
 
 // ample reports whether any partition may have n more bytes.
@@ -177,7 +178,8 @@ func (b *budget) answerLocked(p *producer, i int, err error) {
 	all := p.share.waiting
 	all[i].given <- err
 	copy(all[1:], all[:i])
-	all[0], p.share.waiting = nil, all[1:]
+	all[0] = nil
+	p.share.waiting = all[1:]
 	b.queue.Add(-1)
 	at := slices.Index(b.waiting, p)
 	b.waiting = slices.Delete(b.waiting, at, at+1)

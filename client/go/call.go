@@ -178,8 +178,11 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 		return &Error{Code: wire.CodeUnknownOutcome, Message: "the request may or may not have been carried out", Err: err}
 	case errors.Is(err, ErrDisconnected):
 		return c.sleep(ctx, attempt, 0)
-	case errors.As(err, &e) && e.Retriable && c.outwaits(e.Detail) && e.Code != wire.CodeUnknownOutcome:
-		return c.sleep(ctx, attempt, e.RetryAfter)
+	case errors.As(err, &e):
+		waits := e.Retriable && c.outwaits(e.Detail)
+		if waits && e.Code != wire.CodeUnknownOutcome {
+			return c.sleep(ctx, attempt, e.RetryAfter)
+		}
 	}
 	return err
 }

@@ -129,7 +129,8 @@ func (b *backlog) check(ctx context.Context) (final bool, err error) {
 	if c.pos != nil && c.pos.next.Load() >= b.ends[c.pos.key] {
 		delete(b.ends, c.pos.key)
 	}
-	if len(b.ends) > 0 && !b.confirmed && !c.hasFrames() && !b.s.getsRemovals() {
+	unconfirmed := len(b.ends) > 0 && !b.confirmed
+	if unconfirmed && !c.hasFrames() && !b.s.getsRemovals() {
 		if err := b.confirm(ctx); err != nil {
 			return true, err
 		}

@@ -85,7 +85,8 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 			done := g.p.committed >= g.next
 			gone := g.p.gone
 			err := m.err
-			lost := gone || g.p.turn != g.turn || tooLate && !g.p.owned
+			notBackInTime := tooLate && !g.p.owned
+			lost := gone || g.p.turn != g.turn || notBackInTime
 			m.mu.Unlock()
 			switch {
 			case done:

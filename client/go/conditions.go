@@ -63,8 +63,9 @@ func (p *producer) separateLocked(t *terms) {
 	if !p.building() {
 		return
 	}
-	_, twice := p.ids[t.id]
-	if t.alone() || p.builder.Count() >= wire.MaxIDs || twice && p.open.conditions != nil {
+	_, seen := p.ids[t.id]
+	twice := seen && p.open.conditions != nil
+	if t.alone() || p.builder.Count() >= wire.MaxIDs || twice {
 		p.sealLocked()
 	}
 }
@@ -89,7 +90,10 @@ func (p *producer) addTermsLocked(t *terms) {
 
 // full reports whether no record can join the batch of so many records because of its conditions.
 func (b *batch) full(records int) bool {
-	return b.conditions != nil && (b.conditions.AtOffset || b.conditions.Key != 0 || records >= wire.MaxIDs)
+	if b.conditions == nil {
+		return false
+	}
+	return b.conditions.AtOffset || b.conditions.Key != 0 || records >= wire.MaxIDs
 }
 
 // padIDs gives the first n records an ID, which says that they have none, unless they have one.
@@ -210,7 +214,10 @@ func (p *producer) removeDuplicatesLocked(b *batch, d *wire.Duplicates, ack Ack)
 // proto/wire/batch.go.
 func (b *batch) remove(gone func(index uint32, done completion) bool) (removed uint32) {
 	old, records := b.decode()
-	kept, waits, calls := records[:0], b.waits[:0], b.calls[:0] // these overwrite only what was already read
+	// These overwrite only what was already read.
+	kept := records[:0]
+	waits := b.waits[:0]
+	calls := b.calls[:0]
 	var ids []byte
 	if b.conditions != nil {
 		ids = b.conditions.IDs[:0]

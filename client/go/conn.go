@@ -407,10 +407,11 @@ func (cn *conn) keepAlive() {
 		if cn.unacked.Load() == 0 {
 			cn.largest.Store(0)
 		}
+		silent += tick
 		if received := cn.received.Load(); received != seen {
 			seen = received
 			silent = 0
-		} else if silent += tick; silent > limit {
+		} else if silent > limit {
 			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
 		}
@@ -420,7 +421,9 @@ func (cn *conn) keepAlive() {
 			cn.out.writeSoon()
 		}
 		unasked += tick
-		if unasked+tick > min(bound, cn.sessionTime(bound))/3 || limit < bound && silent >= readerSilence {
+		pingDue := unasked+tick > min(bound, cn.sessionTime(bound))/3
+		readersWait := limit < bound && silent >= readerSilence
+		if pingDue || readersWait {
 			unasked = 0
 			cn.out.add(wire.Ping{Data: uint64(time.Since(cn.began))}.AppendTo(nil, wire.OpPing, 0))
 			cn.out.writeSoon()
@@ -506,7 +509,8 @@ var errGoaway = errors.New("the node went away")
 // finishDrain closes a draining connection when nothing is in flight on it any more.
 func (cn *conn) finishDrain() {
 	cn.mu.Lock()
-	done := cn.draining && cn.err == nil && cn.calls == 0 && cn.unacked.Load() == 0
+	idle := cn.calls == 0 && cn.unacked.Load() == 0
+	done := cn.draining && cn.err == nil && idle
 	cn.mu.Unlock()
 	if done {
 		cn.fail(errGoaway)

@@ -207,7 +207,10 @@ func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield f
 		}
 		c.count()
 		final, err := c.advance(ctx, left)
-		if err == errCaughtUp || err != nil && (!yield(Record{}, err) || final) {
+		if err == nil {
+			continue
+		}
+		if err == errCaughtUp || !yield(Record{}, err) || final {
 			return
 		}
 	}
@@ -424,7 +427,8 @@ func (c *cursor) take(ctx context.Context) (item, error) {
 		}
 		s.mu.Lock()
 		if len(s.queue) > 0 {
-			c.taken, s.queue, c.at = s.queue, c.taken[:0], 0
+			c.taken, s.queue = s.queue, c.taken[:0]
+			c.at = 0
 			s.mu.Unlock()
 			continue
 		}

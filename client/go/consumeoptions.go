@@ -83,7 +83,11 @@ func RebalanceTimeout(d time.Duration) ConsumerOption {
 // Each node can exceed its part by one batch. Paused partitions can hold as much again. Default 4 MiB, which grows up to
 // 16 MiB while the round trip limits the application.
 func Prefetch(bytes int) MemberOption {
-	return memberFunc(func(c *consumeConfig) { c.window, c.fixed, c.prefetch = bytes, true, true })
+	return memberFunc(func(c *consumeConfig) {
+		c.window = bytes
+		c.fixed = true
+		c.prefetch = true
+	})
 }
 
 // ExpireAfter makes the cluster forget the consumer or queue when no application has used it for this time. By default
@@ -170,7 +174,8 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	inRange := func(d time.Duration) bool { return d >= 0 && d.Milliseconds() <= math.MaxUint32 }
 	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
-	check(c.handover == 0 || c.handover >= time.Second && inRange(c.handover), "RebalanceTimeout: %v is below 1s or too long", c.handover)
+	handoverInRange := c.handover >= time.Second && inRange(c.handover)
+	check(c.handover == 0 || handoverInRange, "RebalanceTimeout: %v is below 1s or too long", c.handover)
 	check(!c.prefetch || c.window > 0, "Prefetch: %d bytes: it must be at least 1", c.window)
 	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d", len(s.Filters), wire.MaxStreamSubjects)
 	check(c.join == wire.JoinDeclare || c.given == 0, "AsStored: it changes no setting, so leave the settings out")

@@ -139,8 +139,10 @@ func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Recor
 		if !processing {
 			processing, final, err = c.advance(ctx, &r)
 		}
-		if err != nil && (!yield(Record{}, err) || final) {
-			return
+		if err != nil {
+			if more := yield(Record{}, err); !more || final {
+				return
+			}
 		}
 		if !processing {
 			continue

@@ -197,7 +197,9 @@ func (p *consumerPart) refused(s *memberSession, _ uint64) { s.restartLocked(tru
 
 func (p *consumerPart) left(s *memberSession, fenced bool) {
 	p.stopLocked()
-	if fenced || s.ready && !p.owned { // the node may have granted the partition, and would then take the member for its last holder
+	// The node may have granted the partition, and would then take the member for its last holder.
+	maybeGranted := s.ready && !p.owned
+	if fenced || maybeGranted {
 		p.fenceLocked()
 	}
 	p.owned = false

@@ -137,14 +137,15 @@ func (s *Subscription) readMissing() {
 
 // keepMissingLocked removes the partitions from places that the subscription already reads.
 func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
+	if s.main == nil {
+		clear(places)
+		return
+	}
 	for key, at := range places {
-		if s.err != nil || s.main == nil || len(at.replicas) == 0 || slices.Contains(at.replicas, s.main.cn.welcome.Node) ||
-			s.ownSessionLocked(key) != nil {
+		onlyElsewhere := len(at.replicas) > 0 && !slices.Contains(at.replicas, s.main.cn.welcome.Node)
+		if s.err != nil || !onlyElsewhere || s.ownSessionLocked(key) != nil {
 			delete(places, key)
 		}
-	}
-	if s.main == nil {
-		return
 	}
 	for key := range s.main.skipped {
 		if s.ownSessionLocked(key) == nil { // the main session has to go on where the other one stopped
@@ -187,5 +188,6 @@ func (s *Subscription) readSome(places map[partitionKey]place) error {
 
 // servedElsewhere reports whether an error only means that this node does not serve the partitions at the moment.
 func servedElsewhere(e *Error) bool {
-	return e.Retriable || e.Code == wire.CodeNotLeader || e.Code == wire.CodeUnknownPart || e.Code == wire.CodeUnknownStream
+	unknownHere := e.Code == wire.CodeUnknownPart || e.Code == wire.CodeUnknownStream
+	return e.Retriable || e.Code == wire.CodeNotLeader || unknownHere
 }

@@ -63,7 +63,9 @@ func (m *member) noteChangeLocked(how string) {
 // adoptLocked takes the definition of the consumer from a STORED.
 func (m *member) adoptLocked(stored *wire.Stored) {
 	if stored.Revision >= m.revision { // partitions follow a change at different times
-		m.stored, m.id, m.revision = stored.Config, stored.ID, stored.Revision
+		m.stored = stored.Config
+		m.id = stored.ID
+		m.revision = stored.Revision
 	}
 }
 

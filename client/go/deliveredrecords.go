@@ -24,7 +24,9 @@ type deliveredRecords struct {
 
 // begin starts with the next frame.
 func (c *deliveredRecords) begin(d delivered, from uint64) {
-	c.d, c.from, c.runs = d, from, d.runs
+	c.d = d
+	c.from = from
+	c.runs = d.runs
 	c.batches = nil
 	c.inBatch = false
 }

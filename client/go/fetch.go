@@ -125,8 +125,9 @@ func (c *Client) readNamed(ctx context.Context, st *stream, m *wire.Fetch) (*str
 func (c *Client) read(ctx context.Context, st *stream, m *wire.Fetch) (*part, error) {
 	for attempt := 0; ; attempt++ {
 		out, behind, err := c.fetch(ctx, st, m)
+		goodEnough := !behind || attempt >= catchUpAttempts
 		switch {
-		case err == nil && (!behind || attempt >= catchUpAttempts):
+		case err == nil && goodEnough:
 			out.HighWatermark = max(out.HighWatermark, out.Next) // Next may come from a replica that has more records
 			return out, nil
 		case err == nil:
@@ -164,7 +165,8 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 		}
 		return out, false, err
 	}
-	if (m.Start.From == wire.FromNext || m.Latest > 0) && at.leader != 0 { // a replica that is behind would return records that exist already
+	needsEnd := m.Start.From == wire.FromNext || m.Latest > 0 // a replica that is behind would return records that exist already
+	if needsEnd && at.leader != 0 {
 		nodes = append([]uint64{at.leader}, nodes...)
 	}
 	var seen *producer
@@ -188,7 +190,8 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 				if len(got.runs) > 0 || got.HighWatermark >= need {
 					return got, false, nil
 				}
-				out, ask.MaxWait = got, 0 // the first replica has waited
+				out = got
+				ask.MaxWait = 0 // the first replica has waited
 				continue
 			}
 		}
@@ -224,7 +227,8 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 			ask.Tombstones = false
 		}
 		frames, err := cn.call(ctx, ask.AppendTo)
-		if err == nil || ask.PageBytes > 0 && len(frames) > 0 { // a page ends at an error, which the next fetch gets if it lasts
+		pageBegun := ask.PageBytes > 0 && len(frames) > 0 // a page ends at an error, which the next fetch gets if it lasts
+		if err == nil || pageBegun {
 			got, err := answered(m, frames)
 			if err == nil {
 				got.oneSubject = m.Bucket && !ask.Bucket

@@ -16,7 +16,12 @@ func (c *Consumer) interrupt(r Record, failed bool) {
 }
 
 // repeats reports whether the next iteration begins with last, which may be nil.
-func (c *Consumer) repeats(last *interrupted) bool { return last != nil && (last.failed || !c.manual) }
+func (c *Consumer) repeats(last *interrupted) bool {
+	if last == nil {
+		return false
+	}
+	return last.failed || !c.manual
+}
 
 // failInterrupted keeps a CommitAll in a rebalance callback from committing the record at which a loop has ended.
 func (c *Consumer) failInterrupted() {
@@ -65,7 +70,8 @@ func (c *Consumer) resume(r *Record) bool {
 // record, or if the member has lost its place, because the node then redelivers it.
 func (p *consumerPart) interruptedLocked() *interrupted {
 	c := p.c
-	if c.interrupted == nil || c.part != p || c.turn != p.turn || p.finished > c.interrupted.Offset {
+	current := c.part == p && c.turn == p.turn
+	if c.interrupted == nil || !current || p.finished > c.interrupted.Offset {
 		return nil
 	}
 	return c.interrupted

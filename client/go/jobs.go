@@ -58,7 +58,10 @@ func (t *jobTable) of(d *Delivery) *job {
 	return nil
 }
 
-func (t *jobTable) remove(slot int) { t.slots[slot].answered, t.free = nil, append(t.free, slot) }
+func (t *jobTable) remove(slot int) {
+	t.slots[slot].answered = nil
+	t.free = append(t.free, slot)
+}
 
 func (t *jobTable) removeFunc(gone func(*job) bool) {
 	for slot, j := range t.all {

@@ -160,7 +160,8 @@ func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest
 	if err := kv.check(ctx, string(m.Key)); err != nil {
 		return 0, err
 	}
-	for t, attempt := given, 0; ; attempt++ {
+	t := given
+	for attempt := 0; ; attempt++ {
 		if st := kv.scattered(); st != nil {
 			if revision, err := kv.putScatteredIf(ctx, st, m, may); !errors.Is(err, ErrUnknownStream) {
 				return revision, err

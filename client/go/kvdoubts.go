@@ -47,7 +47,11 @@ func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset ui
 	was := d.known[r.Partition]
 	d.known[r.Partition] = r
 	d.scattered = d.scattered || r.Scattered
-	if r.Revision != was.Revision || r.LogStart != was.LogStart && hasBelow(r.Partition, r.LogStart) {
+	removed := r.Revision != was.Revision
+	if !removed && r.LogStart != was.LogStart {
+		removed = hasBelow(r.Partition, r.LogStart)
+	}
+	if removed {
 		d.partitions[r.Partition] = true
 	}
 	if r.MaxAge != was.MaxAge && r.MaxAge != d.maxAge { // each partition reports the change
@@ -124,7 +128,8 @@ func (d *doubts) failed(s scope) {
 
 // earlier returns the earlier of two times. The zero time means never.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	bFirst := !b.IsZero() && b.Before(a)
+	if a.IsZero() || bFirst {
 		return b
 	}
 	return a

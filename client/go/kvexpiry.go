@@ -41,7 +41,9 @@ func (x *expiries) Swap(i, j int) {
 
 func (x *expiries) Push(v any) {
 	e := v.(*expiry)
-	e.index, x.all, x.byKey[e.deletion.Key] = len(x.all), append(x.all, e), e
+	e.index = len(x.all)
+	x.all = append(x.all, e)
+	x.byKey[e.deletion.Key] = e
 }
 
 func (x *expiries) Pop() any {
@@ -55,7 +57,8 @@ func (x *expiries) Pop() any {
 func (x *expiries) note(key string, v watchedValue, maxAge time.Duration) (first bool) {
 	x.forget(key)
 	life := v.ttl
-	if life == 0 || maxAge > 0 && maxAge < life {
+	retentionFirst := maxAge > 0 && maxAge < life
+	if life == 0 || retentionFirst {
 		life = maxAge
 	}
 	if life == 0 {

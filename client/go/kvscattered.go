@@ -84,7 +84,10 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 				var failure error
 				found[i], failure = kv.pages(ctx, st, uint32(i), key, n)
 				if failure != nil {
-					failed.Do(func() { next, err = producers[i], failure })
+					failed.Do(func() {
+						next = producers[i]
+						err = failure
+					})
 					cancel()
 					return
 				}
@@ -121,7 +124,9 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 		if deleting && !e.Deleted && e.partition != next.partition {
 			tombstone := Message{Subject: m.Subject, Key: m.Key, Headers: []Header{{Name: deletedHeader, Value: []byte(keyorder.Replaced)}}}
 			_, err := kv.putIn(ctx, st, tombstone, terms{key: wire.KeyAt, offset: e.Offset, in: (*st.producers.Load())[e.partition]})
-			if refusal, refused := errors.AsType[*Error](err); err != nil && (!refused || refusal.Code != wire.CodeKeyChanged) {
+			refusal, refused := errors.AsType[*Error](err)
+			changedMeanwhile := refused && refusal.Code == wire.CodeKeyChanged
+			if err != nil && !changedMeanwhile {
 				return 0, err
 			}
 		}

@@ -103,7 +103,8 @@ func (w *watcher) noteRemoval(err error) bool {
 		return true
 	}
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Code != wire.CodeOffsetRange || e.Err != nil || !e.HasPartition {
+	outOfRange := ok && e.Code == wire.CodeOffsetRange
+	if !outOfRange || e.Err != nil || !e.HasPartition {
 		return false
 	}
 	passed := e.Detail == "" || e.Detail == wire.DetailTombstonesGone

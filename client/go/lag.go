@@ -55,8 +55,8 @@ func (m *member) lag(ctx context.Context, flushLocked func()) (Lag, error) {
 	for i, b := range backlogs {
 		lag.Records += b.Records
 		lag.AtMost = lag.AtMost || b.AtMost
-		if t := time.UnixMilli(int64(b.Oldest)); b.Oldest != 0 && (lag.Oldest.IsZero() || t.Before(lag.Oldest)) {
-			lag.Oldest = t
+		if b.Oldest != 0 {
+			lag.Oldest = earlier(lag.Oldest, time.UnixMilli(int64(b.Oldest)))
 		}
 		lag.Partitions = append(lag.Partitions, PartitionLag{parts[i].stream.name, parts[i].number, b.Records, b.Committed, b.HighWatermark})
 	}
@@ -94,7 +94,8 @@ func (p *memberPart) settledSession(ctx context.Context) (*memberSession, error)
 			s = p.session
 			sent = p.session.sent
 		}
-		settled := s != nil && s.live && s.ready && s.answered >= sent
+		joined := s != nil && s.live && s.ready
+		settled := joined && s.answered >= sent
 		gone := p.gone
 		changed := m.changed
 		err := m.err

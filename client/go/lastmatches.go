@@ -84,8 +84,11 @@ func (s *backwardSearch) noneMatch(ctx context.Context, from, to uint64) bool {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code == wire.CodeDataLoss && e.Value >= to
 	}
+	if err != nil || got.Next < to {
+		return false
+	}
 	m := matcher{filter: cmp.Or(s.filter, ">")}
-	return err == nil && got.Next >= to && m.part(got, from, to) == nil && len(m.found) == 0
+	return m.part(got, from, to) == nil && len(m.found) == 0
 }
 
 // matching returns the offsets of the matches in [from, to).
@@ -93,10 +96,10 @@ func (s *backwardSearch) matching(ctx context.Context, from, to uint64) ([]uint6
 	m := matcher{filter: cmp.Or(s.filter, ">")}
 	for from < to {
 		got, err := s.fetch(ctx, from, wire.MaxBatch)
-		if e := (*Error)(nil); errors.As(err, &e) && e.Value > from && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
-			from = e.Value
-			if e.Code == wire.CodeOffsetRange {
-				s.start = e.Value
+		if until, ok := unreadableUntil(err); ok && until > from {
+			from = until
+			if errors.Is(err, ErrOffsetRange) {
+				s.start = until
 			}
 			continue
 		}
@@ -129,7 +132,8 @@ func (m *matcher) part(p *part, from, to uint64) error {
 			return err
 		}
 		rest = more
-		for base, batches := run.Base, run.Batches; len(batches) > 0; {
+		base := run.Base
+		for batches := run.Batches; len(batches) > 0; {
 			b, err := wire.ParseBatch(batches)
 			if err != nil {
 				return err

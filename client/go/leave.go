@@ -43,7 +43,8 @@ func (c *Client) leave(ctx context.Context, cn *conn, tried ...uint64) bool {
 		})
 	}
 	return slices.ContainsFunc(c.nodesAfter(cn.welcome.Node), func(node uint64) bool {
-		return !c.hangs(node) && (c.connected(node) != nil || !c.silent(c.addressOf(node))) && moved(c.connToNode(ctx, node))
+		silent := c.connected(node) == nil && c.silent(c.addressOf(node))
+		return !c.hangs(node) && !silent && moved(c.connToNode(ctx, node))
 	})
 }
 

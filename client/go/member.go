@@ -247,7 +247,8 @@ func (m *member) readyLocked() bool {
 		return m.joined || len(m.parts) == 0
 	}
 	for _, p := range m.parts {
-		if !p.gone && (p.session == nil || !p.session.ready) {
+		joined := p.session != nil && p.session.ready
+		if !p.gone && !joined {
 			return false
 		}
 	}

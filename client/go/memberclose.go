@@ -71,7 +71,10 @@ func (m *member) confirmAll(ctx context.Context) error {
 	m.closing = true
 	m.flushLocked()
 	m.mu.Unlock()
-	busy := m.awaitParts(ctx, func(p *memberPart) bool { return p.unsettledLocked() || m.err == nil && p.kind.resends() })
+	busy := m.awaitParts(ctx, func(p *memberPart) bool {
+		willResend := m.err == nil && p.kind.resends()
+		return p.unsettledLocked() || willResend
+	})
 	if busy != nil {
 		return busy.unconfirmedError()
 	}
@@ -84,7 +87,8 @@ func (m *member) confirmAll(ctx context.Context) error {
 		err := p.askLag(ctx, &b)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if err != nil || b.Committed < p.unconfirmed && !p.gone {
+		notStored := b.Committed < p.unconfirmed && !p.gone
+		if err != nil || notStored {
 			return p.unconfirmedError()
 		}
 		return nil

@@ -65,19 +65,8 @@ func (p *memberPart) openLocked(hint string, delay time.Duration) {
 func (p *memberPart) open(hint string, delay time.Duration) {
 	c := p.m.c
 	for attempt := 0; ; attempt++ {
-		_, at := p.stream.placeOf(p.number)
-		replicated := len(at.replicas) > 1
-		if delay > 0 || attempt > 0 && (hint == "" || attempt > 3) {
-			rounds := max(attempt-1, 0)
-			if replicated {
-				rounds /= 4 // an election takes less than a second, so the wait must be short
-			}
-			if c.sleep(c.ctx, rounds, delay) != nil {
-				return
-			}
-		}
-		if hint == "" && (attempt > 0 || replicated && at.leader == 0) {
-			c.refreshPlaces(p.stream, p.number)
+		if c.prepareAttempt(p.stream, p.number, attempt, hint, delay) != nil {
+			return
 		}
 		cn, err := c.leader(c.ctx, p.stream, p.number, hint)
 		if err == nil {

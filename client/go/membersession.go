@@ -61,7 +61,10 @@ func (p *memberPart) openOn(cn *conn) error {
 			Message: fmt.Sprintf("the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or use another client", limit),
 			Value:   limit,
 		}
-	} else if s.corr, err = cn.openLocked(s); err == nil {
+	} else {
+		s.corr, err = cn.openLocked(s)
+	}
+	if err == nil {
 		cn.credit += own.granted
 		cn.calls++ // without the answer, the member would not know whether it still has its place
 		if cn.session == 0 || m.ask.Session < cn.session {
@@ -113,7 +116,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		s.result <- nil
 		return nil
 	case !s.ready:
-	case (f.Op == wire.OpRecords) == (m.ask.Config.Kind == wire.KindPositions) && (f.Op == wire.OpRecords || f.Op == wire.OpDeliver):
+	case f.Op == m.recordsOp():
 		s.frames++
 		if m.polling > 0 {
 			m.changedLocked()
@@ -169,6 +172,14 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		return nil
 	}
 	return protocolError("%s to a member of a consumer", f.Op)
+}
+
+// recordsOp returns the op of the frames that bring this member its records.
+func (m *member) recordsOp() wire.Op {
+	if m.ask.Config.Kind == wire.KindPositions {
+		return wire.OpRecords
+	}
+	return wire.OpDeliver
 }
 
 // recordsLocked queues a frame with records for the application.

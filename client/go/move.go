@@ -104,10 +104,12 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 	err := errStreamGone
 	for err == errStreamGone {
 		to, known := m.to[msg.Subject]
+		deletedToo := known && to.err == nil && to.stream.deleted.Load()
 		switch {
 		case done.wait != nil && done.wait.takenBack:
-			err, cost = nil, 0 // takeBackLocked has released its part of the budget
-		case !known || to.err == nil && to.stream.deleted.Load():
+			err = nil
+			cost = 0 // takeBackLocked has released its part of the budget
+		case !known || deletedToo:
 			m.p.mu.Unlock()
 			to = m.find(msg.Subject, to.stream)
 			m.p.mu.Lock()
@@ -119,7 +121,7 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 			err = to.err
 		case t != nil && t.alone():
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // the condition was meant for that stream
-		case b.placed && (to.stream.compacted.Load() || len(*to.stream.producers.Load()) != len(*m.p.stream.producers.Load())):
+		case b.placed && !to.stream.takesPlacementsOf(m.p.stream):
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // so was the partition number
 		case b.placed:
 			msg.Placement = ToPartition(m.p.partition)
@@ -189,7 +191,8 @@ func (m *move) find(subject string, before *stream) (to destination) {
 			to.stream, to.err = c.askStreamOf(c.ctx, subject, last)
 		}
 		// If it is the deleted stream again, either the node does not know yet, or somebody has undeleted the stream.
-		again := errors.Is(to.err, ErrUnknownStream) || to.err == nil && to.stream.id == m.p.stream.id && m.attempts == 0
+		stillListed := to.err == nil && to.stream.id == m.p.stream.id && m.attempts == 0
+		again := errors.Is(to.err, ErrUnknownStream) || stillListed
 		if c.ctx.Err() != nil {
 			return destination{err: ErrClosed}
 		}

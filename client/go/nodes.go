@@ -144,7 +144,8 @@ func (c *Client) candidates(left string) []string {
 // soon is how many connections in a row have ended soon after they began. When there was one to
 // each address, reconnect waits first, longer each time. It returns nil if the client was closed.
 func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
-	if n := len(c.candidates(left)); (soon+1)%n == 0 && (goaway || soon > 0) {
+	unsteady := goaway || soon > 0
+	if n := len(c.candidates(left)); (soon+1)%n == 0 && unsteady {
 		round := (soon + 1) / n
 		if goaway && round == 1 {
 			c.cfg.logger.Info("there is no other node: waiting until this one is back", "address", left)
@@ -185,12 +186,15 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 			if passes {
 				notBefore[a] = time.Now().Add(refusal.RetryAfter)
 			}
-			if said && !warned && (!passes || refusal.Code == wire.CodeAuth) {
-				level, warned = slog.LevelWarn, true // this error may not go away by itself
+			waitsForToken := passes && refusal.Code == wire.CodeAuth
+			mayLast := !passes || waitsForToken
+			if said && mayLast && !warned {
+				level = slog.LevelWarn
+				warned = true
 			}
 			c.cfg.logger.Log(c.ctx, level, "no connection", "address", a, "error", err)
 			forToken = forToken || errors.Is(err, ErrAuth) || errors.Is(err, context.DeadlineExceeded)
-			if passes && refusal.Code == wire.CodeAuth {
+			if waitsForToken {
 				c.unaccepted.Store(&err)
 			} else if errors.Is(err, ErrAuth) || errors.Is(err, ErrDenied) {
 				refused = err

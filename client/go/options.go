@@ -260,7 +260,10 @@ func (f subscribeFunc) subscribe(c *subscribeConfig) { f(c) }
 // application continues there. Any other new stream with the name begins at its first record. Subscribe waits for
 // the partitions to answer this check, until its context ends.
 func FromPositions(positions []Position) SubscribeOption {
-	return subscribeFunc(func(c *subscribeConfig) { c.positions, c.saved = slices.Clone(positions), true })
+	return subscribeFunc(func(c *subscribeConfig) {
+		c.positions = slices.Clone(positions)
+		c.saved = true
+	})
 }
 
 // Window limits how many bytes the nodes may send before the application has consumed them. Default 4 MiB, or the
@@ -274,9 +277,17 @@ func Window(bytes int) SubscribeOption { return windowOption(bytes) }
 
 type windowOption int
 
-func (w windowOption) subscribe(c *subscribeConfig) { c.window, c.fixed = int(w), true }
-func (w windowOption) consumer(c *consumeConfig)    { c.window, c.fixed = int(w), true }
-func (w windowOption) queue(c *consumeConfig)       { c.window, c.fixed = int(w), true }
+func (w windowOption) subscribe(c *subscribeConfig) {
+	c.window = int(w)
+	c.fixed = true
+}
+
+func (w windowOption) consumer(c *consumeConfig) {
+	c.window = int(w)
+	c.fixed = true
+}
+
+func (w windowOption) queue(c *consumeConfig) { w.consumer(c) }
 
 // LentRecords makes records valid only until the next iteration, or until the function given to Each returns. After
 // that, the client overwrites Key, Value and the values of headers. To keep a record, use Record.Clone. The client then
@@ -329,11 +340,17 @@ func MaxWait(d time.Duration) FetchOption { return fetchFunc(func(c *fetchConfig
 // same partition. So the application sees a record that was just published, whichever node answers. This is needed only
 // for the acks of other clients: Fetch always sees the records that its own client has published.
 func ReadYourWrites(ack Ack) FetchOption {
-	return fetchFunc(func(c *fetchConfig) { c.read, c.min = wire.ReadMinOffset, ack.Offset })
+	return fetchFunc(func(c *fetchConfig) {
+		c.read = wire.ReadMinOffset
+		c.min = ack.Offset
+	})
 }
 
 // Linearizable makes Fetch see every record that was acknowledged to any
 // client before the call. In a cluster this costs a round trip between nodes.
 func Linearizable() FetchOption {
-	return fetchFunc(func(c *fetchConfig) { c.read, c.min = wire.ReadLinearizable, 0 })
+	return fetchFunc(func(c *fetchConfig) {
+		c.read = wire.ReadLinearizable
+		c.min = 0
+	})
 }

@@ -102,7 +102,8 @@ func (o *outbox) writeNow() {
 		return
 	}
 	o.writing = true
-	if o.raw == nil || len(o.queue) > 1 && o.bytes > scratchBytes {
+	exceedsScratch := len(o.queue) > 1 && o.bytes > scratchBytes
+	if o.raw == nil || exceedsScratch {
 		o.wake <- struct{}{}
 		o.mu.Unlock()
 		return

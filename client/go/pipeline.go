@@ -54,7 +54,8 @@ func (pl *pipeline) acked(cn *conn, b *batch) {
 func (p *producer) earlyLocked(cn *conn) bool {
 	pl := &p.pipeline
 	network := pl.network(cn)
-	if network == 0 || pl.armed || pl.latency > busyRoundTrips*network || p.inFlight >= 2*earlyBatches {
+	waitsForNetwork := network > 0 && pl.latency <= busyRoundTrips*network
+	if !waitsForNetwork || pl.armed || p.inFlight >= 2*earlyBatches {
 		return false
 	}
 	gap := network / earlyBatches
@@ -77,7 +78,8 @@ func (p *producer) earlyLocked(cn *conn) bool {
 func (p *producer) endGap() {
 	p.mu.Lock()
 	p.pipeline.armed = false
-	s, queued := p.session, p.sendLocked()
+	s := p.session
+	queued := p.sendLocked()
 	p.mu.Unlock()
 	if queued {
 		s.cn.out.writeNow()

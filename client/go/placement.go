@@ -25,6 +25,11 @@ func ToPartition(n uint32) Placement { return Placement{named: true, number: n} 
 // decides instead, so that deduplication works. A message with a Key or a Condition fails with ErrMalformed.
 func Spread() Placement { return Placement{spread: true} }
 
+// takesPlacementsOf reports whether a partition number that was meant for another stream also fits this one.
+func (st *stream) takesPlacementsOf(other *stream) bool {
+	return !st.compacted.Load() && len(*st.producers.Load()) == len(*other.producers.Load())
+}
+
 // placed returns the producer for a message whose Placement is not zero. t may be nil.
 func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (*producer, error) {
 	at := m.Placement
@@ -37,12 +42,14 @@ func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (
 		}
 	}
 	producers := *st.producers.Load()
+	conditional := t != nil && t.alone()
+	needsOnePartition := len(m.Key) > 0 || conditional
 	switch n := uint32(len(producers)); {
 	case at.number >= n:
 		return nil, &Error{Code: wire.CodeUnknownPart, Value: uint64(n),
 			Stream: st.name, Partition: at.number, HasPartition: true,
 			Message: fmt.Sprintf("stream %s has no partition %d: its partitions are 0 to %d", st.name, at.number, n-1)}
-	case at.spread && (len(m.Key) > 0 || t != nil && t.alone()):
+	case at.spread && needsOnePartition:
 		return nil, &Error{Code: wire.CodeMalformed,
 			Message: "a message with a key or a condition cannot be spread, because both apply within one partition"}
 	case st.compacted.Load() && n > 1:

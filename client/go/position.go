@@ -129,7 +129,11 @@ func notRestoredYet(err error) bool {
 
 // unreadableUntil reports whether err says that records are deleted, lost or beyond the end, and where reading can continue.
 func unreadableUntil(err error) (offset uint64, ok bool) {
-	if e, ok := errors.AsType[*Error](err); ok && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return 0, false
+	}
+	if e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss {
 		return e.Value, true
 	}
 	return 0, false
@@ -181,14 +185,17 @@ func (p *Position) times(filter string, created int64, seen seenState) (valid []
 	}
 	// An application that has moved the offset or changed its filter has passed records on purpose. Without a checksum,
 	// only its last record can show that.
-	edited := p.Checksum != p.checksum(filter) && (p.Checksum != 0 || seen == seenSame)
-	otherCopy := p.StreamCreated != created && (p.StreamCreated != 0 || created > p.SeenTime)
+	showsEdits := p.Checksum != 0 || seen == seenSame
+	edited := showsEdits && p.Checksum != p.checksum(filter)
+	showsCopies := p.StreamCreated != 0 || created > p.SeenTime
+	otherCopy := showsCopies && p.StreamCreated != created
 	onPurpose := edited && !otherCopy && seen != seenOther
 	if p.SeenTime != 0 && !onPurpose {
 		valid = append(valid, p.SeenTime)
 	}
 	// The reader may have stayed at one copy while the other took its own records, however late its time is.
-	if seen == seenOther || seen == seenNone && otherCopy && p.StreamCreated != 0 {
+	mayHaveStayed := seen == seenNone && otherCopy && p.StreamCreated != 0
+	if seen == seenOther || mayHaveStayed {
 		valid = append(valid, max(created, p.StreamCreated)-1)
 	} else if p.PassedTime != 0 && p.Checksum == p.checksum(filter) {
 		valid = append(valid, p.PassedTime)

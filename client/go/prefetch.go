@@ -50,12 +50,14 @@ func (s *memberSession) joinAllowanceLocked() {
 	own := s.allowance
 	i := slices.IndexFunc(m.allowances, func(a *allowance) bool { return a.cn == s.cn })
 	if i < 0 {
-		own.sessions, m.allowances = []*memberSession{s}, append(m.allowances, own)
+		own.sessions = []*memberSession{s}
+		m.allowances = append(m.allowances, own)
 		own.restateLocked()
 		return
 	}
 	a := m.allowances[i]
-	s.allowance, a.sessions = a, append(a.sessions, s)
+	s.allowance = a
+	a.sessions = append(a.sessions, s)
 	before, step := a.granted, own.granted
 	s.cn.releaseCredit(own.granted)
 	if a.far() && s.cn.hasMuchCredit() { // each step would take a round trip

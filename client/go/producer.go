@@ -138,7 +138,9 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 		}
 		b.calls = append(b.calls, completion{index: index, call: done})
 	}
-	if n := p.builder.Count(); n >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes || b.full(n) || doubtful {
+	count := p.builder.Count()
+	atLimit := count >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes
+	if atLimit || b.full(count) || doubtful {
 		p.sealLocked()
 	}
 	var out *outbox
@@ -165,7 +167,8 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 // needs. So after two readings in the same millisecond, the next few records of the batch use the last reading.
 func (p *producer) nowLocked() int64 {
 	building := p.building()
-	if building && p.clockSkip > 0 && p.session != nil && !p.paused { // otherwise the batch may stay open for a long time
+	sending := p.session != nil && !p.paused // otherwise the batch may stay open for a long time
+	if building && sending && p.clockSkip > 0 {
 		p.clockSkip--
 		return p.clock
 	}
@@ -246,14 +249,16 @@ const (
 // overdue reports whether the open batch should not wait for the answers any longer. If they take long, the partition usually waits for its turn
 // at the disk, and a batch that arrives meanwhile gets the same sync. Compression needs large batches, so these always wait.
 func (p *producer) overdue() bool {
-	return p.builder.Size() >= overdueBytes && p.clock-p.began >= overdueMillis && !p.c.cfg.compress && !p.open.compress
+	compressed := p.c.cfg.compress || p.open.compress
+	return !compressed && p.builder.Size() >= overdueBytes && p.clock-p.began >= overdueMillis
 }
 
 // sendLocked gives all batches to the outbox that may be sent now. It reports
 // whether there were any. The caller must then call writeNow or writeSoon.
 func (p *producer) sendLocked() (queued bool) {
 	s := p.session
-	if s == nil || p.paused || p.waitsForRoom || s.cn.retired.Load() {
+	held := p.paused || p.waitsForRoom
+	if s == nil || held || s.cn.retired.Load() {
 		return false
 	}
 	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
@@ -262,7 +267,11 @@ func (p *producer) sendLocked() (queued bool) {
 	}
 	for p.announced.batch == nil {
 		if p.sent == p.queue.len() {
-			if !p.building() || p.inFlight >= most || p.inFlight > 0 && p.open.number > p.flushTo && !p.overdue() && !p.earlyLocked(s.cn) {
+			if !p.building() || p.inFlight >= most {
+				return queued
+			}
+			mayCollect := p.inFlight > 0 && p.open.number > p.flushTo
+			if mayCollect && !p.overdue() && !p.earlyLocked(s.cn) {
 				return queued
 			}
 			p.sealLocked()

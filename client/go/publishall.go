@@ -92,8 +92,11 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message, t *terms
 			break
 		}
 		// Two keys may share a partition by chance, which would let a wrong application pass its tests.
-		together := m.Placement.named || len(*r.stream.producers.Load()) == 1 ||
-			bytes.Equal(m.Key, first.Key) && (len(m.Key) > 0 || m.Placement.spread || m.Subject == first.Subject)
+		fixed := m.Placement.named || len(*r.stream.producers.Load()) == 1
+		ignoresSubject := len(m.Key) > 0 || m.Placement.spread
+		subjectFits := ignoresSubject || m.Subject == first.Subject
+		sameHash := subjectFits && bytes.Equal(m.Key, first.Key)
+		together := fixed || sameHash
 		if r.stream != p.stream || m.Placement != first.Placement || !together {
 			err = &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("message %d may belong to another partition than those "+
 				"before it: PublishAll needs messages of one stream with the same Key or Placement", i)}
@@ -143,7 +146,9 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 			b.conditions = nil
 			b.compress = false
 			p.beginLocked(0) // the next record finds the batch empty
-			if _, large := errors.AsType[*wire.TooLargeError](err); err == wire.ErrFull || large && len(messages) > 1 {
+			_, large := errors.AsType[*wire.TooLargeError](err)
+			largeAmongOthers := large && len(messages) > 1
+			if err == wire.ErrFull || largeAmongOthers {
 				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
 			}
 			return publicError(err)

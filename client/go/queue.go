@@ -230,7 +230,8 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 					q.wanted--
 					s.allowance.unused = 0
 				}
-				d.session, d.Deliveries = s, int(q.records.d.deliveries)
+				d.session = s
+				d.Deliveries = int(q.records.d.deliveries)
 				if q.waiting > 0 {
 					m.signalLocked()
 				}
@@ -358,8 +359,9 @@ func (q *Queue) Flush(ctx context.Context) error {
 	}
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
-	for _, p := range q.m.parts {
-		p.unconfirmed, p.kind.(*queuePart).doubts = 0, nil // the error below tells of them
+	for _, p := range q.m.parts { // the error below tells of their doubts
+		p.unconfirmed = 0
+		p.kind.(*queuePart).doubts = nil
 	}
 	late := q.late
 	q.late = 0
@@ -409,7 +411,11 @@ func (p *queuePart) ackedLocked(offset uint64) {
 func (p *queuePart) doneLocked(offset uint64) {
 	p.done.add(span{offset, offset + 1})
 	p.gathered++
-	if s := p.session; s != nil && (s.sent == s.answered || 2*p.gathered >= p.q.limit) {
+	s := p.session
+	if s == nil {
+		return
+	}
+	if s.sent == s.answered || 2*p.gathered >= p.q.limit {
 		p.flushLocked()
 	}
 }

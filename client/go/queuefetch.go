@@ -99,16 +99,18 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 				frames[s] = s.frames
 				active = append(active, s)
 			default:
-				open = open || s.polled < s.polls && !b.q.paused
+				awaitsPoll := s.polled < s.polls && !b.q.paused
+				open = open || awaitsPoll
 			}
 		}
 		m.mu.Unlock()
+		drained := len(active) == 0 && !open
 		switch err := b.takeArrived(); {
 		case err != nil || b.full():
 			return err
 		case ended != nil:
 			return ended
-		case polling.Err() != nil || len(active) == 0 && !open:
+		case polling.Err() != nil || drained:
 			return context.Cause(ctx)
 		case len(active) > 0:
 			b.q.sendPolls(active)

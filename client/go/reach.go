@@ -102,7 +102,8 @@ func (c *Client) probe(first *dialing, burst bool) (running bool) {
 			if e.takeProbe(first.began, burst) {
 				c.dialLocked(addr)
 			}
-			running = running || e.last.running() && time.Since(e.last.began) < nodeTimeout
+			mayAnswer := e.last.running() && time.Since(e.last.began) < nodeTimeout
+			running = running || mayAnswer
 		}
 		c.mu.Unlock()
 	}
@@ -206,8 +207,10 @@ func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, e
 		case err == nil:
 			err = fmt.Errorf("tidewire: %s: node %d answers there", addr, result.cn.welcome.Node)
 		}
-		probing := (!result.running() || time.Since(d.began) >= probeAfter) && c.probe(d, burst)
-		if !probing && !result.running() || awaitDial(ctx, dialed) != nil {
+		probeDue := !result.running() || time.Since(d.began) >= probeAfter
+		probing := probeDue && c.probe(d, burst)
+		exhausted := !probing && !result.running()
+		if exhausted || awaitDial(ctx, dialed) != nil {
 			if cn := c.connected(node); cn != nil {
 				return cn, nil
 			}

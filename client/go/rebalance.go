@@ -124,7 +124,8 @@ func (c *Consumer) reportChanges(ctx context.Context) (err error) {
 
 // revokeAll reports the end of all assignments, before the member leaves.
 func (c *Consumer) revokeAll() error {
-	if c.revoked == nil && c.lost == nil || !c.reading.TryLock() {
+	hasCallbacks := c.revoked != nil || c.lost != nil
+	if !hasCallbacks || !c.reading.TryLock() {
 		return nil
 	}
 	defer c.reading.Unlock()
@@ -155,7 +156,8 @@ func (c *Consumer) reportRevoked(ctx context.Context, all bool) error {
 	c.m.mu.Lock()
 	parts := c.partsLocked(func(p *consumerPart) bool {
 		turn, reported := c.reported[p]
-		return reported && turn == p.turn && (all || p.recalled)
+		ends := all || p.recalled
+		return reported && turn == p.turn && ends
 	})
 	c.m.mu.Unlock()
 	if err := c.call(ctx, c.revoked, parts); err != nil {

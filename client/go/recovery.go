@@ -96,8 +96,9 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		fallthrough
 	default:
 		waits := e.Retriable() && p.c.outwaits(e.Detail)
-		if waits || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
-			break // damaged on the way; the client's copy is good
+		corruptedInTransit := e.Code == wire.CodeBadChecksum && p.rounds < 3 // the client's copy is good
+		if waits || corruptedInTransit {
+			break
 		}
 		if p.dropRefusedLocked(i, b, e) {
 			break
@@ -246,7 +247,10 @@ func (p *producer) failMaybeStoredLocked(err error) {
 	unsure := fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	any := false
 	for i := range p.queue.len() {
-		if b := p.queue.at(i); !b.finished && (b.maybeStored || i < p.sent && !b.resend && b != p.announced.batch) {
+		b := p.queue.at(i)
+		inFlight := i < p.sent && !b.resend && b != p.announced.batch
+		inDoubt := b.maybeStored || inFlight
+		if inDoubt && !b.finished {
 			any = true
 			b.buf = nil // an outbox may still use the bytes
 			p.finishLocked(b, Ack{}, unsure)

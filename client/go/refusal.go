@@ -20,8 +20,11 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if named {
 		p.rounds = 0 // the later batches need not wait
 	}
-	aboutRecords := named || e.Value > 0 && (e.Code == wire.CodeDenied || wire.IsNeverDue(e))
-	if b.count == 1 || b.whole || b.maybeStored || !aboutRecords {
+	checkable := e.Code == wire.CodeDenied || wire.IsNeverDue(e)
+	implied := checkable && e.Value > 0 // the client can tell which records the error means
+	aboutRecords := named || implied
+	splittable := b.count != 1 && !b.whole && !b.maybeStored
+	if !splittable || !aboutRecords {
 		return false
 	}
 	b.drops++
@@ -31,7 +34,11 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	b.buf = bytes.Clone(b.buf) // see putHeader
 	encoded, raw := b.decode()
 	records := make([]wire.Record, b.count)
-	for n, it := 0, encoded.Iterate(raw); n < len(records) && it.Next(&records[n]); n++ {
+	it := encoded.Iterate(raw)
+	for n := range records {
+		if !it.Next(&records[n]) {
+			break
+		}
 	}
 	errs := make([]error, len(records))
 	for n := range records {

@@ -136,19 +136,23 @@ func (p *proof) explain(err error, greeting []byte) error {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
+	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+	hasCA := p.ca != nil || p.certs != nil || p.tls != nil
 	switch {
 	case len(greeting) > 0 && !isTLS(greeting):
 		// A node that has too many connections says so before any handshake.
 		if f, _, err := wire.Decode(greeting, wire.DefaultFrameLimit); err == nil && f.Op == wire.OpError {
 			var e wire.Error
-			if e.Decode(f.Body) == nil && (e.Retriable() || e.Code == wire.CodeLimit) {
+			err := e.Decode(f.Body)
+			overloaded := e.Retriable() || e.Code == wire.CodeLimit
+			if err == nil && overloaded {
 				return fromWire(&e)
 			}
 		}
 		return ErrNoTLS
-	case len(greeting) == 0 && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
+	case len(greeting) == 0 && closed:
 		return errors.New("the connection was closed during the TLS handshake; does this port use TLS?")
-	case errors.As(err, &unknown) && p.ca == nil && p.certs == nil && p.tls == nil:
+	case errors.As(err, &unknown) && !hasCA:
 		return fmt.Errorf("%w: %w; a JWT names no CA, so the client needs the ca.crt of the cluster", ErrUntrusted, err)
 	case errors.As(err, &invalid), errors.As(err, &unknown), errors.As(err, &host), errors.Is(err, creds.ErrOtherCA):
 		return fmt.Errorf("%w: %w", ErrUntrusted, err)
@@ -195,7 +199,13 @@ func (p *proof) refused(alert error) error {
 }
 
 // isTLS reports whether an answer begins with a record of TLS: an alert or a part of the handshake.
-func isTLS(b []byte) bool { return len(b) >= 2 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
+func isTLS(b []byte) bool {
+	const alert, handshake, majorVersion = 21, 22, 3
+	if len(b) < 2 || b[1] != majorVersion {
+		return false
+	}
+	return b[0] == alert || b[0] == handshake
+}
 
 // secureConn is a connection with TLS. TLS writes each record, of at most 16 KiB, on its own. Between hold and flush, secureConn gathers
 // the records, so that a batch needs few system calls.

@@ -99,7 +99,9 @@ func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 	client := c.s.c
 	if pos.via != it.from.cn {
 		standalone := it.created != 0 && !client.topology.hasSeveralNodes()
-		pos.unchecked = pos.unchecked || standalone && pos.via != nil
+		if standalone && pos.via != nil {
+			pos.unchecked = true
+		}
 		pos.via = it.from.cn
 	}
 	pos.unchecked = pos.unchecked || it.created > pos.created.Load()
@@ -196,7 +198,10 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 	err = inParallel(ctx, len(saved), func(ctx context.Context, i int) error {
 		p := &saved[i]
 		st := streams[p.Stream]
-		if st == nil || !p.checkable() || st.id != p.StreamID && listed[partitionKey{st.id, p.Partition}] {
+		if st == nil || !p.checkable() {
+			return nil
+		}
+		if st.id != p.StreamID && listed[partitionKey{st.id, p.Partition}] { // the new stream has a position of its own
 			return nil
 		}
 		err := s.c.checkPosition(ctx, st, s.filter, p)
@@ -219,8 +224,11 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		if p.Checksum == p.checksum(s.filter) {
 			pos.passed.Store(p.PassedTime)
 		}
-		pos.seen, pos.seenTime, pos.edited = p.Seen, p.SeenTime, p.SeenTime != 0 && p.Checksum != p.checksum(s.filter)
-		pos.checksum, pos.unchecked = p.Checksum, p.checkable() && in[i] == nil
+		pos.seen = p.Seen
+		pos.seenTime = p.SeenTime
+		pos.edited = p.SeenTime != 0 && p.Checksum != p.checksum(s.filter)
+		pos.checksum = p.Checksum
+		pos.unchecked = p.checkable() && in[i] == nil
 		if st := in[i]; st != nil && st.id != p.StreamID {
 			s.successors = append(s.successors, partitionKey{st.id, p.Partition})
 		}

@@ -147,6 +147,9 @@ func (p *producer) openSessionLocked(hint string, delay time.Duration) bool {
 	return p.opening
 }
 
+// hasRecordsLocked reports whether any record is queued or in the open batch.
+func (p *producer) hasRecordsLocked() bool { return p.queue.len() > 0 || p.building() }
+
 // lost handles the loss of the connection of a session.
 func (p *producer) lost(s *session, err error) {
 	p.mu.Lock()
@@ -157,7 +160,7 @@ func (p *producer) lost(s *session, err error) {
 	p.markMaybeStoredLocked(err)
 	p.recovery = recovery{rounds: p.rounds}
 	p.detachLocked(s)
-	if p.queue.len() > 0 || p.building() {
+	if p.hasRecordsLocked() {
 		p.openSessionLocked("", 0)
 	}
 	p.retireLocked()
@@ -202,7 +205,7 @@ func (p *producer) ended(s *session, e *wire.Error) {
 	p.markMaybeStoredLocked(fromWire(e))
 	p.recovery = recovery{rounds: p.rounds + 1}
 	p.detachLocked(s)
-	if delay, hint, ok := p.openFailedLocked(s.redirected(e)); ok && (p.queue.len() > 0 || p.building()) {
+	if delay, hint, ok := p.openFailedLocked(s.redirected(e)); ok && p.hasRecordsLocked() {
 		p.openSessionLocked(hint, delay)
 	}
 }
@@ -211,7 +214,7 @@ func (p *producer) ended(s *session, e *wire.Error) {
 func (p *producer) reopenLocked(s *session, hint string, delay time.Duration) {
 	p.detachLocked(s)
 	s.cn.sendClose(wire.OpClose, s.corr)
-	if p.queue.len() > 0 || p.building() {
+	if p.hasRecordsLocked() {
 		p.openSessionLocked(hint, delay)
 	}
 }
@@ -219,19 +222,8 @@ func (p *producer) reopenLocked(s *session, hint string, delay time.Duration) {
 // openSession opens a session. It tries again until it succeeds, or until openFailedLocked says that it is of no use.
 func (p *producer) openSession(hint string, delay time.Duration) {
 	for attempt := 0; ; attempt++ {
-		_, at := p.stream.placeOf(p.partition)
-		replicated := len(at.replicas) > 1
-		if delay > 0 || attempt > 0 && (hint == "" || attempt > 3) {
-			rounds := max(attempt-1, 0)
-			if replicated {
-				rounds /= 4 // an election takes less than a second, so the wait must be short
-			}
-			if p.c.sleep(p.c.ctx, rounds, delay) != nil {
-				return
-			}
-		}
-		if hint == "" && (attempt > 0 || replicated && at.leader == 0) {
-			p.c.refreshPlaces(p.stream, p.partition)
+		if p.c.prepareAttempt(p.stream, p.partition, attempt, hint, delay) != nil {
+			return
 		}
 		cn, err := p.c.leader(p.c.ctx, p.stream, p.partition, hint)
 		if err == nil {
@@ -391,7 +383,8 @@ func (p *producer) retire() <-chan struct{} {
 
 // retireLocked ends the producer if its stream was deleted and it has no records left.
 func (p *producer) retireLocked() {
-	if !p.stream.deleted.Load() || p.closed != nil || p.opening || p.queue.len() > 0 || p.building() {
+	busy := p.opening || p.hasRecordsLocked()
+	if !p.stream.deleted.Load() || p.closed != nil || busy {
 		return
 	}
 	if s := p.session; s != nil {

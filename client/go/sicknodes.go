@@ -31,7 +31,9 @@ func (c *Client) noteHealth(from *conn, h wire.Health) {
 	c.mu.Unlock()
 	for node, hangs := range now {
 		hung, known := before[node]
-		if cn := c.connected(node); cn != nil && (!known || hangs && !hung) {
+		beginsToHang := hangs && !hung
+		worse := !known || beginsToHang
+		if cn := c.connected(node); cn != nil && worse {
 			c.cfg.logger.Info("a node is sick: using the others", "address", cn.address, "hangs", hangs)
 			c.spawn(func() { cn.evacuate(hangs) })
 		}
@@ -66,7 +68,11 @@ func (c *Client) hangs(node uint64) bool {
 // currentPlace is stream.placeOf, but asks other nodes first if the leader hangs and can be replaced.
 func (c *Client) currentPlace(st *stream, partition uint32) place {
 	_, at := st.placeOf(partition)
-	if len(at.replicas) > 2 && (at.leader == 0 || c.hangs(at.leader)) && slices.ContainsFunc(at.replicas, c.hangs) {
+	if len(at.replicas) <= 2 {
+		return at
+	}
+	needsLeader := at.leader == 0 || c.hangs(at.leader)
+	if needsLeader && slices.ContainsFunc(at.replicas, c.hangs) {
 		c.refreshPlaces(st, partition)
 		_, at = st.placeOf(partition)
 	}

@@ -90,7 +90,8 @@ func (p *producer) crowdedStall(from *link.Publisher, cost int64) *stall {
 }
 
 func (p *producer) hasRoomIfStalled(from *link.Publisher, cost, limit int64) bool {
-	return (from == nil || from.HasRoom()) && p.c.budget.ample(cost, limit)
+	publisherHasRoom := from == nil || from.HasRoom()
+	return publisherHasRoom && p.c.budget.ample(cost, limit)
 }
 
 func (p *producer) noRoom() *Error {
@@ -145,7 +146,9 @@ func mayBeStored(why *Error) *Error {
 func (p *producer) dropOverdue() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if sending := p.session != nil && (!p.paused || p.inFlight > 0); sending || p.closed != nil {
+	heldBack := p.paused && p.inFlight == 0
+	sending := p.session != nil && !heldBack
+	if sending || p.closed != nil {
 		return
 	}
 	if p.building() { // later records get their own deadline
@@ -155,7 +158,8 @@ func (p *producer) dropOverdue() {
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
 		b.held += holdStep
-		if b.finished || b.held <= link.HoldTime || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
+		overdue := !b.finished && b.held > link.HoldTime
+		if !overdue || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
 			continue
 		}
 		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s", p.partition, p.stream.name, link.HoldTime)
@@ -163,11 +167,13 @@ func (p *producer) dropOverdue() {
 		if b.maybeStored {
 			err = &Error{Code: wire.CodeUnknownOutcome, Message: why + ", and the node does not know whether this one is stored"}
 		}
-		if count, records := p.c.shared.Dropped, b.unreported(); count != nil && records > 0 {
+		count := p.c.shared.Dropped
+		if records := b.unreported(); count != nil && records > 0 {
 			count(p.stream.id, records, why)
 		}
-		b.buf, p.gaps = nil, true // an outbox may still use the bytes
-		b.number = 0              // its callbacks free memory, and must not wait for an earlier batch that stays
+		p.gaps = true
+		b.buf = nil  // an outbox may still use the bytes
+		b.number = 0 // its callbacks free memory, and must not wait for an earlier batch that stays
 		p.finishLocked(b, Ack{}, err)
 	}
 	p.compactLocked()
@@ -175,7 +181,10 @@ func (p *producer) dropOverdue() {
 
 // addPublisher notes for whom the batch has a record. from may be nil.
 func (b *batch) addPublisher(from *link.Publisher) {
-	if from != nil && (len(b.from) == 0 || b.from[len(b.from)-1] != from) {
+	if from == nil {
+		return
+	}
+	if len(b.from) == 0 || b.from[len(b.from)-1] != from {
 		b.from = append(b.from, from)
 	}
 }

@@ -43,10 +43,11 @@ func (s *Subscription) startAt(key partitionKey, stream string, offset uint64) *
 // is meant for the one partition that exists now. Partitions that are created later are read from their first record.
 func (s *Subscription) resolveStart(ctx context.Context) error {
 	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
+	goodEnough := top != nil && s.start.From == wire.FromFirst // for FromFirst, the answer of any node will do
 	switch {
 	case errors.Is(err, ErrUnknownStream):
 		top = new(wire.Topology) // no stream matches yet
-	case err != nil && (top == nil || s.start.From != wire.FromFirst): // for FromFirst, the answer of any node is good enough
+	case err != nil && !goodEnough:
 		return err
 	}
 	var begin []startPoint // for the partitions without a saved position

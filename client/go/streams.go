@@ -154,7 +154,8 @@ func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, er
 			return Stream{}, publicError(err)
 		}
 	}
-	if cfg.Partitions < 0 || cfg.Partitions > 1<<31-1 || cfg.Replicas < 0 || cfg.Replicas > 255 || cfg.MaxAge < 0 {
+	negative := cfg.Partitions < 0 || cfg.Replicas < 0 || cfg.MaxAge < 0
+	if negative || cfg.Partitions > 1<<31-1 || cfg.Replicas > 255 {
 		return Stream{}, &Error{Code: wire.CodeLimit, Message: fmt.Sprintf(
 			"partitions must be 0 to %d, replicas 0 to 255, and max age 0 or more", wire.MaxPartitions)}
 	}

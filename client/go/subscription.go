@@ -404,7 +404,8 @@ func (b *readSession) endedLocked(err *Error) {
 
 // reopenLocked subscribes again in the background, after delay.
 func (s *Subscription) reopenLocked(delay time.Duration) {
-	if s.opening || s.err != nil || s.lacks > 0 && s.unconsumed > 0 { // consumed ends the pause
+	paused := s.lacks > 0 && s.unconsumed > 0 // consumed ends the pause
+	if s.opening || s.err != nil || paused {
 		return
 	}
 	lacks := s.lacks
@@ -484,7 +485,8 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	it.cost, err = s.held.take(runs)
 	if err != nil {
-		s.lacks, s.received[key] = it.cost, max(s.received[key], h.First) // so it learns if retention passes it
+		s.lacks = it.cost
+		s.received[key] = max(s.received[key], h.First) // so it learns if retention passes it
 		s.unsubscribeLocked()
 		s.reopenLocked(0)
 		s.mu.Unlock()
@@ -506,7 +508,10 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 // dropsLocked reports whether the node has a replica, but another node already serves the partition. If that ends, this
 // session is still ahead by what was dropped, so it goes on dropping until keepMissingLocked has replaced it.
 func (b *readSession) dropsLocked(key partitionKey) bool {
-	return b.parts == nil && (b.skipped[key] || b.s.ownSessionLocked(key) != nil)
+	if b.parts != nil {
+		return false
+	}
+	return b.skipped[key] || b.s.ownSessionLocked(key) != nil
 }
 
 func (s *Subscription) add(b *readSession, it item) error {

@@ -109,7 +109,8 @@ func (cn *conn) renews() bool {
 func (cn *conn) renew(ctx context.Context) {
 	c := cn.c
 	tokens := cn.c.proof.tokens
-	for last, attempt := cn.token, 0; ; {
+	last := cn.token
+	for attempt := 0; ; {
 		next, err := tokens.Next(ctx, last)
 		if err != nil {
 			return

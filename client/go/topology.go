@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -136,7 +137,8 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 		// With older replicas, a subscription would wait at a node that has given up the partition. But a recovery
 		// can set the catalog back.
 		unlistedLeader := p.Leader != 0 && p.Epoch > at.epoch && !slices.Contains(at.replicas, p.Leader)
-		if replicas := p.Replicas.IDs(); len(replicas) > 0 && (catalog >= at.placed || unlistedLeader) {
+		current := catalog >= at.placed || unlistedLeader
+		if replicas := p.Replicas.IDs(); len(replicas) > 0 && current {
 			at.replicas = replicas
 			at.placed = catalog
 		}
@@ -411,8 +413,11 @@ func (c *Client) metadata(ctx context.Context, m wire.Metadata) (*wire.Topology,
 		}
 		top, err := c.learn(frames)
 		c.topology.learnNamed(m, top)
-		if err != nil || !outOfDate(top) || slices.Contains(tried, cn.welcome.Node) || !c.leave(ctx, cn, tried...) {
+		if err != nil || !outOfDate(top) {
 			return top, err
+		}
+		if slices.Contains(tried, cn.welcome.Node) || !c.leave(ctx, cn, tried...) {
+			return top, nil
 		}
 		tried = append(tried, cn.welcome.Node)
 	}
@@ -530,6 +535,33 @@ func (c *Client) leader(ctx context.Context, st *stream, partition uint32, hint 
 	return c.connToNode(ctx, at.leader)
 }
 
+// quickHints is how many attempts in a row may follow a node's hint without a wait.
+const quickHints = 3
+
+// prepareAttempt comes before each attempt to open a session with the leader of a partition. It waits for delay or the
+// backoff, and asks where the partition is if that is in doubt. It fails only if the client is closed.
+func (c *Client) prepareAttempt(st *stream, partition uint32, attempt int, hint string, delay time.Duration) error {
+	_, at := st.placeOf(partition)
+	replicated := len(at.replicas) > 1
+	followsHint := hint != "" && attempt <= quickHints
+	backsOff := attempt > 0 && !followsHint
+	if delay > 0 || backsOff {
+		rounds := max(attempt-1, 0)
+		if replicated {
+			rounds /= 4 // an election takes less than a second, so the wait must be short
+		}
+		if err := c.sleep(c.ctx, rounds, delay); err != nil {
+			return err
+		}
+	}
+	leaderUnknown := replicated && at.leader == 0
+	inDoubt := attempt > 0 || leaderUnknown
+	if hint == "" && inDoubt {
+		c.refreshPlaces(st, partition)
+	}
+	return nil
+}
+
 // refreshPlaces asks where the partitions of a stream are now. Each time it begins with another replica of this
 // partition, because a node that is partitioned from the others does not learn of a new leader. Callers that ask at the
 // same time share the answer.
@@ -555,7 +587,9 @@ func (c *Client) refreshPlaces(st *stream, partition uint32) {
 	err := errNoReplica
 	for _, node := range slices.DeleteFunc(slices.Clone(st.readOrder(c, partition)), c.hangs) {
 		var top *wire.Topology
-		if top, err = c.metadataOf(ctx, node, m); err == nil && !outOfDate(top) || errors.Is(err, ErrUnknownStream) {
+		top, err = c.metadataOf(ctx, node, m)
+		current := err == nil && !outOfDate(top)
+		if current || errors.Is(err, ErrUnknownStream) {
 			break
 		}
 	}

@@ -71,7 +71,8 @@ func (c *Client) renewWaiting() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		declaredInPartitions := m.id == 0 && m.joined // a second declaration could undo a change
-		return !m.begun || m.err != nil || len(m.parts) > 0 || declaredInPartitions
+		waits := m.begun && m.err == nil && len(m.parts) == 0
+		return !waits || declaredInPartitions
 	})
 	ctx, cancel := context.WithTimeout(c.ctx, lookInterval)
 	defer cancel()

@@ -22,7 +22,8 @@ func roomFor(ctx context.Context, fixed bool) link.Room {
 func (cn *conn) widen(more, window int64, room link.Room) bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	if room == nil || window > link.MaxWindow || uint64(cn.credit+more+spareCredit) > cn.welcome.CreditLimit || !room(window) {
+	fits := window <= link.MaxWindow && uint64(cn.credit+more+spareCredit) <= cn.welcome.CreditLimit
+	if room == nil || !fits || !room(window) {
 		return false
 	}
 	cn.credit += more

@@ -47,7 +47,9 @@ func (c *Client) sortForReading(nodes []uint64) {
 
 // outsideZone reports whether the session reads in another zone than it should.
 func (b *readSession) outsideZone() bool {
-	return (b.s.c.cfg.zone != "" || b.s.c.cfg.localReads) && !b.s.atLeader && !b.s.c.topology.inZone(b.cn.welcome.Node)
+	c := b.s.c
+	prefersZone := c.cfg.zone != "" || c.cfg.localReads
+	return prefersZone && !b.s.atLeader && !c.topology.inZone(b.cn.welcome.Node)
 }
 
 // returnToZoneLocked subscribes again if a node in the client's zone can serve a partition of the session.

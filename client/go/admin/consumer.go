@@ -38,7 +38,8 @@ const NoDeadLetter = "no dead letter" // a subject has no blanks
 
 // settings returns the settings for the admin API, and the paths of those that are not zero.
 func (c *Consumer) settings() (s *adminv1.ConsumerSettings, paths []string, _ error) {
-	if c.AckWait < 0 || c.ExpireAfter < None || c.MaxDeliveries < None || int64(c.MaxDeliveries) > math.MaxUint32 {
+	tooLow := c.AckWait < 0 || c.ExpireAfter < None || c.MaxDeliveries < None
+	if tooLow || int64(c.MaxDeliveries) > math.MaxUint32 {
 		return nil, nil, invalid("AckWait %v, ExpireAfter %v or MaxDeliveries %d is out of range", c.AckWait, c.ExpireAfter, c.MaxDeliveries)
 	}
 	s = &adminv1.ConsumerSettings{Filters: c.Filters, AckWait: durationpb.New(c.AckWait),
