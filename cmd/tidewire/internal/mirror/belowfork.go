@@ -102,7 +102,8 @@ func (b *belowFork) toSave(ctx context.Context, number int, fork uint64) (save o
 	err = eachFate(suspects, b.old.reader(ctx, number, atTarget), func(offset uint64, r *wire.Record, f fate) error {
 		if p.saves(offset, r, f) {
 			save.Append(offsets.Range{Start: offset, End: offset + 1})
-			doubtful = doubtful || p.removed.deletions != 0 && !p.other.has.Has(offset)
+			mayBeDeleted := p.removed.deletions != 0 && !p.other.has.Has(offset)
+			doubtful = doubtful || mayBeDeleted
 		}
 		return nil
 	})
@@ -181,7 +182,8 @@ func (p *sharedPartition) readCauses(ctx context.Context, shared offsets.Range) 
 			return nil
 		})
 	}
-	if err != nil || !p.removesSingly() && !countsMessages(p.source) {
+	needsCauses := p.removesSingly() || countsMessages(p.source)
+	if err != nil || !needsCauses {
 		return err
 	}
 	err = p.other.scanCauses(ctx, p.theirs.reader(ctx, p.own.number, atSource), func(offset uint64, r *wire.Record, f fate) {
@@ -226,7 +228,9 @@ func (p *sharedPartition) endangeredBelow(ctx context.Context) (uint64, error) {
 
 // saves decides about one record of the target.
 func (p *sharedPartition) saves(offset uint64, r *wire.Record, f fate) bool {
-	ends := f == expires || f == endsKey && (p.target.KeepLatest > 0 || r.TTL() != 0)
+	temporary := p.target.KeepLatest > 0 || r.TTL() != 0
+	endsItsKey := f == endsKey && temporary
+	ends := f == expires || endsItsKey
 	switch {
 	case ends, p.ownRules.displace(offset, r):
 		return false

@@ -45,8 +45,12 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	}
 	isNew := len(has.Positions) == 0
 	var stale error // the consumer exists, with older settings
-	if !has.covers(c) || c.NATS != nil && m.sent[c.Name] != string(c.NATS) && m.TargetNATS != nil {
-		if stale = m.createConsumer(ctx, c, &has); stale != nil && (isNew || !errors.Is(stale, errNotCopied)) {
+	settingsChanged := c.NATS != nil && m.sent[c.Name] != string(c.NATS)
+	sendsSettings := settingsChanged && m.TargetNATS != nil
+	if !has.covers(c) || sendsSettings {
+		stale = m.createConsumer(ctx, c, &has)
+		stillMoves := !isNew && errors.Is(stale, errNotCopied)
+		if stale != nil && !stillMoves {
 			return stale
 		}
 		if has, err = m.Target.consumer(ctx, m.Name, c.Name); err != nil {

@@ -67,14 +67,20 @@ func lowerAt(source, target *adminv1.Stream) (l lowerLimits, err error) {
 	if err != nil {
 		return l, atTarget(err)
 	}
-	below := func(limit, other uint64) bool { return limit != 0 && (other == 0 || limit < other) }
+	below := func(limit, other uint64) bool { // 0 is no limit
+		if limit == 0 {
+			return false
+		}
+		return other == 0 || limit < other
+	}
 	smaller := func(limits, other *adminv1.Retention) bool {
 		return below(limits.GetMaxBytes(), other.GetMaxBytes()) || below(limits.GetMaxRecords(), other.GetMaxRecords())
 	}
 	from, to := deletingLimits(source), deletingLimits(target)
 	l.age = below(uint64(from.GetMaxAge().AsDuration()), uint64(to.GetMaxAge().AsDuration()))
 	l.size = smaller(from, to)
-	l.history = theirs.thins && (!ours.thins || smaller(source.Retention, target.Retention))
+	thinsSooner := !ours.thins || smaller(source.Retention, target.Retention)
+	l.history = theirs.thins && thinsSooner
 	l.perKey = l.history || below(uint64(theirs.perKey), uint64(ours.perKey))
 	l.policy = source.RemovesFinished != "" && source.RemovesFinished != target.RemovesFinished
 	return l, nil

@@ -63,8 +63,11 @@ func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Lef
 		v, err := s.survey(ctx)
 		plan = nil
 		left = nil
-		if err != nil || len(v.with(Promoted, Reversed)) > 0 && len(v.with(Superseded)) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(v.with(Promoted, Reversed)) > 0 && len(v.with(Superseded)) == 0 {
+			return nil
 		}
 		for _, p := range v.with(Superseded, Adoptable, Unrelated) {
 			t, _, err := s.planTakeover(ctx, p)
@@ -130,7 +133,9 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	t.Shared = d.Shared
 	t.Doubtful = d.Doubtful
 	from, to := p.Source, p.Target
-	switch otherKeys := to.KeepLatest > 0 && (from.KeepLatest == 0 || from.Partitions != to.Partitions); {
+	keysFit := from.KeepLatest > 0 && from.Partitions == to.Partitions
+	otherKeys := to.KeepLatest > 0 && !keysFit
+	switch {
 	case p.Relation == Adoptable:
 	case d.parted():
 		t.Replaced = "the histories differ"

@@ -82,7 +82,8 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	for i, has := range ours.Ranges[:min(len(ours.Ranges), len(theirs.Ranges))] {
 		want := Range{theirs.Ranges[i].Start, min(theirs.Ranges[i].End, has.End)}
 		compacted := h.source.KeepLatest > 0 && has.Start > want.Start
-		if want.Start >= want.End || quick && compacted {
+		tooSlow := quick && compacted
+		if want.Start >= want.End || tooSlow {
 			continue
 		}
 		p := &heldPartition{holding: h, number: i, end: theirs.Ranges[i].End, has: offsets.Set{offsets.Range(has)}}

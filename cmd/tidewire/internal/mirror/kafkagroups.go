@@ -98,7 +98,8 @@ func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
 	for number := range c.Positions {
 		if _, exists := has.Positions[number]; !exists && number < len(m.partitions) {
 			one := kmsg.NewOffsetCommitRequestTopicPartition()
-			one.Partition, one.Offset = int32(number), int64(m.positionOf(c, number))
+			one.Partition = int32(number)
+			one.Offset = int64(m.positionOf(c, number))
 			request.Topics[0].Partitions = append(request.Topics[0].Partitions, one)
 		}
 	}

@@ -201,8 +201,10 @@ func (c *Cluster) busyConsumers(ctx context.Context, streams []string) (busy []s
 		}
 		got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
 		if slices.ContainsFunc(got.GetConsumer().GetPartitionStates(), func(p *adminv1.ConsumerPartition) bool {
-			reads := p.Lag.GetRecords() > 0 && (one.Kafka || p.Owner != "")
-			return slices.Contains(streams, p.Stream) && (reads || p.InFlight > 0)
+			hasReader := one.Kafka || p.Owner != ""
+			reads := hasReader && p.Lag.GetRecords() > 0
+			works := reads || p.InFlight > 0
+			return works && slices.Contains(streams, p.Stream)
 		}) {
 			busy = append(busy, one.Name)
 		}

@@ -118,7 +118,10 @@ func (s *Standby) noteSplitConsumers(ctx context.Context, pairs []*Pair) {
 	err := s.Source.eachConsumer(ctx, func(c *adminv1.Consumer) error {
 		captures := func(p *Pair) bool { return mayHave(p.Source, c.Queue.GetDeadLetter()) }
 		leavesLetters := c.Queue.GetDeadLetter() != "" && !slices.ContainsFunc(pairs, captures)
-		if staying := slices.DeleteFunc(slices.Clone(c.Streams), moves); len(staying) < len(c.Streams) && (len(staying) > 0 || leavesLetters) {
+		staying := slices.DeleteFunc(slices.Clone(c.Streams), moves)
+		someMove := len(staying) < len(c.Streams)
+		someStay := len(staying) > 0 || leavesLetters
+		if someMove && someStay {
 			s.note("split "+c.Name, "consumer %s also needs a stream that does not move, for its records or its dead letters: it will work in neither cluster",
 				prose.Printable(c.Name))
 		}

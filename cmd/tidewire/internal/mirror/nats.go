@@ -81,7 +81,8 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	if given.MaxSize > 0 {
 		s.limit = min(s.limit, given.MaxSize)
 	}
-	if s.limit > wire.MaxBatch || s.limit == given.MaxSize && s.limit < wire.MaxBatch { // otherwise the default
+	loweredByStream := s.limit == given.MaxSize && s.limit < wire.MaxBatch
+	if s.limit > wire.MaxBatch || loweredByStream { // otherwise the default
 		st.Settings.MaxRecordBytes = uint32(min(s.limit, wire.MaxRecord))
 	}
 	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"

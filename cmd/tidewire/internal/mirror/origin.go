@@ -31,13 +31,15 @@ func (m *Mirror) origin() string {
 // decide then: the server gives each its time, so a recreated stream has none with the sequence and time of an old one.
 // Without such evidence the mirror stops, because it could mix two streams.
 func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
-	last, known := m.source, m.origin()
+	last := m.source
+	known := m.origin()
+	sameLastTime := last != nil && st.LastTime > 0 && st.LastTime == last.LastTime
 	switch {
 	case st.Origin == known || st.Origin == m.target.Mirror.Origin: // another process may have accepted it
 		return nil
 	case st.JetStream == nil || !strings.HasPrefix(known, jetStreamOrigin):
 		return ErrAnew
-	case last != nil && st.LastTime > 0 && st.LastTime == last.LastTime && st.Ranges[0].End == last.Ranges[0].End:
+	case sameLastTime && st.Ranges[0].End == last.Ranges[0].End:
 		return nil // this also works for a drained work queue, of which neither side has a record
 	}
 	copied, err := m.streams().RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: m.target.Id}) // only asks for the end
@@ -80,8 +82,10 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 	source := st.Ranges[0]
 	if source.End > 0 && source.End <= c.at { // the source knows the time of its last message even after removing it
 		switch ours, err := c.copyAt(ctx, source.End-1); {
-		case err != nil || ours != nil && ours.Time == st.LastTime:
+		case err != nil:
 			return err
+		case ours != nil && ours.Time == st.LastTime:
+			return nil
 		case ours != nil && ours.Time < st.LastTime: // an earlier time may be that of the last message that is left
 			return ErrAnew
 		}

@@ -114,7 +114,8 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	unknown = atTarget(unknown)
 	origin := m.origin()
 	paths := []string{"restoring"}
-	if unknown == nil && m.source != nil && m.source.Settings.Sealed && missing(m.source, ends) == 0 {
+	sourceSealed := m.source != nil && m.source.Settings.Sealed
+	if unknown == nil && sourceSealed && missing(m.source, ends) == 0 {
 		p.Sealed = true
 		paths = append(paths, "sealed")
 	}

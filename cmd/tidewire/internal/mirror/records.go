@@ -86,7 +86,8 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	if c.at == 0 {
 		start = c.want.Start
 	}
-	continues := !m.source.Consumed && (c.at > 0 || !m.fresh)
+	firstCopy := c.at == 0 && m.fresh
+	continues := !m.source.Consumed && !firstCopy
 	if continues {
 		c.noteGap(c.want.Start)
 	}
@@ -254,12 +255,14 @@ func markOf(runs []wire.Run, offset uint64) (found mark) {
 // eachBatch calls f for each batch of runs, until it fails. one is a run with only that batch.
 func eachBatch(runs []wire.Run, f func(one *wire.Run, b *wire.Batch) error) error {
 	for _, run := range runs {
-		for one, rest := run, run.Batches; len(rest) > 0; {
+		one := run
+		for rest := run.Batches; len(rest) > 0; {
 			b, err := wire.ParseBatch(rest)
 			if err != nil {
 				return atSource(err)
 			}
-			one.Batches, rest = b.Bytes, rest[len(b.Bytes):]
+			one.Batches = b.Bytes
+			rest = rest[len(b.Bytes):]
 			if err := f(&one, &b); err != nil {
 				return err
 			}
@@ -316,7 +319,8 @@ func (c *copier) stored(at, records uint64, last time.Time) {
 		c.partitions[c.number].at = at
 		c.progress.Known = true
 		c.progress.Copied += records
-		if records > 0 && len(c.partitions) == 1 && last.After(c.progress.AsOf) && last.Before(time.Now()) {
+		advances := last.After(c.progress.AsOf) && last.Before(time.Now())
+		if records > 0 && len(c.partitions) == 1 && advances {
 			c.progress.AsOf = last
 		}
 	})

@@ -36,7 +36,8 @@ func (h *holding) checkRevived(ctx context.Context) error {
 		now := theirs.Ranges[i]
 		p := &heldPartition{holding: back, number: i, end: now.End, has: offsets.Set{offsets.Range(now)}}
 		hasGaps := removed[i].removals != 0 || h.source.KeepLatest > 0
-		if ours.Start >= ours.End || !hasGaps && now.Start <= ours.Start {
+		holdsAll := !hasGaps && now.Start <= ours.Start
+		if ours.Start >= ours.End || holdsAll {
 			continue
 		}
 		if err := p.checkRevived(ctx, ours, hasGaps, old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource)); err != nil {
@@ -49,11 +50,15 @@ func (h *holding) checkRevived(ctx context.Context) error {
 // checkRevived does that for a partition of the reversed holding. ours is the range of the old primary.
 func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bool, readOld, readNew reader) error {
 	kept, err := p.keptFrom(ctx)
-	if err != nil || !hasGaps && p.has[0].Start <= max(kept, ours.Start) {
+	if err != nil {
 		return err
 	}
+	if !hasGaps && p.has[0].Start <= max(kept, ours.Start) {
+		return nil
+	}
 	c, err := causesOf(p.source)
-	if err == nil && (hasGaps || countsMessages(p.source)) {
+	needsCauses := hasGaps || countsMessages(p.source)
+	if err == nil && needsCauses {
 		err = p.scanCauses(ctx, readNew, c.add)
 	}
 	if err != nil {
@@ -158,7 +163,8 @@ func rulesOf(st *adminv1.Stream) (*causes, error) {
 	}
 	c.rollups = limits.Rollups
 	limited := st.Retention.GetMaxRecords() > 0 || st.Retention.GetMaxBytes() > 0
-	c.thins = limited && st.KeepLatest > 1 && limits.Discard != "new" && !st.Sealed
+	dropsOldest := limited && limits.Discard != "new" && !st.Sealed
+	c.thins = dropsOldest && st.KeepLatest > 1
 	c.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
 	if !st.KeepsWhenFull && !st.Sealed {
 		c.maxRecords = st.Retention.GetMaxRecords()
@@ -205,5 +211,7 @@ func (c *causes) replaced(offset uint64, r *wire.Record) bool {
 
 // leaveNoRoom reports whether the limits of the stream drop a message of that size before them.
 func (c *causes) leaveNoRoom(size uint64) bool {
-	return c.maxRecords > 0 && c.records >= c.maxRecords || c.maxSize > 0 && c.size+size > c.maxSize
+	tooMany := c.maxRecords > 0 && c.records >= c.maxRecords
+	tooLarge := c.maxSize > 0 && c.size+size > c.maxSize
+	return tooMany || tooLarge
 }

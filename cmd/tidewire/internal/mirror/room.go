@@ -30,7 +30,8 @@ func (h *holding) checkRoom(ctx context.Context) error {
 	}
 	limits.PerSubject = cmp.Or(int64(st.KeepLatest), limits.PerSubject)
 	dropsOldest := limits.Discard != "new" && st.KeepLatest != 1 && max(st.Retention.GetMaxRecords(), st.Retention.GetMaxBytes()) > 0
-	if st.RemovesFinished == "" || !dropsOldest && limits.PerSubject <= 1 {
+	displaces := dropsOldest || limits.PerSubject > 1
+	if st.RemovesFinished == "" || !displaces {
 		return nil
 	}
 	theirs, err := h.from.history(ctx, st, h.note)

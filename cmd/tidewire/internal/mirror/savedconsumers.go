@@ -221,7 +221,8 @@ func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts 
 		parts[len(parts)-1].Consumers = append(parts[len(parts)-1].Consumers, data)
 	}
 	last.sums = sums
-	if last.compared.IsZero() || p.target.Mirror.Standby && !bytes.Equal(p.consumed, last.consumed) {
+	consumedMore := p.target.Mirror.Standby && !bytes.Equal(p.consumed, last.consumed)
+	if last.compared.IsZero() || consumedMore {
 		part := add()
 		part.Compare = true
 		part.SourceNames = names

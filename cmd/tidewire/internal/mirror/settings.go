@@ -28,7 +28,8 @@ func (m *Mirror) noteDifferences() {
 		return
 	}
 	for _, s := range streamsettings.All {
-		if (s.Key == "id_window" || s.Key == "max_publish_rate") && s.Get(m.source.Settings) != s.Get(m.target) {
+		unfollowed := s.Key == "id_window" || s.Key == "max_publish_rate"
+		if unfollowed && s.Get(m.source.Settings) != s.Get(m.target) {
 			m.note(s.Key, "the stream has another %s at the source, and the target does not follow it: compare both", s.Key)
 		}
 	}

@@ -172,7 +172,8 @@ func (s *Standby) catchUp(ctx context.Context, mode restoreMode) error {
 func patiently(ctx context.Context, do func() error) error {
 	for round := 1; ; round++ {
 		err := do()
-		if err == nil || final(err) || round == onceRounds || ctx.Err() != nil {
+		lastRound := round == onceRounds || ctx.Err() != nil
+		if err == nil || final(err) || lastRound {
 			return err
 		}
 		sleep(ctx, oncePause)
@@ -215,7 +216,8 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	case len(v.pairs) == len(v.with(TargetOnly)) && !slices.Contains(s.Patterns, "*"):
 		s.note("none", "no stream of the source matches --streams yet")
 	}
-	s.surveyed, s.orphans = v.began, v.with(Orphaned)
+	s.surveyed = v.began
+	s.orphans = v.with(Orphaned)
 	if v.partial {
 		s.note("partial", "the source has streams that you may not see, and they are not mirrored")
 	}
@@ -269,7 +271,11 @@ var errOrphaned = errors.New("it is deleted at the source, and stays here until 
 // followerOf returns f, unless one of its streams has been replaced.
 func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower {
 	if f != nil {
-		same := f.route.source == p.Source.Id && (f.route.target == nil || p.Relation == Following && f.route.target.Id == p.Target.Id)
+		sameTarget := true
+		if f.route.target != nil {
+			sameTarget = p.Relation == Following && f.route.target.Id == p.Target.Id
+		}
+		same := f.route.source == p.Source.Id && sameTarget
 		if same || f.busy || f.ended.After(surveyed) {
 			return f
 		}
@@ -291,7 +297,10 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 		}
 	}
 	if err == nil {
-		s.update(func() { f.route.target, f.route.partitions = m.target, min(len(st.Ranges), int(m.target.Partitions)) })
+		s.update(func() {
+			f.route.target = m.target
+			f.route.partitions = min(len(st.Ranges), int(m.target.Partitions))
+		})
 		err = m.copyRecords(ctx, st, v.began)
 		copied = err == nil
 		if copied {
@@ -353,7 +362,8 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	var followers []*follower
 	s.update(func() {
 		for _, f := range s.followers {
-			if f.route.target != nil && (!lasting(f.err) || errors.Is(f.err, ErrDropped)) {
+			stuck := lasting(f.err) && !errors.Is(f.err, ErrDropped)
+			if f.route.target != nil && !stuck {
 				routes = append(routes, f.route)
 				followers = append(followers, f)
 			}
@@ -366,7 +376,8 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 		}
 	}
 	if err == nil {
-		s.restorer.target, s.restorer.note = s.Target, s.note
+		s.restorer.target = s.Target
+		s.restorer.note = s.note
 		err = atTarget(s.restorer.restore(ctx, snapshot, mode))
 	}
 	s.mu.Lock()
@@ -464,9 +475,15 @@ func (s *Standby) Progress() (sum Progress) {
 	earlier := func(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		p := all[name]
-		sum.Copied, sum.Behind = sum.Copied+p.Copied, sum.Behind+p.Behind
-		sum.AsOf, sum.Complete = earlier(sum.AsOf, p.AsOf), earlier(sum.Complete, p.Complete)
-		if p.Err != nil && (sum.Err == nil || final(p.Err) && !final(sum.Err)) {
+		sum.Copied += p.Copied
+		sum.Behind += p.Behind
+		sum.AsOf = earlier(sum.AsOf, p.AsOf)
+		sum.Complete = earlier(sum.Complete, p.Complete)
+		if p.Err == nil {
+			continue
+		}
+		worse := final(p.Err) && !final(sum.Err)
+		if sum.Err == nil || worse {
 			sum.Err = fmt.Errorf("stream %s: %w", name, p.Err)
 		}
 	}

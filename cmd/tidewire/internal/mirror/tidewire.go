@@ -119,7 +119,9 @@ func (c *Cluster) rangesOf(st *adminv1.Stream, led *client.Stream) (ranges []Ran
 
 func (s *tidewireSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
 	runs, next, err := s.read(ctx, s.name, st.Settings.Id, partition, from, end)
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeDataLoss && e.Value > from && !e.Retriable {
+	e, ok := errors.AsType[*client.Error](err)
+	lostEverywhere := ok && e.Code == wire.CodeDataLoss && !e.Retriable
+	if lostEverywhere && e.Value > from {
 		next, err = s.passLoss(ctx, partition, from, e)
 	}
 	return runs, min(next, end), err
