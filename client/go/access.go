@@ -30,10 +30,11 @@ func (c *Client) access() link.Access {
 			token, err := c.proof.token(ctx)
 			return token.Text, func(refusal error) bool {
 				e, ok := errors.AsType[*Error](refusal)
-				if ok = ok && e.Code == wire.CodeAuth; ok {
-					c.proof.tokenRefused(ctx, token, e)
+				if !ok || e.Code != wire.CodeAuth {
+					return false
 				}
-				return ok && e.Retriable
+				c.proof.tokenRefused(ctx, token, e)
+				return e.Retriable
 			}, err
 		},
 	}

@@ -233,7 +233,8 @@ func (s *Subscription) Each(ctx context.Context, f func(Record) error) (failed e
 	defer s.reading.Unlock()
 	c := &s.cursor
 	handle := func(r Record, err error) bool {
-		if failed = err; err == nil {
+		failed = err
+		if err == nil {
 			c.last = r
 			c.failed = true
 			failed = f(r)

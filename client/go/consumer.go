@@ -195,7 +195,8 @@ func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
 // it, and a later Each or All begins with it. To skip the record, pass it to CommitRecords.
 func (c *Consumer) Each(ctx context.Context, f func(Record) error) (failed error) {
 	c.iterate(ctx, true, func(r Record, err error) bool {
-		if failed = err; err == nil {
+		failed = err
+		if err == nil {
 			failed = f(r)
 		}
 		return failed == nil

@@ -183,7 +183,8 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 		cn, e := c.connToNode(ctx, node)
 		if e == nil {
 			var got *part
-			if got, e = c.fetchFrom(ctx, cn, &ask); e == nil {
+			got, e = c.fetchFrom(ctx, cn, &ask)
+			if e == nil {
 				if seen != nil {
 					seen.raiseKnownEnd(got.HighWatermark)
 				}

@@ -221,8 +221,11 @@ func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 			r.reach = offset
 			if r.Rename == nil {
 				part.Batches = append(part.Batches, b.Bytes...)
-			} else if part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename); err != nil {
-				return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
+			} else {
+				part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename)
+				if err != nil {
+					return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
+				}
 			}
 		}
 		r.count(uint64(b.Count))

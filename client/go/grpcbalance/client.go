@@ -102,11 +102,11 @@ func cutOff(err error) bool {
 // detail returns the first detail of an error that has the type T.
 func detail[T any](err error) (found T, ok bool) {
 	for _, d := range status.Convert(err).Details() {
-		if found, ok = d.(T); ok {
-			break
+		if found, ok := d.(T); ok {
+			return found, true
 		}
 	}
-	return found, ok
+	return found, false
 }
 
 // repeat calls do until it succeeds, fails with an error for which again returns false, or ctx ends.

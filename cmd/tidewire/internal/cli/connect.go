@@ -583,7 +583,10 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 					fmt.Fprintln(cn.App.Err, "the wait for a leader has ended")
 				}
 				failures = 0
-			} else if failures++; failures == warnAt && refused {
+				continue
+			}
+			failures++
+			if failures == warnAt && refused {
 				fmt.Fprintf(cn.App.Err, "records are delayed until the nodes accept this client\n  why: %s\n  do:  %s\n", Reason(err), Advice(err))
 			} else if failures == warnAt {
 				fmt.Fprintf(cn.App.Err, "the records of some partitions may be delayed: %v\n", err)

@@ -348,7 +348,8 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	}
 	var passed error // the last item, if that was a passable error
 	for r, err := range all {
-		if passed = nil; err != nil {
+		passed = nil
+		if err != nil {
 			if v.passable(err) {
 				damaged = true
 				passed = err
@@ -366,7 +367,8 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 			break
 		}
 		r = v.shortened(r)
-		if failed = out.put(ctx, &r); failed == errRedelivered {
+		failed = out.put(ctx, &r)
+		if failed == errRedelivered {
 			failed = nil
 			continue
 		} else if failed != nil {
