@@ -99,7 +99,7 @@ func TestRoleAnswers(t *testing.T) {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				s := quick(openWithRole(t, kind, c.fault), 0)
 				_, get := s.Get(t.Context(), "a", 0, -1)
-				for call, err := range map[string]error{"Check": Check(t.Context(), s), "Put": PutBytes(t.Context(), s, "a", []byte("x")), "Get": get,
+				for call, err := range map[string]error{"List": check(t.Context(), s), "Put": PutBytes(t.Context(), s, "a", []byte("x")), "Get": get,
 					"Delete": s.Delete(t.Context(), "a")} {
 					if !errors.Is(err, c.want) || !strings.Contains(err.Error(), "role=instance") {
 						t.Errorf("%s: %v", call, err)

@@ -103,14 +103,6 @@ func Open(address string) (Store, error) {
 	return nil, fmt.Errorf("there is no storage of kind %q: give a directory, or s3://BUCKET/PREFIX", scheme)
 }
 
-// Check returns an error if the store does not answer, or does not let the program list objects.
-func Check(ctx context.Context, s Store) error {
-	for _, err := range s.List(ctx, "check/", "") { // a short list
-		return err
-	}
-	return nil
-}
-
 // PutBytes stores data under a name. See Store.Put.
 func PutBytes(ctx context.Context, s Store, name string, data []byte) error {
 	return s.Put(ctx, name, bytes.NewReader(data), int64(len(data)))

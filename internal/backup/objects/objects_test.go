@@ -56,7 +56,7 @@ func TestStore(t *testing.T) {
 	for kind, s := range stores(t) {
 		t.Run(kind, func(t *testing.T) {
 			ctx := t.Context()
-			if err := Check(ctx, s); err != nil {
+			if err := check(ctx, s); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := s.Get(ctx, "a/b", 0, -1); !errors.Is(err, ErrNotFound) {
@@ -249,7 +249,7 @@ func TestBucketNames(t *testing.T) {
 	server := s3test.New(t)
 	server.SetFault(func(w http.ResponseWriter, _ *http.Request) bool { return s3test.Answer(w, 404, "NoSuchBucket") })
 	for _, name := range []string{"abc", "Old_Bucket", "backups.example.org", "1.2.3", "xn--bucket", "b--usw2-az1--x-s3", strings.Repeat("b", 63)} {
-		err := Check(t.Context(), open(t, "s3://"+name+"?endpoint="+server.Endpoint))
+		err := check(t.Context(), open(t, "s3://"+name+"?endpoint="+server.Endpoint))
 		if err == nil || !strings.Contains(err.Error(), "there is no bucket "+name) {
 			t.Errorf("the server was not asked for %s: %v", name, err)
 		}
@@ -267,7 +267,7 @@ func TestWrongSecret(t *testing.T) {
 		address = server.URL
 	}
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-	if err := Check(t.Context(), open(t, address)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "AWS_SECRET_ACCESS_KEY") {
+	if err := check(t.Context(), open(t, address)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "AWS_SECRET_ACCESS_KEY") {
 		t.Fatal(err)
 	}
 }
@@ -316,7 +316,7 @@ func TestS3Answers(t *testing.T) {
 	} {
 		server.SetFault(func(w http.ResponseWriter, _ *http.Request) bool { return s3test.Answer(w, c.status, c.code) })
 		_, get := s.Get(t.Context(), "a", 0, -1)
-		for call, err := range map[string]error{"Check": Check(t.Context(), s), "Put": PutBytes(t.Context(), s, "a", []byte("x")), "PutNew": PutNewBytes(t.Context(), s, "a", []byte("x")),
+		for call, err := range map[string]error{"Check": check(t.Context(), s), "Put": PutBytes(t.Context(), s, "a", []byte("x")), "PutNew": PutNewBytes(t.Context(), s, "a", []byte("x")),
 			"Get": get, "Delete": s.Delete(t.Context(), "a")} {
 			if !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.says) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%s answers %s: %v", call, c.code, err)
@@ -440,7 +440,7 @@ func TestS3Addresses(t *testing.T) {
 		down.URL: {ErrUnavailable, "does not answer"},
 	} {
 		s := quick(open(t, "s3://bucket?endpoint="+endpoint), 0)
-		if err := Check(t.Context(), s); !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.says) {
+		if err := check(t.Context(), s); !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", endpoint, err)
 		}
 	}
@@ -457,13 +457,21 @@ func TestS3Credentials(t *testing.T) {
 	t.Setenv("AWS_CONFIG_FILE", file)
 	var requests atomic.Int32
 	server.SetFault(func(http.ResponseWriter, *http.Request) bool { requests.Add(1); return false })
-	if err := Check(t.Context(), open(t, server.URL)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "AWS_ACCESS_KEY_ID") || requests.Load() > 0 {
+	if err := check(t.Context(), open(t, server.URL)); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "AWS_ACCESS_KEY_ID") || requests.Load() > 0 {
 		t.Fatalf("%v; %d requests", err, requests.Load())
 	}
 	if err := os.WriteFile(file, []byte("[default]\naws_access_key_id = a\naws_secret_access_key = b\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Check(t.Context(), open(t, server.URL)); err != nil {
+	if err := check(t.Context(), open(t, server.URL)); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// check returns an error if the store does not answer, or refuses to list objects.
+func check(ctx context.Context, s Store) error {
+	for _, err := range s.List(ctx, "check/", "") { // a short list
+		return err
+	}
+	return nil
 }
