@@ -49,7 +49,6 @@ const (
 
 // The details that only nodes tell each other.
 const (
-	DetailOldCopy    Detail = "OLD_COPY"    // the data directory of a node is an old copy
 	DetailStreamFull Detail = "STREAM_FULL" // a NATS stream refuses records at its limit
 	DetailNoConsumer Detail = "NO_CONSUMER" // a NATS consumer does not exist
 	DetailDistrusted Detail = "DISTRUSTED"  // a client rejects the certificate of the node

@@ -18,6 +18,9 @@ func TestAboutNeedsItsFeature(t *testing.T) {
 		if want := plain.AppendTo(nil, 1); !bytes.Equal(got.AppendFor(nil, 1, ^FeatureAbout), want) || !bytes.Equal(sent.AppendTo(nil, 1), want) {
 			t.Errorf("a client without the feature gets %+v", about)
 		}
+		if err := got.Decode(plain.AppendTo(nil, 1)[HeaderBytes:]); err != nil || got != plain {
+			t.Errorf("a frame without the fields arrives as %#v, %v", got, err)
+		}
 		if text, _ := json.Marshal(sent); json.Unmarshal(text, &hopped) != nil || hopped != sent {
 			t.Errorf("another node gets %s as %+v", text, hopped)
 		}
@@ -43,47 +46,13 @@ func TestTransient(t *testing.T) {
 	}
 }
 
-// oldMessages are messages of version 0.2, or their beginnings.
-var oldMessages = map[string]About{
-	`stream "pay": was deleted`:                                                                        {Stream: "pay"},
-	`stream "#7": does not exist: ask METADATA again`:                                                  {},
-	`stream "pay" partition 0: offset 9 is above the high watermark 5`:                                 {Stream: "pay", HasPartition: true, Detail: DetailBeyondEnd},
-	`stream "pay" partition 12: the log begins at offset 5`:                                            {Stream: "pay", Partition: 12, HasPartition: true},
-	`no stream captures subject "payroll.new": create one`:                                             {Subject: "payroll.new"},
-	`no stream captures work.new, and nobody subscribes to it`:                                         {Subject: "work.new"},
-	`Publish: ann may not publish "a.b": it needs the permission`:                                      {Subject: "a.b"},
-	`ann may not use the consumer "bill": it needs the permission read on all that the consumer reads`: {Consumer: "bill"},
-	`To use the group bill, a client must be allowed to read`:                                          {Consumer: "bill"},
-	`Tidewire's own clients use the consumer a.b. Choose another`:                                      {Consumer: "a.b"},
-	`Another member has joined the group with the same`:                                                {},
-	`Stream pay keeps the newest record of each key`:                                                   {Stream: "pay"},
-	`STREAM.PURGE pay: stream purge not permitted`:                                                     {Stream: "pay"},
-	`Publish to stream pay: maximum bytes exceeded`:                                                    {Stream: "pay", Detail: DetailStreamFull},
-	`Publish to stream pay: maximum messages per subject exceeded`:                                     {Stream: "pay"},
-	`Pull from consumer c of stream S: consumer not found`:                                             {Stream: "S", Consumer: "S.c", Detail: DetailNoConsumer},
-	`Pull from consumer S.c: 409 Exceeded MaxWaiting.`:                                                 {Stream: "S", Consumer: "S.c"},
-	`this node has no data yet: it waits to join`:                                                      {Detail: DetailStarting},
-	`the disk is almost full: 5 bytes are free`:                                                        {Detail: DetailDiskFull},
-	`the disk may be almost full: 5 bytes were free`:                                                   {},
-	`this record would expire before it is due: its delay is 1h`:                                       {Detail: DetailNeverDue},
-	`the token ABCD expired on 2026-01-02`:                                                             {Detail: DetailTokenExpired},
-	`this node has no certificates, so it has none to revoke`:                                          {Detail: DetailNoCertificates},
-	`TERM`: {Detail: DetailTerminated},
-}
-
-func TestOldMessagesFillTheFields(t *testing.T) {
-	var got Error
-	for message, want := range oldMessages {
-		frame := (&Error{Code: CodeDenied, Message: message}).AppendTo(nil, 1)
-		if err := got.Decode(frame[HeaderBytes:]); err != nil || got.About != want {
-			t.Errorf("%s: got %+v, %v; want %+v", message, got.About, err, want)
-		}
-	}
-}
-
 func FuzzErrorAbout(f *testing.F) {
-	for message, about := range oldMessages {
-		e := Error{Code: CodeDenied, Message: message, About: about}
+	for _, about := range []About{
+		{},
+		{Stream: "pay", Partition: 12, HasPartition: true, Detail: DetailBeyondEnd},
+		{Subject: "a.b", Consumer: "bill"},
+	} {
+		e := Error{Code: CodeDenied, Message: "refused", About: about}
 		f.Add(e.AppendFor(nil, 1, 0)[HeaderBytes:])
 		f.Add(e.AppendFor(nil, 1, FeatureAbout)[HeaderBytes:])
 	}

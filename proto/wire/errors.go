@@ -136,7 +136,7 @@ type Error struct {
 	// byte i/8 stands for record i. It needs ErrorOneBatch and FeatureRefusedRecords.
 	Records string
 
-	// About is sent only with ErrorHasAbout, which AppendFor sets. Decode fills it in either case.
+	// About is sent only with ErrorHasAbout, which AppendFor sets.
 	About
 }
 
@@ -213,10 +213,9 @@ func (e *Error) Decode(body []byte) error {
 			d.fail("records is empty")
 		}
 	}
+	e.About = About{}
 	if e.Bits&ErrorHasAbout != 0 {
 		e.About = d.about()
-	} else {
-		e.About = AboutOldText(e.Message)
 	}
 	switch {
 	case d.err != nil:

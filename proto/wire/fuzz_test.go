@@ -43,9 +43,6 @@ func allocated(do func()) uint64 {
 // allocationSlack is what a decoder may always allocate: its struct, an error, and what the fuzzing engine allocates at the same time.
 const allocationSlack = 256 << 10
 
-// The first ERROR without fields compiles patterns, which is no cost of its input.
-var _ = oldTexts()
-
 // A stream of frames must decode to the same frames, however it is split, and they must encode to the same bytes.
 func FuzzFrames(f *testing.F) {
 	var all []byte

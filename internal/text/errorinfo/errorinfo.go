@@ -82,8 +82,5 @@ func Decode(err error) *Status {
 	partition, none := strconv.ParseUint(m["partition"], 10, 32)
 	s.About = wire.About{Stream: m["stream"], Partition: uint32(partition), HasPartition: none == nil,
 		Subject: m["subject"], Consumer: m["consumer"], Detail: wire.Detail(m["detail"])}
-	if s.Reason != "" && m["transient"] == "" { // an older node
-		s.About = wire.AboutOldText(s.Message)
-	}
 	return s
 }

@@ -25,9 +25,6 @@ func TestDecode(t *testing.T) {
 			t.Errorf("%#v arrives as %#v", sent, got)
 		}
 	}
-	if got := decode(nil); got.Detail != wire.DetailDiskFull || got.Transient() {
-		t.Errorf("from an older node: %#v", got)
-	}
 	if got := Decode(nil); *got != (Status{}) {
 		t.Errorf("no error: %#v", got)
 	}

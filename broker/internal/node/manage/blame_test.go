@@ -70,22 +70,27 @@ func TestWhyBlamesOnlyWhatIsRefused(t *testing.T) {
 	}
 }
 
-// Clients and nodes of version 0.2 decide by these parts of messages.
+// Clients of version 0.2 decide by these parts of messages, and later ones by the fields.
 func TestTextsThatReleasesRead(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS, func(c *env.Config) { c.Dev = false })
 	st := CreateOn(t, n, catalog.StreamSpec{Name: "pay"})
 	p, old := ReplicaOn(t, n, st), Connect(t, n)
 	_, neverDue := wire.CheckDelay([]wire.Header{{Name: []byte(wire.DelayHeader), Value: []byte("5000")}}, time.Second)
-	for text, err := range map[string]error{
-		`"pay": was deleted`: n.Replicas.GoneError(p),
-		`"pay" partition 0: offset 9 is above the high watermark`: p.BeyondError(9, 5),
-		` before it is due: its delay is `:                        neverDue,
-		`no leader of`:                                            kafkaoffsets.NoLeader(st, 0),
-		`limit of open files`:                                     syscall.EMFILE,
+	for _, tc := range []struct {
+		err   error
+		text  string
+		about wire.About
+	}{
+		{n.Replicas.GoneError(p), `"pay": was deleted`, wire.About{Stream: "pay"}},
+		{p.BeyondError(9, 5), `"pay" partition 0: offset 9 is above the high watermark`,
+			wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailBeyondEnd}},
+		{neverDue, ` before it is due: its delay is `, wire.About{Detail: wire.DetailNeverDue}},
+		{kafkaoffsets.NoLeader(st, 0), `no leader of`, wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailNoLeader}},
+		{syscall.EMFILE, `limit of open files`, wire.About{Detail: wire.DetailOutOfFiles}},
 	} {
-		if told := env.ToWire(err); !strings.Contains(told.Message, text) || wire.AboutOldText(told.Message) != told.About {
-			t.Errorf("%#v lacks %q, or its fields differ from its text", told, text)
+		if told := env.ToWire(tc.err); !strings.Contains(told.Message, tc.text) || told.About != tc.about {
+			t.Errorf("%#v lacks %q, or has other fields than %+v", told, tc.text, tc.about)
 		}
 	}
 	if got := admin.ErrNoCertificates.Error(); got != "this node has no certificates, so it has none to revoke" {
