@@ -398,7 +398,7 @@ type SetAutopilotResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The mode before the call.
 	PreviousMode string `protobuf:"bytes,1,opt,name=previous_mode,json=previousMode,proto3" json:"previous_mode,omitempty"`
-	// Whether the autopilot gives streams rate limits after the call. Absent if the node is too old for that.
+	// Whether the autopilot gives streams rate limits after the call.
 	Throttle      *bool `protobuf:"varint,2,opt,name=throttle,proto3,oneof" json:"throttle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

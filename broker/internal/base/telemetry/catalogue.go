@@ -113,7 +113,7 @@ var (
 	atRisk     = define("tidewire_partitions_at_risk", gauge, "partitions", "Partitions that this node leads and that take no more publishes if one more replica fails, because another is down, full, hung, partitioned or lagging.")
 	clockDoubt = define("tidewire_clock_distrusted", gauge, "0 or 1", "1 while the node deletes nothing for its age, because its clock has jumped or the clocks of the nodes differ.")
 
-	mirrorComplete = define("tidewire_mirror_complete_timestamp_seconds", gauge, "seconds", "A mirror in this cluster has all that its source had at this Unix time. 0 until its first copy is complete. Missing if its mirror process is too old to report. As many streams as telemetry.streams says have labels of their own. (other) has the oldest time of the rest.", "stream")
+	mirrorComplete = define("tidewire_mirror_complete_timestamp_seconds", gauge, "seconds", "A mirror in this cluster has all that its source had at this Unix time. 0 until its first copy is complete. Missing if its mirror process has never reported. As many streams as telemetry.streams says have labels of their own. (other) has the oldest time of the rest.", "stream")
 
 	tierMoved    = define("tidewire_tiering_moved_bytes_total", counter, "bytes", "Bytes that this node moved to object storage.")
 	tierStored   = define("tidewire_tiering_stored_bytes", gauge, "bytes", "Size of the records in object storage, of the partitions that this node leads.")
