@@ -57,6 +57,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	en.Offsets = kafkaoffsets.New(cs, ps, rs)
 	en.Redriver = redrive.New(cs, ps, rs)
 	en.groups.all = en.newCoordinator()
+	peer.Handle(ps, peer.AskClients, en.answerClients)
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskDemand, en.answerDemand)
 	peer.Handle(ps, peer.AskGroupNews, en.answerNews)

@@ -13,8 +13,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// access is the permission that each method needs. A method that is missing here is refused; a test finds it before.
-var access = map[string]auth.Action{
+// actions has the permission that each method needs. A method that is missing here is refused; a test finds it before.
+var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.StreamService/CreateStream":   auth.CreateStream,
 	"/tidewire.admin.v1.StreamService/GetStream":      auth.Describe,
 	"/tidewire.admin.v1.StreamService/ListStreams":    auth.Describe,
@@ -132,31 +132,36 @@ func onlyLooks(action auth.Action) bool {
 	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig || action == auth.DescribeAccess || action == auth.DescribeClients
 }
 
+// may returns an error if a client may not do something. The admin API publishes only through consumers.
+func (s *Server) may(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
+	return s.engine.As(*id).MayIndirectly(action, stream, subjects...)
+}
+
 // sees returns a function that reports whether the caller may know of a stream.
 func (s *Server) sees(ctx context.Context) func(*catalog.Stream) bool {
-	return s.node.Sees(calls.Caller(ctx))
+	return s.guard.Sees(calls.Caller(ctx))
 }
 
 // authorize returns an error if the caller may not use the method on the stream that the request names. In a request,
 // a numeric field "id" must be that of a stream.
 func (s *Server) authorize(id *auth.Identity, method string, request any) error {
-	action, known := access[method]
+	action, known := actions[method]
 	if !known {
 		return &auth.DeniedError{Identity: id.String(), Action: "call", Resource: method}
 	}
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
 		// The caller learns nothing of a stream that it may not know, not even the name.
-		if st := s.node.State().Streams[r.GetId()]; st != nil && !s.node.Sees(id)(st) {
-			return s.node.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.AllSubjects()...)
+		if st := s.state().Streams[r.GetId()]; st != nil && !s.guard.Sees(id)(st) {
+			return s.may(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.AllSubjects()...)
 		}
 	}
-	return s.node.Authorize(id, action, s.resource(request), s.subjects(request)...)
+	return s.may(id, action, s.resource(request), s.subjects(request)...)
 }
 
 // resource is the name of the stream that a request is about, or "".
 func (s *Server) resource(request any) string {
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
-		if st := s.node.State().Streams[r.GetId()]; st != nil {
+		if st := s.state().Streams[r.GetId()]; st != nil {
 			return st.Name
 		}
 	}
@@ -166,7 +171,7 @@ func (s *Server) resource(request any) string {
 // subjects are all that a request concerns: what its stream captures, and what that stream is to capture. A request that names several
 // streams concerns all of them.
 func (s *Server) subjects(request any) (all []string) {
-	state := s.node.State()
+	state := s.state()
 	name := nameOf(request)
 	var streams []*catalog.Stream
 	switch r := request.(type) {
@@ -211,11 +216,11 @@ func newSubjects(name string) []string { return []string{name, name + ".>"} }
 func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
 	_, restores := request.(*adminv1.RestoreRecordsRequest)
 	usual := err == nil || errors.Is(err, context.Canceled) // after one error, a mirror cancels all its calls
-	if onlyLooks(access[method]) || restores && usual {     // the log has the stream's creation
+	if onlyLooks(actions[method]) || restores && usual {    // the log has the stream's creation
 		return
 	}
 	if errors.Is(err, auth.ErrDenied) { // the refusal has its line
 		return
 	}
-	s.node.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), detailsOf(request), err)
+	s.guard.Audit.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), detailsOf(request), err)
 }

@@ -8,7 +8,6 @@ package admin
 import (
 	"context"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,19 +17,24 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/base/roster"
-	"github.com/tidewire/tidewire/broker/internal/base/scope"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
 	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
-	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/broker/internal/observe/recorder"
+	"github.com/tidewire/tidewire/broker/internal/observe/steps"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Limits of the API.
@@ -39,91 +43,33 @@ const (
 	handshakeTimeout = 5 * time.Second // from accept to the client's settings
 )
 
-// Node is all that the API needs of its node. Its methods are safe for concurrent use.
-type Node interface {
-	calls.Node
-	StreamNode
-	// Sees returns a function that reports whether the client may know of a stream. Only one goroutine at a time may call it.
-	Sees(id *auth.Identity) func(*catalog.Stream) bool
-	// PartitionsOf returns the partitions of streams that are not deleted, by the id of the stream. It asks each other node once.
-	PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Partition
-	// MayList and MayRead report whether a client may see a consumer of these filters, and the keys of its records. That
-	// it may not is no refusal.
-	MayList(id *auth.Identity, filters []string) bool
-	MayRead(id *auth.Identity, filters []string) bool
-	SeesClients(*auth.Identity) bool
-	// Acted notes an administrative act in the audit log. request has its details.
-	Acted(id *auth.Identity, action, stream, request string, err error)
-
-	// The error of these methods refuses a call that needs the part.
-	Cluster() (Cluster, error)
-	Recoverer() (Recoverer, error)
-	Consumers() (Consumers, error)
-	Eraser() (Erasures, error)
-
-	// Confirm waits until State has all that was acknowledged anywhere before the call.
-	Confirm(context.Context) error
-	// Forecast returns the latest forecast of the node, or nil. The server must not change it.
+// Observer has what the node learns by watching the cluster. Package manage implements it. Its methods do not authorize, and
+// are safe for concurrent use.
+type Observer interface {
+	// Cluster describes every node, also those that do not answer before ctx ends.
+	Cluster(context.Context) ClusterInfo
+	// Forecast returns the latest forecast of this node, or nil. The caller must not change it.
 	Forecast() *adminv1.Forecast
-	// Outlook and AskClients ask all nodes.
-	Outlook(context.Context) (*outlook.Cluster, error)
-	AskClients(context.Context, *roster.Query) (roster.Answer, error)
-	// Removals returns a number that changes when single records of a stream are removed by their offsets.
-	Removals(context.Context, *catalog.Stream) (uint64, error)
-	// ArchivedBytes returns what each partition of a stream has in object storage.
-	ArchivedBytes(*catalog.Stream) []uint64
-	// Restore adds records from a backup to a partition, and returns where the partition ends then.
-	Restore(context.Context, api.Restore) (end uint64, err error)
-	// DeclareConsumer creates a consumer of the streams, with the caller's permissions. Only
-	// with ToUpdate may it change an existing one.
-	DeclareConsumer(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, intent scope.Intent) error
-	// DeclaresConsumers fails if the node lacks DeclareConsumer. Its Consumers would then take a pause for a seek.
-	DeclaresConsumers() error
-	// ConsumerPage returns the first consumers of a range. It needs a node for which Consumers succeeds.
-	ConsumerPage(context.Context, api.ConsumerRange) api.ConsumerPage
-	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing.
-	SetAutopilot(ctx context.Context, mode catalog.Mode, check bool) (before catalog.Mode, err error)
-	// SetThrottling says whether the autopilot gives streams rate limits. With check it changes nothing.
-	SetThrottling(ctx context.Context, on, check bool) error
-	// Upgrade begins the newest data format, and returns the format before. With check it changes nothing.
-	Upgrade(ctx context.Context, check bool) (before int, err error)
+	// Outlook asks all nodes for their forecasts.
+	Outlook(context.Context) *outlook.Cluster
+	// Steps returns the steps in the series of the cluster.
+	Steps(context.Context) []steps.Step
 }
 
-// StreamNode is also part of the released Node of broker/admin, so it cannot change. The methods that change a
-// stream return when this node serves the change. With check they change nothing.
-type StreamNode interface {
-	State() *catalog.State
-	// Replay returns the result of an earlier request with that id, when this node serves it. err can also say that this node does not
-	// serve it.
-	Replay(id, digest string) (st *catalog.Stream, found bool, err error)
-	CreateStream(ctx context.Context, spec catalog.StreamSpec, check bool, options ...catalog.Option) (*catalog.Stream, error)
-	UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, check bool, options ...catalog.Option) (*catalog.Stream, error)
-	DeleteStream(ctx context.Context, name string, check bool, options ...catalog.Option) (*catalog.Stream, error)
-	UndeleteStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error)
-	PurgeStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error)
-	Partitions(st *catalog.Stream) []wire.PartitionInfo
-	DeletedBytes(st *catalog.Stream) uint64 // what the files of a deleted stream take on this node; reads the disk
-	DeleteGrace() time.Duration
-	Info() Info
-}
-
-// Info is what the node tells about itself.
-type Info struct {
-	ID, Incarnation     uint64
-	Cluster, Version    string
-	Began               time.Time
-	Addresses           []string
-	Connections         int64
-	Streams, Partitions int
-	Limits              []Limit
-	DiskTotal, DiskFree uint64 // bytes; 0: not known
-}
-
-// Limit is one limit in force.
-type Limit struct {
-	Name  string
-	Value int64
-	Unit  string // "bytes", "ms" or "count"
+// Parts are the parts of a node that the API calls.
+type Parts struct {
+	Env       *env.Env
+	Disk      *disk.Disk
+	Guard     *access.Guard
+	Peers     *peer.Peers
+	Replicas  *replica.Replicas
+	Consumers *consume.Consumers
+	Recorder  *recorder.Recorder
+	Placer    *placement.Placer
+	Engine    *engine.Engine
+	Gate      *calls.Gate
+	Log       logv1.LogServiceServer // it is served on the same connections
+	Observer  Observer
 }
 
 // Server serves gRPC. New makes one, Serve runs it, Stop ends it.
@@ -143,36 +89,37 @@ type Server struct {
 	adminv1.UnsafeForecastServiceServer
 	adminv1.UnsafeUpgradeServiceServer
 	adminv1.UnsafeEventServiceServer
+	adminv1.UnsafeAccessServiceServer
+	adminv1.UnsafeQuotaServiceServer
+	adminv1.UnsafeBackupServiceServer
+	adminv1.UnsafeMirrorServiceServer
 
-	node      Node
+	env       *env.Env
+	disk      *disk.Disk
+	guard     *access.Guard
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+	recorder  *recorder.Recorder
+	placer    *placement.Placer
+	engine    *engine.Engine
 	gate      *calls.Gate
-	services  Services
-	clusterID func() string
-	grpc      *grpc.Server
-	health    *health.Server
-	draining  atomic.Bool
-	reading   atomic.Int32 // goroutines that read the disk for a look at the cluster
-}
+	observer  Observer
 
-// Services are the parts of the API that other packages implement.
-type Services struct {
-	Access   adminv1.AccessServiceServer
-	Quotas   adminv1.QuotaServiceServer
-	Backups  adminv1.BackupServiceServer
-	Mirrors  adminv1.MirrorServiceServer // nil: there is no MirrorService
-	Log      logv1.LogServiceServer      // nil: there is no LogService
-	Settings api.Settings                // nil: the node was not started from a configuration
-	Past     Past                        // nil: the timeline is empty
-	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
-	Activity func(context.Context) *adminv1.GetActivityResponse
+	began    time.Time
+	grpc     *grpc.Server
+	health   *health.Server
+	draining atomic.Bool
+	reading  atomic.Int32 // goroutines that read the disk for a look at the cluster
 }
 
 // New makes a server, which Serve starts.
-func New(node Node, gate *calls.Gate, services Services) *Server {
-	s := &Server{node: node, gate: gate, services: services, health: health.NewServer()}
-	s.clusterID = sync.OnceValue(func() string { return node.Info().Cluster })
+func New(p Parts) *Server {
+	s := &Server{env: p.Env, disk: p.Disk, guard: p.Guard, peers: p.Peers, replicas: p.Replicas, consumers: p.Consumers,
+		recorder: p.Recorder, placer: p.Placer, engine: p.Engine, gate: p.Gate, observer: p.Observer,
+		began: time.Now(), health: health.NewServer()}
 	s.grpc = grpc.NewServer(
-		grpc.Creds(callers{gate}),
+		grpc.Creds(callers{s.env.Memory}),
 		grpc.InTapHandle(s.admit),
 		grpc.ReadBufferSize(0), // the meter has the buffer
 		grpc.ChainUnaryInterceptor(s.unary),
@@ -193,22 +140,23 @@ func New(node Node, gate *calls.Gate, services Services) *Server {
 		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc,
 		adminv1.FindingService_ServiceDesc, adminv1.ForecastService_ServiceDesc, adminv1.AutopilotService_ServiceDesc,
 		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc, adminv1.UpgradeService_ServiceDesc,
-		adminv1.EventService_ServiceDesc} {
+		adminv1.EventService_ServiceDesc, adminv1.AccessService_ServiceDesc, adminv1.QuotaService_ServiceDesc,
+		adminv1.BackupService_ServiceDesc, adminv1.MirrorService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
-	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), services.Access)
-	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), services.Quotas)
-	s.grpc.RegisterService(s.reads(adminv1.BackupService_ServiceDesc), services.Backups)
-	if services.Mirrors != nil {
-		s.grpc.RegisterService(s.reads(adminv1.MirrorService_ServiceDesc), services.Mirrors)
-	}
-	if services.Log != nil {
-		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), services.Log)
-	}
+	s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), p.Log)
 	s.grpc.RegisterService(s.reads(healthpb.Health_ServiceDesc), s.health)
 	reflection.Register(s.grpc)
 	s.SetCutOff(false)
 	return s
+}
+
+// state returns the catalog as this node knows it.
+func (s *Server) state() *catalog.State { return s.env.Catalog.State() }
+
+// as returns the engine as the caller in ctx. Server.acted audits the call.
+func (s *Server) as(ctx context.Context) *engine.Caller {
+	return s.engine.As(*calls.Caller(ctx)).Unaudited()
 }
 
 // Serve accepts connections from l until Stop.

@@ -16,15 +16,8 @@ import (
 
 // GetAutopilot implements adminv1.AutopilotServiceServer.
 func (s *Server) GetAutopilot(ctx context.Context, _ *adminv1.GetAutopilotRequest) (*adminv1.GetAutopilotResponse, error) {
-	from, err := s.node.Cluster()
-	if err != nil {
-		return nil, err
-	}
-	info, err := from.Cluster(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return autopilotOf(s.node.State(), &info, s.sees(ctx)), nil
+	info := s.observer.Cluster(ctx)
+	return autopilotOf(s.state(), &info, s.sees(ctx)), nil
 }
 
 // SetAutopilot implements adminv1.AutopilotServiceServer.
@@ -34,18 +27,18 @@ func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotReques
 		return nil, badField("mode", "%.32q is none of off, advise and on", r.Mode)
 	}
 	if r.Throttle != nil { // first, so that a cluster that is too old for it keeps its mode
-		if err := s.node.SetThrottling(ctx, *r.Throttle, r.ValidateOnly); err != nil {
+		if err := s.placer.SetThrottling(ctx, *r.Throttle, r.ValidateOnly); err != nil {
 			return nil, err
 		}
 	}
-	before := s.node.State().CurrentAutopilot().Mode
+	before := s.state().CurrentAutopilot().Mode
 	if !keepsMode {
 		var err error
-		if before, err = s.node.SetAutopilot(ctx, catalog.Mode(r.Mode), r.ValidateOnly); err != nil {
+		if before, err = s.placer.SetAutopilot(ctx, catalog.Mode(r.Mode), r.ValidateOnly); err != nil {
 			return nil, err
 		}
 	}
-	return &adminv1.SetAutopilotResponse{PreviousMode: string(before), Throttle: cmp.Or(r.Throttle, new(s.node.State().CurrentAutopilot().Throttling))}, nil
+	return &adminv1.SetAutopilotResponse{PreviousMode: string(before), Throttle: cmp.Or(r.Throttle, new(s.state().CurrentAutopilot().Throttling))}, nil
 }
 
 // autopilotOf describes the autopilot, without the names and partitions of streams that the caller does not see.

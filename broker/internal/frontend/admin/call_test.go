@@ -1,10 +1,9 @@
-package admin
+package admin_test
 
 import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"io"
 	"net/http"
 	"runtime"
@@ -20,28 +19,20 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
+	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// small is a node with little memory, whose description has a MiB.
-type small struct{ broken }
-
-func (s *small) Info() Info { return Info{Version: strings.Repeat("v", 1<<20)} }
-func (s *small) WireError(err error) *wire.Error {
-	if _, full := errors.AsType[*memory.FullError](err); full {
-		return &wire.Error{Code: wire.CodeOverloaded, Message: err.Error()}
-	}
-	return s.broken.WireError(err)
-}
-
+// serveSmall runs a server with little memory, whose description of the node has a MiB.
 func serveSmall(t *testing.T) (context.Context, *grpc.ClientConn, *memory.Memory) {
 	budgets := memory.New(32 << 20)
-	conn, _ := serve(t, &small{}, telemetry.New(telemetry.Config{}), func(s *Server) { s.gate.Memory = budgets })
+	s := serve(t, func(p *admin.Parts) {
+		p.Env.Memory = budgets
+		p.Env.Built = strings.Repeat("v", 1<<20)
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
-	return ctx, conn, budgets
+	return ctx, s.conn, budgets
 }
 
 // awaitUsed waits until a budget has at most so many bytes.

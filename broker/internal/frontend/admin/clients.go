@@ -21,7 +21,7 @@ import (
 
 // ListClients implements adminv1.ClientServiceServer. The token of a page is the id of its last client.
 func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest) (*adminv1.ListClientsResponse, error) {
-	state := s.node.State()
+	state := s.state()
 	_, validToken := roster.NodeOf(r.PageToken)
 	switch {
 	case r.PageSize < 0:
@@ -30,7 +30,7 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 		return nil, badField("page_token", "did not come from ListClients: begin without one")
 	case r.Door != "" && !slices.Contains(roster.Doors, r.Door):
 		return nil, badField("door", "must be one of %s", strings.Join(roster.Doors, ", "))
-	case r.Node != 0 && state.Nodes[r.Node] == nil && r.Node != s.node.Info().ID:
+	case r.Node != 0 && state.Nodes[r.Node] == nil && r.Node != s.env.Identity.Node:
 		return nil, badField("node", "the cluster has no node %d", r.Node)
 	}
 	q := &roster.Query{Node: r.Node, User: r.User, Door: r.Door, Stream: r.Stream, After: r.PageToken, Limit: min(cmp.Or(int(r.PageSize), defaultPage), maxPage)}
@@ -41,7 +41,7 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 		}
 		q.Subjects = st.AllSubjects()
 	}
-	found, err := s.node.AskClients(ctx, q)
+	found, err := s.engine.AskClients(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (s *Server) GetClient(ctx context.Context, r *adminv1.GetClientRequest) (*a
 	if err := validClientIDs("client_id", r.ClientId); err != nil {
 		return nil, err
 	}
-	found, err := s.node.AskClients(ctx, &roster.Query{IDs: []string{r.ClientId}, Limit: 1, Uses: true})
+	found, err := s.engine.AskClients(ctx, &roster.Query{IDs: []string{r.ClientId}, Limit: 1, Uses: true})
 	switch {
 	case err != nil:
 		return nil, err
@@ -85,7 +85,7 @@ func (s *Server) DisconnectClients(ctx context.Context, r *adminv1.DisconnectCli
 	if err := validClientIDs("client_ids", r.ClientIds...); err != nil {
 		return nil, err
 	}
-	found, err := s.node.AskClients(ctx, &roster.Query{IDs: r.ClientIds, User: r.User, Limit: maxPage, Disconnect: true})
+	found, err := s.engine.AskClients(ctx, &roster.Query{IDs: r.ClientIds, User: r.User, Limit: maxPage, Disconnect: true})
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/diagnose/health"
@@ -19,25 +20,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Cluster answers questions about all nodes. Its methods are safe for concurrent use. Every node gives the same answers, as far as the
-// others reply before ctx ends.
-type Cluster interface {
-	// Cluster describes every node, also those that do not answer.
-	Cluster(ctx context.Context) (ClusterInfo, error)
-	// Transfer moves leaderships and returns how many it has moved. If a requested one has not moved, it returns an error as well.
-	Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error)
-	// Replicas describes the replicas of each partition of st, in the order of Partition.Nodes.
-	Replicas(ctx context.Context, st *catalog.Stream) [][]Replica
-	Mover
-}
-
 // ClusterInfo is the cluster as one node sees it.
 type ClusterInfo struct {
 	ID          string
 	Nodes       []Member
 	Rebalancing bool            // the cluster is spreading its replicas evenly
-	Leaderless  map[uint64]bool // not used: Survey has the leaders
-	Problems    []string        // those that no other field shows; one or two sentences each, with the remedy
 	Survey      diagnose.Survey // what the judge of health needs
 	Decision    *api.Decision   // of the autopilot; nil: not known
 }
@@ -66,18 +53,8 @@ type Member struct {
 	Version             string    // empty: not known
 	NewestFormat        int       // that its build reads; 0: not known
 	Partitions, Leads   int
-	Votes               int    // not used: Survey has the replicas
 	Lag                 uint64 // records that its replicas lack, without those that are moving
 	DiskTotal, DiskFree uint64 // bytes; 0: not known
-}
-
-// Replica is one node's copy of a partition.
-type Replica struct {
-	Node      uint64
-	Role      string // empty: not known, and the fields below are zero
-	Reachable bool   // the leader hears from it
-	End       uint64 // the first offset that it lacks
-	Lag       uint64 // records that the leader has and it lacks
 }
 
 // GetCluster implements adminv1.ClusterServiceServer.
@@ -86,12 +63,9 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 	if r.WithFindings {
 		list = s.allConsumers
 	}
-	look, err := s.look(ctx, s.viewerOf(ctx), list)
-	if err != nil {
-		return nil, err
-	}
+	look := s.look(ctx, s.viewerOf(ctx), list)
 	out := &adminv1.Cluster{Id: look.info.ID, Quorum: quorum(look.info.Nodes), Rebalancing: look.info.Rebalancing, Nodes: look.state.Nodes}
-	out.DataFormat = dataFormat(s.node.State().Rollback())
+	out.DataFormat = dataFormat(s.state().Rollback())
 	found := look.Why(diagnose.Target{}).Findings
 	out.Problems, out.ProblemDetails = found.Problems()
 	if r.WithFindings {
@@ -102,7 +76,7 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 
 // UpgradeCluster implements adminv1.UpgradeServiceServer.
 func (s *Server) UpgradeCluster(ctx context.Context, r *adminv1.UpgradeClusterRequest) (*adminv1.UpgradeClusterResponse, error) {
-	before, err := s.node.Upgrade(ctx, r.ValidateOnly)
+	before, err := s.peers.Upgrade(ctx, r.ValidateOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -146,12 +120,8 @@ func quorum(nodes []Member) uint32 {
 
 // TransferLeadership implements adminv1.ClusterServiceServer.
 func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLeadershipRequest) (*adminv1.TransferLeadershipResponse, error) {
-	to, err := s.node.Cluster()
-	if err != nil {
-		return nil, err
-	}
 	ask := api.TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
-	state := s.node.State()
+	state := s.state()
 	for field, id := range map[string]uint64{"from": r.From, "to": r.To} {
 		if id != 0 && len(state.Nodes) > 0 && state.Nodes[id] == nil {
 			return nil, badField(field, "there is no node %d", id)
@@ -177,7 +147,7 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 		}
 	}
 	began := time.Now()
-	moved, err := to.Transfer(ctx, ask)
+	moved, err := s.placer.Transfer(ctx, ask)
 	if err != nil {
 		return nil, err
 	}
@@ -200,32 +170,41 @@ func movable(r *api.TransferRequest) error {
 	return nil
 }
 
-// addReplicas adds the replicas to the partitions of a stream.
+// addReplicas adds the replicas to the partitions of a stream. It asks all nodes.
 func (s *Server) addReplicas(ctx context.Context, st *catalog.Stream, to []*adminv1.Partition) {
-	from, err := s.node.Cluster()
-	if err != nil || len(to) == 0 {
+	if len(to) == 0 {
 		return
 	}
-	for i, replicas := range from.Replicas(ctx, st) {
-		for _, r := range replicas {
-			to[i].Replicas = append(to[i].Replicas, &adminv1.Replica{Node: r.Node, Role: r.Role, Reachable: r.Reachable, EndOffset: r.End, Lag: r.Lag})
+	replicas := placement.ReplicasOf(s.placer.Statuses(ctx, s.state()))
+	for i, p := range st.Partitions {
+		on := replicas[p.Group]
+		leader := s.env.NodeOf(on.Leader())
+		high := on.High()
+		for _, id := range p.Nodes {
+			one := &adminv1.Replica{Node: id}
+			to[i].Replicas = append(to[i].Replicas, one)
+			r, answered := on[id]
+			if !answered {
+				continue
+			}
+			one.Reachable = true
+			one.EndOffset = r.End
+			one.Lag = p.Span(r.End, high)
+			switch {
+			case id == leader:
+				one.Role = RoleLeader
+			case r.Votes:
+				one.Role = RoleVoter
+			default:
+				one.Role = RoleLearner
+			}
 		}
 	}
 }
 
 // GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
 func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
-	if s.services.Activity != nil {
-		out := s.services.Activity(ctx)
-		v := s.viewerOf(ctx)
-		out.Nodes = v.activity(out.Nodes)
-		out.Streams = only(out.Streams, v.seesActivity)
-		return out, nil
-	}
-	look, err := s.look(ctx, s.viewerOf(ctx), nil)
-	if err != nil {
-		return nil, err
-	}
+	look := s.look(ctx, s.viewerOf(ctx), nil)
 	return look.state.Activity, nil
 }
 

@@ -24,14 +24,14 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err != nil {
 		return nil, err
 	}
-	all, n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err == nil {
 		err = s.allAnswer(ctx, n.local())
 	}
 	if err != nil {
 		return nil, err
 	}
-	state := s.node.State()
+	state := s.state()
 	change := api.ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
 	if st := state.Stream(r.Stream); r.Stream != "" {
 		n = n.in(st)
@@ -47,12 +47,12 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 		return nil, s.errNotRead(r)
 	}
 	if local := n.local(); !r.ValidateOnly && !local.empty() {
-		if _, err := changeAll(ctx, all, change, local.states); err != nil {
+		if _, err := s.changeAll(ctx, change, local.states); err != nil {
 			return nil, err
 		}
 	}
 	change.Check = r.ValidateOnly
-	moved, err := n.change(ctx, all, change)
+	moved, err := s.changeNamed(ctx, n, change)
 	if err != nil {
 		return nil, err
 	}
@@ -136,18 +136,18 @@ func (n *named) deleted(state *catalog.State) (all []api.SilentPartition) {
 	return all
 }
 
-// change changes the local consumers in their partitions, and the others in the catalog. It returns sorted states.
-func (n *named) change(ctx context.Context, all Consumers, change api.ConsumerChange) (changed []api.ConsumerState, err error) {
+// changeNamed changes the local consumers in their partitions, and the others in the catalog. It returns sorted states.
+func (s *Server) changeNamed(ctx context.Context, n *named, change api.ConsumerChange) (changed []api.ConsumerState, err error) {
 	if n.hasReaders() && change.PauseUntil == nil {
 		return nil, errGroupInUse(n.name)
 	}
 	if local := n.local(); !local.empty() {
-		changed, err = changeAll(ctx, all, change, local.states)
+		changed, err = s.changeAll(ctx, change, local.states)
 	}
 	for i := 0; i < len(n.defined) && err == nil; i++ {
 		var more []api.ConsumerState
 		change.ID = n.defined[i].ID
-		more, err = all.ChangeConsumer(ctx, change)
+		more, err = s.as(ctx).ChangeConsumer(ctx, change)
 		changed = append(changed, more...)
 	}
 	slices.SortFunc(changed, byPartition)
@@ -155,7 +155,7 @@ func (n *named) change(ctx context.Context, all Consumers, change api.ConsumerCh
 }
 
 // changeAll changes a consumer in the partitions of found, for which the caller is authorized.
-func changeAll(ctx context.Context, all Consumers, change api.ConsumerChange, found []api.ConsumerState) ([]api.ConsumerState, error) {
+func (s *Server) changeAll(ctx context.Context, change api.ConsumerChange, found []api.ConsumerState) ([]api.ConsumerState, error) {
 	partitions := len(found)
 	for _, c := range found {
 		if !slices.Contains(change.Streams, c.Stream.ID) {
@@ -165,7 +165,7 @@ func changeAll(ctx context.Context, all Consumers, change api.ConsumerChange, fo
 			change.Authorized = append(change.Authorized, c.Scope())
 		}
 	}
-	changed, err := all.ChangeConsumer(ctx, change)
+	changed, err := s.as(ctx).ChangeConsumer(ctx, change)
 	slices.SortFunc(changed, byPartition)
 	switch {
 	case len(changed) >= partitions: // a node that does not answer leads none of them
@@ -219,12 +219,12 @@ func seekOf(c *api.ConsumerState) *adminv1.Seek {
 
 // DeleteConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRequest) (*adminv1.DeleteConsumerResponse, error) {
-	all, n, err := s.find(ctx, r.Consumer, "", toChange)
+	n, err := s.find(ctx, r.Consumer, "", toChange)
 	if err == nil {
 		err = s.allAnswer(ctx, n.local())
 	}
 	if err == nil {
-		_, err = n.change(ctx, all, api.ConsumerChange{Name: r.Consumer, Remove: true})
+		_, err = s.changeNamed(ctx, n, api.ConsumerChange{Name: r.Consumer, Remove: true})
 	}
 	if err != nil {
 		return nil, err
@@ -235,12 +235,12 @@ func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRe
 // DeleteStreamConsumer implements adminv1.ConsumerServiceServer. It is a method of its own, because an older node would
 // ignore a new field of DeleteConsumer, and remove the consumer from all streams.
 func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStreamConsumerRequest) (*adminv1.DeleteStreamConsumerResponse, error) {
-	all, n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {
 		return nil, err
 	}
 	change := api.ConsumerChange{Name: r.Consumer, Remove: true}
-	st := s.node.State().Stream(r.Stream)
+	st := s.state().Stream(r.Stream)
 	switch i := slices.IndexFunc(n.defined, func(c *definitions.Consumer) bool { return c.ID == r.ConsumerId }); {
 	case r.ConsumerId != 0 && r.Stream != "":
 		return nil, badField("consumer_id", "excludes stream")
@@ -257,7 +257,7 @@ func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStre
 	if err := s.allAnswer(ctx, n.local()); err != nil {
 		return nil, err
 	}
-	if _, err := n.change(ctx, all, change); err != nil {
+	if _, err := s.changeNamed(ctx, n, change); err != nil {
 		return nil, err
 	}
 	return new(adminv1.DeleteStreamConsumerResponse), nil

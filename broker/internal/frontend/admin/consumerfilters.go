@@ -11,7 +11,7 @@ import (
 // CheckConsumerFilters implements adminv1.ConsumerAdminServiceServer. The records that other filters would skip are those
 // that a seek to the end would skip, except for those that the filters match.
 func (s *Server) CheckConsumerFilters(ctx context.Context, r *adminv1.CheckConsumerFiltersRequest) (*adminv1.CheckConsumerFiltersResponse, error) {
-	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
+	n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -22,9 +22,9 @@ func (s *Server) CheckConsumerFilters(ctx context.Context, r *adminv1.CheckConsu
 	if _, err := s.streamsFor(ctx, &wire.Consume{Consumer: r.Consumer, Config: config}); err != nil {
 		return nil, err
 	}
-	catalog := s.node.State()
+	catalog := s.state()
 	seek := api.ConsumerChange{Name: r.Consumer, Start: wire.Start{From: wire.FromNext}, Check: true, Except: config.Filters}
-	moved, err := n.change(ctx, all, seek)
+	moved, err := s.changeNamed(ctx, n, seek)
 	if err != nil {
 		return nil, err
 	}

@@ -40,22 +40,19 @@ func (why purpose) of(has scope.Consumer) *scope.Consumer {
 
 // find returns the consumers with a name that the caller may use. stream is the one that the request names, if any; see
 // notFound.
-func (s *Server) find(ctx context.Context, name, stream string, why purpose) (all Consumers, n *named, err error) {
-	if all, err = s.node.Consumers(); err != nil {
-		return nil, nil, err
-	}
+func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*named, error) {
 	if err := wire.ValidConsumerName(name); name == "" {
-		return nil, nil, badField("consumer", "%v", err)
+		return nil, badField("consumer", "%v", err)
 	} else if err != nil {
-		return nil, nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
+		return nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
 	}
-	unconfirmed := s.node.Confirm(ctx)
-	page := s.node.ConsumerPage(ctx, api.ConsumerRange{Name: name})
-	n = &named{name: name, states: page.States, silent: page.Silent}
+	unconfirmed := s.engine.ConfirmCatalog(ctx)
+	page := s.consumers.Page(ctx, api.ConsumerRange{Name: name})
+	n := &named{name: name, states: page.States, silent: page.Silent}
 	state := page.Catalog
 	may := s.rightsOf(calls.Caller(ctx))
 	if n.empty() && state.Consumers.Named(name) == nil {
-		return nil, nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
+		return nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
 	}
 	n.defined, n.states = usable(state, name, n.states, may, why)
 	if n.empty() { // the error names no subject, because the caller may not know of the stream
@@ -65,38 +62,35 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (al
 			denied.Advice = denied.Advice + " and the permission publish on all that it writes"
 		}
 		denied.Advice += ", which an administrator can give with `tidewire acl allow`"
-		return nil, nil, denied
+		return nil, denied
 	}
 	slices.SortFunc(n.states, byPartition)
 	looksComplete := len(n.missing()) == 0
 	changesCatalog := why == toChange && len(n.defined) > 0
 	if unconfirmed != nil && (looksComplete || changesCatalog) {
-		return nil, nil, unconfirmed
+		return nil, unconfirmed
 	}
-	return all, n, nil
+	return n, nil
 }
 
 // findOne is find for a change of exactly one consumer. stream may be empty if only one consumer has the name. All
 // partitions of a local consumer must answer.
-func (s *Server) findOne(ctx context.Context, name, stream string) (Consumers, *named, error) {
-	if err := s.node.DeclaresConsumers(); err != nil {
-		return nil, nil, err
-	}
-	all, n, err := s.find(ctx, name, stream, toChange)
+func (s *Server) findOne(ctx context.Context, name, stream string) (*named, error) {
+	n, err := s.find(ctx, name, stream, toChange)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	each := slices.DeleteFunc(n.reading().each(), func(one *named) bool { return stream != "" && one.in(s.node.State().Stream(stream)).empty() })
+	each := slices.DeleteFunc(n.reading().each(), func(one *named) bool { return stream != "" && one.in(s.state().Stream(stream)).empty() })
 	switch streams := prose.SomeNames(n.describe(false).Streams); {
 	case len(each) == 0:
-		return nil, nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
+		return nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
 	case len(each) > 1 && streams == "":
-		return nil, nil, badField("consumer", "%d consumers have this name, and none has a stream: "+
+		return nil, badField("consumer", "%d consumers have this name, and none has a stream: "+
 			"remove all but one with `tidewire consumer rm --id`", len(each))
 	case len(each) > 1:
-		return nil, nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
+		return nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
 	}
-	return all, each[0], s.allAnswer(ctx, each[0].local())
+	return each[0], s.allAnswer(ctx, each[0].local())
 }
 
 // notFound returns the error for a consumer that no partition has reported. It is retriable if a silent partition may
@@ -105,7 +99,7 @@ func (s *Server) notFound(ctx context.Context, name, stream string, silent []api
 	sees := s.sees(ctx)
 	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool {
 		elsewhere := stream != "" && p.Stream.Name != stream && sees(p.Stream)
-		return elsewhere || !mayHaveLocally(s.node.State(), p.Stream, name)
+		return elsewhere || !mayHaveLocally(s.state(), p.Stream, name)
 	})
 	return cmp.Or[error](errSilent("consumer "+name+" may be in partitions that do not answer", silent, sees),
 		&failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", "there is no consumer " + name})
@@ -120,7 +114,7 @@ func mayHaveLocally(state *catalog.State, st *catalog.Stream, name string) bool 
 
 func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 	return func(action auth.Action, resource string, subjects ...string) error {
-		return s.node.Authorize(id, action, resource, subjects...)
+		return s.may(id, action, resource, subjects...)
 	}
 }
 

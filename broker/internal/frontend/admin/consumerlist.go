@@ -16,24 +16,21 @@ const usualNames, mostNames = 100, 1000
 
 // ListConsumers implements adminv1.ConsumerServiceServer. It leaves out what GetConsumer would refuse the caller.
 func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error) {
-	if _, err := s.node.Consumers(); err != nil {
-		return nil, err
-	}
 	after, err := base64.RawURLEncoding.DecodeString(r.PageToken)
 	if err != nil {
 		return nil, badField("page_token", "did not come from ListConsumers: begin without one")
 	}
-	unconfirmed := s.node.Confirm(ctx)
+	unconfirmed := s.engine.ConfirmCatalog(ctx)
 	l := consumerList{request: r, room: min(int(r.PageSize), mostNames), out: new(adminv1.ListConsumersResponse)}
 	if l.room <= 0 {
 		l.room = usualNames
 	}
 	ask := api.ConsumerRange{After: string(after), Most: l.room + 1} // the extra name tells whether a page follows
-	if st := s.node.State().Stream(r.Stream); st != nil {
+	if st := s.state().Stream(r.Stream); st != nil {
 		ask.Stream = st.ID
 	}
 	for {
-		page := s.node.ConsumerPage(ctx, ask)
+		page := s.consumers.Page(ctx, ask)
 		l.add(s.viewerOf(ctx), ask, page)
 		if l.out.NextPageToken != "" || page.Through == "" {
 			break

@@ -27,19 +27,19 @@ func (s *Server) updateLocal(ctx context.Context, q *wire.Consume, found []api.C
 			return errOtherStreams
 		}
 	}
-	return s.node.DeclareConsumer(ctx, streams, q, scope.ToUpdate)
+	return s.as(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
 }
 
 // pauseLocal is setPause for a local consumer. It first asks the leaders, because a Kafka group cannot be paused.
-func pauseLocal(ctx context.Context, all Consumers, found []api.ConsumerState, until int64) error {
+func (s *Server) pauseLocal(ctx context.Context, found []api.ConsumerState, until int64) error {
 	change := api.ConsumerChange{Name: found[0].Name, PauseUntil: &until}
 	if until != 0 {
 		check := change
 		check.Check = true
-		if _, err := changeAll(ctx, all, check, found); err != nil {
+		if _, err := s.changeAll(ctx, check, found); err != nil {
 			return err
 		}
 	}
-	_, err := changeAll(ctx, all, change, found)
+	_, err := s.changeAll(ctx, change, found)
 	return err
 }

@@ -21,14 +21,14 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 		}
 		until = time.Now().Add(r.Duration.AsDuration()).UnixMilli()
 	}
-	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
+	n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
 	}
 	if n.hasReaders() {
 		return nil, external.CannotPause(r.Consumer)
 	}
-	if err := setPause(ctx, all, n, until); err != nil {
+	if err := s.setPause(ctx, n, until); err != nil {
 		return nil, err
 	}
 	return &adminv1.PauseConsumerResponse{PausedUntil: timestamppb.New(time.UnixMilli(until))}, nil
@@ -36,10 +36,10 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 
 // ResumeConsumer implements adminv1.ConsumerAdminServiceServer.
 func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRequest) (*adminv1.ResumeConsumerResponse, error) {
-	all, n, err := s.findOne(ctx, r.Consumer, r.Stream)
+	n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	paused := err == nil && n.describe(false).PausedUntil != nil
 	if paused {
-		err = setPause(ctx, all, n, 0)
+		err = s.setPause(ctx, n, 0)
 	}
 	if err != nil {
 		return nil, err
@@ -48,10 +48,10 @@ func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRe
 }
 
 // setPause pauses a consumer until a time, or resumes it with 0.
-func setPause(ctx context.Context, all Consumers, n *named, until int64) error {
+func (s *Server) setPause(ctx context.Context, n *named, until int64) error {
 	if len(n.defined) == 0 {
-		return pauseLocal(ctx, all, n.states, until)
+		return s.pauseLocal(ctx, n.states, until)
 	}
-	_, err := n.change(ctx, all, api.ConsumerChange{Name: n.name, PauseUntil: &until})
+	_, err := s.changeNamed(ctx, n, api.ConsumerChange{Name: n.name, PauseUntil: &until})
 	return err
 }

@@ -10,18 +10,6 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Consumers answers questions about the consumers in all partitions. Its methods are safe for concurrent use.
-type Consumers interface {
-	// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name is empty. silent are
-	// the partitions that did not answer: they may have it too.
-	Consumers(ctx context.Context, name string) (found []api.ConsumerState, silent []api.SilentPartition)
-	// ChangeConsumer moves or removes a consumer. It returns the states before the change, of the partitions where it was made. err can
-	// also say that some nodes do not answer.
-	ChangeConsumer(ctx context.Context, change api.ConsumerChange) (changed []api.ConsumerState, err error)
-	// Redrive publishes dead letters again.
-	Redrive(ctx context.Context, r api.Redrive) (api.Redriven, error)
-}
-
 func byPartition(a, b api.ConsumerState) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Partition, b.Partition))
 }
@@ -51,11 +39,11 @@ func unanswered(silent []api.SilentPartition, sees func(*catalog.Stream) bool) (
 
 // GetConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) GetConsumer(ctx context.Context, r *adminv1.GetConsumerRequest) (*adminv1.GetConsumerResponse, error) {
-	_, n, err := s.find(ctx, r.Consumer, r.Stream, toLook)
+	n, err := s.find(ctx, r.Consumer, r.Stream, toLook)
 	if err != nil {
 		return nil, err
 	}
-	if st := s.node.State().Stream(r.Stream); st != nil {
+	if st := s.state().Stream(r.Stream); st != nil {
 		for _, one := range n.each() {
 			if !one.in(st).empty() {
 				n = one

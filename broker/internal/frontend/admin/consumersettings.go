@@ -40,7 +40,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 	}
 	streams, err := s.streamsFor(ctx, q)
 	if err == nil {
-		err = s.node.DeclareConsumer(ctx, streams, q, scope.ToCreate)
+		err = s.as(ctx).DeclareConsumer(ctx, streams, q, scope.ToCreate)
 	}
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 
 // UpdateConsumer implements adminv1.ConsumerAdminServiceServer.
 func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRequest) (*adminv1.UpdateConsumerResponse, error) {
-	_, n, err := s.findOne(ctx, r.Consumer, r.Stream)
+	n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -74,17 +74,17 @@ func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *named, n
 	q.ID = n.defined[0].ID
 	if !newFilters {
 		q.Config.Filters = nil
-		return s.node.DeclareConsumer(ctx, nil, q, scope.ToUpdate)
+		return s.as(ctx).DeclareConsumer(ctx, nil, q, scope.ToUpdate)
 	}
 	streams, err := s.streamsFor(ctx, q)
 	if err != nil {
 		return err
 	}
 	reads := func(st *catalog.Stream) bool { return n.definedIn(st) != nil }
-	if !slices.ContainsFunc(streams, reads) && slices.ContainsFunc(s.node.State().Living(), reads) {
+	if !slices.ContainsFunc(streams, reads) && slices.ContainsFunc(s.state().Living(), reads) {
 		return errOtherStreams
 	}
-	return s.node.DeclareConsumer(ctx, streams, q, scope.ToUpdate)
+	return s.as(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
 }
 
 var errOtherStreams = badField("settings.filters", "match none of the streams that the consumer reads: create another consumer")
@@ -183,10 +183,10 @@ func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*catalog.St
 	if err := scope.Authorize(s.rightsOf(calls.Caller(ctx)), q.Consumer, nil, wants); err != nil {
 		return nil, err
 	}
-	if err := s.node.Confirm(ctx); err != nil {
+	if err := s.engine.ConfirmCatalog(ctx); err != nil {
 		return nil, err
 	}
-	streams := slices.DeleteFunc(slices.Clone(s.node.State().Living()), func(st *catalog.Stream) bool { return !scope.Reaches(wants.Reads, st) })
+	streams := slices.DeleteFunc(slices.Clone(s.state().Living()), func(st *catalog.Stream) bool { return !scope.Reaches(wants.Reads, st) })
 	if len(streams) == 0 {
 		return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(
 			"no stream captures the subjects %s: create the stream before its consumers", prose.SomeNames(wants.Reads))}

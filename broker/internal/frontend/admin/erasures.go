@@ -19,14 +19,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Erasures removes single records of streams from all replicas. Its methods are safe for concurrent use.
-type Erasures interface {
-	// Erase begins an erasure in each partition that it concerns. Otherwise it returns an error, and the partitions in which it has.
-	Erase(ctx context.Context, e api.Erase) (begun []api.Erasure, err error)
-	// Erasures returns the erasures of a stream that are not finished. unknown is the partitions that have no leader at present.
-	Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32)
-}
-
 func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
 	slices.SortStableFunc(all, func(a, b api.Erasure) int { return cmp.Compare(a.Partition, b.Partition) })
 	for i := range all {
@@ -36,24 +28,20 @@ func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
 }
 
 // erasing returns the stream of a request about erasures.
-func (s *Server) erasing(name string) (Erasures, *catalog.Stream, error) {
-	all, err := s.node.Eraser()
-	if err != nil {
-		return nil, nil, err
-	}
+func (s *Server) erasing(name string) (*catalog.Stream, error) {
 	if name == "" {
-		return nil, nil, badField("name", "is missing")
+		return nil, badField("name", "is missing")
 	}
-	st := s.node.State().Stream(name)
+	st := s.state().Stream(name)
 	if st == nil {
-		return nil, nil, missing(s.node.State(), name, 0)
+		return nil, missing(s.state(), name, 0)
 	}
-	return all, st, nil
+	return st, nil
 }
 
 // EraseRecords implements adminv1.StreamServiceServer. It begins nothing if it cannot begin everywhere.
 func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsRequest) (*adminv1.EraseRecordsResponse, error) {
-	all, st, err := s.erasing(r.Name)
+	st, err := s.erasing(r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -71,16 +59,16 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 		concerned = 1
 	}
 	if !r.ValidateOnly { // a place that exists in one partition may be wrong in another one
-		if _, err := eraseAll(ctx, all, e, concerned); err != nil {
+		if _, err := s.eraseAll(ctx, e, concerned); err != nil {
 			return nil, err
 		}
 		e.Check = false
 	}
-	begun, err := eraseAll(ctx, all, e, concerned)
+	begun, err := s.eraseAll(ctx, e, concerned)
 	if err != nil {
 		return nil, err
 	}
-	copies, err := s.services.Backups.ListCopies(ctx, &adminv1.ListCopiesRequest{Name: r.Name, Subject: r.Subject})
+	copies, err := s.ListCopies(ctx, &adminv1.ListCopiesRequest{Name: r.Name, Subject: r.Subject})
 	if err != nil { // the erasure has begun nevertheless
 		copies = &adminv1.ListCopiesResponse{Partial: true}
 	}
@@ -88,8 +76,8 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 }
 
 // eraseAll calls Erase for this number of partitions.
-func eraseAll(ctx context.Context, all Erasures, e api.Erase, partitions int) ([]api.Erasure, error) {
-	begun, err := all.Erase(ctx, e)
+func (s *Server) eraseAll(ctx context.Context, e api.Erase, partitions int) ([]api.Erasure, error) {
+	begun, err := s.as(ctx).Erase(ctx, e)
 	switch {
 	case err == nil:
 		return begun, nil
@@ -120,16 +108,16 @@ func beforeOf(r *adminv1.EraseRecordsRequest) (*wire.Start, error) {
 
 // ListErasures implements adminv1.StreamServiceServer.
 func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresRequest) (*adminv1.ListErasuresResponse, error) {
-	all, st, err := s.erasing(r.Name)
+	st, err := s.erasing(r.Name)
 	if err != nil {
 		return nil, err
 	}
 	if r.RemovalsOnly {
 		out := new(adminv1.ListErasuresResponse)
-		out.Removals, err = s.node.Removals(ctx, st)
+		out.Removals, err = s.engine.Jobs().Removals(ctx, st)
 		return out, err
 	}
-	found, unknown := all.Erasures(ctx, st)
+	found, unknown := s.engine.Erasures(ctx, st)
 	return &adminv1.ListErasuresResponse{Erasures: erasuresToProto(found), UnknownPartitions: unknown}, nil
 }
 

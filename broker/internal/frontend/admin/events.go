@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/observe/steps"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -18,31 +17,15 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Past is what a node knows of what has happened. Its methods do not authorize.
-type Past interface {
-	// Events returns the timeline, the oldest event first.
-	Events() []timeline.Event
-	Record(timeline.Event)
-	// Exchange gets the latest events of the other nodes, and returns those that have not answered.
-	Exchange(context.Context) (unanswered []uint64)
-	// Steps returns the steps in the series of the cluster.
-	Steps(context.Context) []steps.Step
-	// Could reports whether a client may do something to the whole cluster. That it may not is no refusal.
-	Could(*auth.Identity, auth.Action) bool
-}
-
 // ListEvents implements adminv1.EventServiceServer.
 func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (*adminv1.ListEventsResponse, error) {
 	out := &adminv1.ListEventsResponse{Time: timestamppb.Now()}
-	if s.services.Past == nil {
-		return out, nil
-	}
 	v := s.viewerOf(ctx)
 	wanted, err := s.selection(v, r)
 	if err != nil {
 		return nil, err
 	}
-	out.UnansweredNodes = s.services.Past.Exchange(ctx)
+	out.UnansweredNodes = s.recorder.Exchange(ctx)
 	size := min(int(r.PageSize), maxPage)
 	if size == 0 {
 		size = defaultEvents
@@ -116,7 +99,8 @@ func (s *Server) scopeOf(v *viewer, wanted func(*catalog.Stream) bool) *timeline
 		return slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return uses(holder, st.ID) })
 	}}
 	for _, st := range streams {
-		scope.Streams, scope.Subjects = append(scope.Streams, timeline.Stream{ID: st.ID, Name: st.Name}), append(scope.Subjects, st.AllSubjects()...)
+		scope.Streams = append(scope.Streams, timeline.Stream{ID: st.ID, Name: st.Name})
+		scope.Subjects = append(scope.Subjects, st.AllSubjects()...)
 	}
 	return scope
 }
@@ -127,7 +111,7 @@ func (s *Server) usesIn(state *catalog.State) func(holder string, stream uint64)
 	return func(holder string, stream uint64) bool {
 		if known[holder] == nil {
 			for _, name := range auth.Holders(state.CurrentAccess().Rules, holder) {
-				known[holder] = append(known[holder], s.node.Sees(&auth.Identity{Name: name}))
+				known[holder] = append(known[holder], s.guard.Sees(&auth.Identity{Name: name}))
 			}
 		}
 		st := state.Streams[stream]
@@ -137,10 +121,9 @@ func (s *Server) usesIn(state *catalog.State) func(holder string, stream uint64)
 
 // eventsFor returns what the viewer may know of the timeline, the oldest event first. It is an allow list.
 func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Event) {
-	past := s.services.Past
-	id := calls.Caller(ctx)
-	seesAccess := past.Could(id, auth.DescribeAccess)
-	seesConfig := past.Could(id, auth.DescribeConfig)
+	caller := s.as(ctx)
+	seesAccess := caller.Could(auth.DescribeAccess, "")
+	seesConfig := caller.Could(auth.DescribeConfig, "")
 	readsAll := v.lists([]string{">"})
 	seesStream := func(of timeline.Stream) bool {
 		if st := v.catalog.Streams[of.ID]; st != nil {
@@ -148,7 +131,7 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 		}
 		return readsAll // nobody knows the subjects of a purged stream
 	}
-	for _, e := range past.Events() {
+	for _, e := range s.recorder.Events() {
 		had := len(e.Streams)
 		e.Streams = only(e.Streams, seesStream)
 		sees := false
@@ -197,16 +180,12 @@ func eventToProto(e *timeline.Event) *adminv1.Event {
 
 // explain adds the steps and the recent changes to a report.
 func (s *Server) explain(ctx context.Context, v *viewer, l *look, t diagnose.Target, r *diagnose.Report) {
-	if past := s.services.Past; past != nil {
-		ev := steps.Evidence{Snapshot: l.Snapshot, Steps: past.Steps(ctx), Events: s.eventsFor(ctx, v), Uses: s.usesIn(v.catalog)}
-		ev.Explain(r, t)
-	}
+	ev := steps.Evidence{Snapshot: l.Snapshot, Steps: s.observer.Steps(ctx), Events: s.eventsFor(ctx, v), Uses: s.usesIn(v.catalog)}
+	ev.Explain(r, t)
 }
 
 // record adds an event for a call whose change is not in the catalog.
 func (s *Server) record(ctx context.Context, e timeline.Event) {
-	if s.services.Past != nil {
-		e.User = actor.Of(ctx)
-		s.services.Past.Record(e)
-	}
+	e.User = actor.Of(ctx)
+	s.env.Timeline.Add(e)
 }

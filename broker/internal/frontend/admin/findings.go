@@ -26,13 +26,12 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 		return nil, badField("target", "is missing: a kind needs one")
 	}
 	v := s.viewerOf(ctx)
-	l, err := s.look(ctx, v, s.allConsumers)
-	if err != nil {
-		return nil, err
-	}
+	l := s.look(ctx, v, s.allConsumers)
 	var t diagnose.Target
 	if r.Target != "" {
-		if t, err = l.Resolve(r.Kind, r.Target); err != nil {
+		var err error
+		t, err = l.Resolve(r.Kind, r.Target)
+		if err != nil {
 			return nil, unresolved(err)
 		}
 	}
@@ -67,10 +66,7 @@ func unresolved(err error) error {
 func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*adminv1.CanStopResponse, error) {
 	var first *look
 	for {
-		l, err := s.look(ctx, s.viewerOf(ctx), nil)
-		if err != nil {
-			return nil, err
-		}
+		l := s.look(ctx, s.viewerOf(ctx), nil)
 		n := l.Node(r.Node)
 		if n == nil {
 			return nil, badField("node", "there is no node %d", r.Node)

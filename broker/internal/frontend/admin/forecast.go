@@ -12,13 +12,13 @@ import (
 
 // GetForecast implements adminv1.NodeServiceServer. It leaves out what the caller may not see.
 func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest) (*adminv1.GetForecastResponse, error) {
-	return s.ShowForecast(ctx, s.node.Forecast())
+	return s.ShowForecast(ctx, s.observer.Forecast())
 }
 
 // ShowForecast answers as GetForecast does, but with a forecast of any node. latest may be nil, and is not changed.
 func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*adminv1.GetForecastResponse, error) {
 	if latest == nil {
-		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.node.Info().ID,
+		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.env.Identity.Node,
 			Stored: &adminv1.RateForecast{Reason: outlook.JustStarted}}}, nil
 	}
 	out := proto.CloneOf(latest)
@@ -30,10 +30,7 @@ func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*a
 
 // GetClusterForecast implements adminv1.ForecastServiceServer.
 func (s *Server) GetClusterForecast(ctx context.Context, r *adminv1.GetClusterForecastRequest) (*adminv1.GetClusterForecastResponse, error) {
-	all, err := s.node.Outlook(ctx)
-	if err != nil {
-		return nil, err
-	}
+	all := s.observer.Outlook(ctx)
 	v := s.viewerOf(ctx)
 	out, err := all.Answer(ctx, r.Assumptions, v.hides, v.seesForecast)
 	if wrong, ok := errors.AsType[outlook.AssumptionError](err); ok {

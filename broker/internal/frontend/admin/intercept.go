@@ -26,7 +26,7 @@ func (s *Server) gated(ctx context.Context, method string, request any) *calls.C
 // finish counts a call that has ended, and returns its status.
 func (s *Server) finish(ctx context.Context, method string, request any, began time.Time, err error) error {
 	err = s.status(method, request, err)
-	if _, known := access[method]; !known {
+	if _, known := actions[method]; !known {
 		method = "unknown"
 	}
 	if err != nil && (calls.AboutRecords(method) || status.Code(err) == codes.Unauthenticated) { // not an operator's typing error
@@ -52,7 +52,7 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 		}
 		s.acted(calls.Caller(ctx), method, request, err)
 		if c := h2flow.CallOf(ctx); c != nil && err == nil {
-			err = c.Answers(answer, !onlyLooks(access[method]))
+			err = c.Answers(answer, !onlyLooks(actions[method]))
 		}
 		if err != nil {
 			return err

@@ -41,8 +41,8 @@ func (s *Server) Authenticate(ctx context.Context, c net.Conn, authorization []s
 	return nil
 }
 
-// Identify returns who makes a call of the console. It is no method, because package broker/admin exports those.
-func Identify(ctx context.Context, s *Server, c net.Conn, authorization []string) (*auth.Identity, error) {
+// Identify returns who makes a call of the console.
+func (s *Server) Identify(ctx context.Context, c net.Conn, authorization []string) (*auth.Identity, error) {
 	ctx = overHTTP(ctx, c, authorization)
 	return s.gate.Identify(ctx, s.gated(ctx, "", nil))
 }

@@ -24,7 +24,7 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 	}
 	limit := s.largestRequest(id, method)
 	advice := ""
-	if size > limit && s.node.Confirm(ctx) == nil {
+	if size > limit && s.engine.ConfirmCatalog(ctx) == nil {
 		limit = s.largestRequest(id, method)
 	}
 	if calls.AboutRecords(method) {
@@ -38,8 +38,8 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 
 func (s *Server) largestRequest(id *auth.Identity, method string) int {
 	largest := h2flow.OrdinaryBytes
-	sees := s.node.Sees(id)
-	for _, st := range s.node.State().Living() {
+	sees := s.guard.Sees(id)
+	for _, st := range s.state().Living() {
 		var size int
 		switch {
 		case method == adminv1.StreamService_RestoreRecords_FullMethodName, // a copy may have any size

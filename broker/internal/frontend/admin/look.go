@@ -21,41 +21,26 @@ type look struct {
 }
 
 // Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
-func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot, error) {
-	l, err := s.look(ctx, nodeViewer(s.node.State()), list)
-	if err != nil {
-		return nil, err
-	}
-	return l.Snapshot, nil
+func (s *Server) Snapshot(ctx context.Context, list lister) *diagnose.Snapshot {
+	return s.look(ctx, nodeViewer(s.state()), list).Snapshot
 }
 
 // lister lists all consumers.
 type lister = func(context.Context) ([]api.ConsumerState, []api.SilentPartition)
 
 func (s *Server) allConsumers(ctx context.Context) ([]api.ConsumerState, []api.SilentPartition) {
-	all, err := s.node.Consumers()
-	if err != nil {
-		return nil, nil
-	}
-	return all.Consumers(ctx, "")
+	return s.consumers.Consumers(ctx, "")
 }
 
 // look asks all nodes. If list is nil, it leaves out what needs the disks: the consumers, and the size of deleted streams.
-func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error) {
-	from, err := s.node.Cluster()
-	if err != nil {
-		return nil, err
-	}
+func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 	catalogState := v.catalog
 	await := func() (stored, bool) { return stored{}, false }
 	if list != nil {
 		await = s.readStored(ctx, catalogState, list)
 	}
 	l := new(look)
-	l.info, err = from.Cluster(ctx)
-	if err != nil {
-		return nil, err
-	}
+	l.info = s.observer.Cluster(ctx)
 	l.state = &adminv1.ClusterState{Activity: cmp.Or(l.info.Survey.Activity, new(adminv1.GetActivityResponse))}
 	slices.SortFunc(l.info.Nodes, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	for i := range l.info.Nodes {
@@ -93,7 +78,6 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 			l.Withheld[c.Stream] = true
 		}
 	}
-	l.Others = l.info.Problems
 	l.Unanswered = !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)
 	l.Unmirrored = v.unmirrored()
@@ -102,7 +86,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) (*look, error
 	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalogState.Streams[st.Id]) }
 	l.state.Streams = slices.DeleteFunc(l.state.Streams, unseen)
 	l.Deleted = slices.DeleteFunc(l.Deleted, unseen)
-	return l, nil
+	return l
 }
 
 // consumersFor returns the consumers that the viewer may see, with their partitions.
@@ -154,7 +138,7 @@ func (s *Server) readStored(ctx context.Context, state *catalog.State, list list
 		read := stored{deletedBytes: make(map[uint64]uint64)}
 		for _, st := range state.Streams {
 			if st.Deleted != 0 && len(read.deletedBytes) < mostSized {
-				read.deletedBytes[st.ID] = s.node.DeletedBytes(st)
+				read.deletedBytes[st.ID] = s.engine.DeletedBytes(st)
 			}
 		}
 		read.consumers, read.silent = list(ctx)

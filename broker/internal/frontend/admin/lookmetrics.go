@@ -22,9 +22,7 @@ var publicLabels = []string{"budget", "by", "certificate", "change", "cluster", 
 
 // VisibleMetrics returns the series of all that a client may see. It never sees those with the label value "(other)", which
 // add up the streams and consumers of all users.
-//
-// It is no method, because package broker/admin exports those of Server.
-func VisibleMetrics(ctx context.Context, s *Server, id *auth.Identity, all prometheus.Gatherer) prometheus.Gatherer {
+func (s *Server) VisibleMetrics(ctx context.Context, id *auth.Identity, all prometheus.Gatherer) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := all.Gather()
 		if err != nil {

@@ -7,15 +7,15 @@ import (
 	"slices"
 	"time"
 
-	acl "github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // Mirrors sums up the mirrors and read-only streams that the caller may see; nil if there are none. It asks no other node.
-func Mirrors(ctx context.Context, s *Server) *diagnose.Mirrors {
-	state := s.node.State()
+func (s *Server) Mirrors(ctx context.Context) *diagnose.Mirrors {
+	state := s.state()
 	sees := s.sees(ctx)
 	var all []*adminv1.Stream
 	for _, st := range state.Living() {
@@ -31,7 +31,7 @@ func Mirrors(ctx context.Context, s *Server) *diagnose.Mirrors {
 func (v *viewer) unmirrored() (all []diagnose.Unmirrored) {
 	for _, name := range slices.Sorted(maps.Keys(v.catalog.Mirrors)) {
 		r := v.catalog.Mirrors[name]
-		if r.Stream == 0 && v.sees(cmp.Or(v.catalog.Stream(name), &catalog.Stream{Name: name, Subjects: acl.NewSubjects(name, nil)})) {
+		if r.Stream == 0 && v.sees(cmp.Or(v.catalog.Stream(name), &catalog.Stream{Name: name, Subjects: access.NewSubjects(name, nil)})) {
 			all = append(all, diagnose.Unmirrored{Name: name, Problem: r.Problem, Heard: time.UnixMilli(r.Heard)})
 		}
 	}

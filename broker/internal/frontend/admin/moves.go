@@ -11,22 +11,9 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Mover changes which nodes hold replicas and lead. With check, a method only checks the change.
-type Mover interface {
-	Drain(ctx context.Context, node uint64, on, check bool) error
-	Keep(ctx context.Context, node uint64, check bool) error
-	// Remove and Rebalance return the moves that follow from the change.
-	Remove(ctx context.Context, node, successor uint64, check bool) (ahead []catalog.Move, err error)
-	Rebalance(ctx context.Context, on, check bool) (ahead []catalog.Move, err error)
-	// Moves returns the partitions whose replicas are moving now, and those whose leader is drained and cannot pass the leadership on, ordered by
-	// stream and partition, and the work that is left. The work
-	// consists of the moves in ahead, and of the leaderships of node from. If from is 0, it is that of all drained and leaving nodes.
-	Moves(ctx context.Context, ahead []catalog.Move, from uint64) (now []api.Move, left api.Work)
-}
-
 // checkNode returns an error if the cluster does not have the node that a field of a request names.
 func (s *Server) checkNode(field string, id uint64) error {
-	nodes := s.node.State().Nodes
+	nodes := s.state().Nodes
 	switch {
 	case id == 0:
 		return badField(field, "is missing: give the number of a node")
@@ -38,21 +25,18 @@ func (s *Server) checkNode(field string, id uint64) error {
 
 // DrainNode implements adminv1.ClusterServiceServer.
 func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*adminv1.DrainNodeResponse, error) {
-	to, err := s.node.Cluster()
+	err := s.checkNode("node", r.Node)
 	if err == nil {
-		err = s.checkNode("node", r.Node)
-	}
-	if err == nil {
-		err = to.Drain(ctx, r.Node, true, r.ValidateOnly)
+		err = s.placer.Drain(ctx, r.Node, true, r.ValidateOnly)
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, work := to.Moves(ctx, nil, r.Node)
+	_, work := s.placer.Moves(ctx, nil, r.Node)
 	out := &adminv1.DrainNodeResponse{Work: workToProto(work)}
 	sees := s.sees(ctx)
 	onlyHere := func(p catalog.Partition) bool { return len(p.Nodes) == 1 && p.Nodes[0] == r.Node }
-	for _, st := range s.node.State().Living() {
+	for _, st := range s.state().Living() {
 		if slices.ContainsFunc(st.Partitions, onlyHere) && sees(st) {
 			out.OnlyHere = append(out.OnlyHere, st.Name)
 		}
@@ -62,12 +46,9 @@ func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*a
 
 // UndrainNode implements adminv1.ClusterServiceServer.
 func (s *Server) UndrainNode(ctx context.Context, r *adminv1.UndrainNodeRequest) (*adminv1.UndrainNodeResponse, error) {
-	to, err := s.node.Cluster()
+	err := s.checkNode("node", r.Node)
 	if err == nil {
-		err = s.checkNode("node", r.Node)
-	}
-	if err == nil {
-		err = to.Drain(ctx, r.Node, false, r.ValidateOnly)
+		err = s.placer.Drain(ctx, r.Node, false, r.ValidateOnly)
 	}
 	if err != nil {
 		return nil, err
@@ -77,15 +58,11 @@ func (s *Server) UndrainNode(ctx context.Context, r *adminv1.UndrainNodeRequest)
 
 // RemoveNode implements adminv1.ClusterServiceServer.
 func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (*adminv1.RemoveNodeResponse, error) {
-	to, err := s.node.Cluster()
-	if err != nil {
-		return nil, err
-	}
 	left := &adminv1.RemoveNodeResponse{Work: &adminv1.Work{}} // so that a repeated call succeeds
-	if state := s.node.State(); r.Node != 0 && state.Nodes[r.Node] == nil && r.Node <= state.LastNode {
+	if state := s.state(); r.Node != 0 && state.Nodes[r.Node] == nil && r.Node <= state.LastNode {
 		return left, nil
 	}
-	err = s.checkNode("node", r.Node)
+	err := s.checkNode("node", r.Node)
 	if err == nil && r.Successor != 0 {
 		err = s.checkNode("successor", r.Successor)
 	}
@@ -95,15 +72,15 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 	if err != nil {
 		return nil, err
 	}
-	before := s.node.State()
-	ahead, err := to.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
+	before := s.state()
+	ahead, err := s.placer.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
 	if errors.Is(err, catalog.ErrNodeRemoved) {
 		return left, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, work := to.Moves(ctx, leaving(s.node.State(), ahead, r.Node), r.Node)
+	_, work := s.placer.Moves(ctx, leaving(s.state(), ahead, r.Node), r.Node)
 	out := &adminv1.RemoveNodeResponse{Work: workToProto(work)}
 	if calls.Caller(ctx).Method != "none" { // an open cluster has no certificates
 		out.CertificateKeptReason = before.KeepsCertificate(r.Node)
@@ -114,12 +91,9 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 
 // KeepNode implements adminv1.ClusterServiceServer.
 func (s *Server) KeepNode(ctx context.Context, r *adminv1.KeepNodeRequest) (*adminv1.KeepNodeResponse, error) {
-	to, err := s.node.Cluster()
+	err := s.checkNode("node", r.Node)
 	if err == nil {
-		err = s.checkNode("node", r.Node)
-	}
-	if err == nil {
-		err = to.Keep(ctx, r.Node, r.ValidateOnly)
+		err = s.placer.Keep(ctx, r.Node, r.ValidateOnly)
 	}
 	if err != nil {
 		return nil, err
@@ -129,25 +103,17 @@ func (s *Server) KeepNode(ctx context.Context, r *adminv1.KeepNodeRequest) (*adm
 
 // Rebalance implements adminv1.ClusterServiceServer.
 func (s *Server) Rebalance(ctx context.Context, r *adminv1.RebalanceRequest) (*adminv1.RebalanceResponse, error) {
-	to, err := s.node.Cluster()
+	ahead, err := s.placer.Rebalance(ctx, !r.Stop, r.ValidateOnly)
 	if err != nil {
 		return nil, err
 	}
-	ahead, err := to.Rebalance(ctx, !r.Stop, r.ValidateOnly)
-	if err != nil {
-		return nil, err
-	}
-	_, work := to.Moves(ctx, ahead, 0)
+	_, work := s.placer.Moves(ctx, ahead, 0)
 	return &adminv1.RebalanceResponse{Work: workToProto(work)}, nil
 }
 
 // ListMoves implements adminv1.ClusterServiceServer.
 func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*adminv1.ListMovesResponse, error) {
-	from, err := s.node.Cluster()
-	if err != nil {
-		return nil, err
-	}
-	state := s.node.State()
+	state := s.state()
 	ahead := state.Ahead()
 	if r.From != 0 {
 		ahead = leaving(state, ahead, r.From)
@@ -155,7 +121,7 @@ func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*a
 	if r.Stream != "" {
 		ahead = of(state.Stream(r.Stream), ahead)
 	}
-	moving, left := from.Moves(ctx, ahead, r.From)
+	moving, left := s.placer.Moves(ctx, ahead, r.From)
 	if r.Stream != "" {
 		left.Leaderships = 0
 	}

@@ -11,31 +11,51 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // GetNode implements adminv1.NodeServiceServer.
 func (s *Server) GetNode(context.Context, *adminv1.GetNodeRequest) (*adminv1.GetNodeResponse, error) {
-	i := s.node.Info()
-	n := &adminv1.Node{
-		Id: i.ID, Incarnation: i.Incarnation, ClusterId: i.Cluster, Version: i.Version, GoVersion: runtime.Version(),
-		Platform: runtime.GOOS + "/" + runtime.GOARCH, StartTime: timestamppb.New(i.Began), Uptime: durationpb.New(time.Since(i.Began)),
-		Addresses: i.Addresses, Draining: s.draining.Load(), Connections: uint64(max(i.Connections, 0)), Streams: uint64(i.Streams),
-		Partitions: uint64(i.Partitions), Disk: &adminv1.Disk{TotalBytes: i.DiskTotal, FreeBytes: i.DiskFree},
+	id := s.env.Identity
+	space := s.disk.State()
+	return &adminv1.GetNodeResponse{Node: &adminv1.Node{
+		Id: id.Node, Incarnation: id.Incarnation, ClusterId: id.ClusterHex,
+		Version: s.env.Built, GoVersion: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		StartTime: timestamppb.New(s.began), Uptime: durationpb.New(time.Since(s.began)), Draining: s.draining.Load(),
+		Addresses: []string{s.env.Bound.String()}, Connections: uint64(max(s.env.Connections.Load(), 0)),
+		Streams: uint64(len(s.state().Living())), Partitions: uint64(len(s.replicas.Partitions.All())),
+		Disk:   &adminv1.Disk{TotalBytes: uint64(space.Total), FreeBytes: uint64(space.Free)},
+		Limits: limitsOf(s.env.Config()),
+	}}, nil
+}
+
+func limitsOf(cfg *env.Config) []*adminv1.Limit {
+	return []*adminv1.Limit{
+		{Name: "max_connections", Value: int64(cfg.MaxConnections), Unit: "count"},
+		{Name: "max_partitions", Value: int64(env.MaxPartitions(cfg)), Unit: "count"},
+		{Name: "max_requests", Value: int64(cfg.MaxRequests), Unit: "count"},
+		{Name: "max_conversations", Value: int64(cfg.MaxConversations), Unit: "count"},
+		{Name: "max_cursors", Value: int64(cfg.MaxCursors), Unit: "count"},
+		{Name: "publish_memory", Value: cfg.PublishMemory, Unit: "bytes"},
+		{Name: "hot_memory", Value: cfg.HotMemory, Unit: "bytes"},
+		{Name: "outbound_memory", Value: cfg.OutboundMemory, Unit: "bytes"},
+		{Name: "inbound_memory", Value: cfg.InboundMemory, Unit: "bytes"},
+		{Name: "in_flight_bytes", Value: cfg.InFlightBytes, Unit: "bytes"},
+		{Name: "credit", Value: cfg.Credit, Unit: "bytes"},
+		{Name: "idle_timeout", Value: cfg.IdleTimeout.Milliseconds(), Unit: "ms"},
+		{Name: "delete_grace", Value: cfg.DeleteGrace.Milliseconds(), Unit: "ms"},
 	}
-	for _, l := range i.Limits {
-		n.Limits = append(n.Limits, &adminv1.Limit{Name: l.Name, Value: l.Value, Unit: l.Unit})
-	}
-	return &adminv1.GetNodeResponse{Node: n}, nil
 }
 
 func (s *Server) settings() (api.Settings, error) {
-	if s.services.Settings == nil {
+	from := s.recorder.Settings()
+	if from == nil {
 		return nil, &failure{explain.NoSettings, "NO_SETTINGS", codes.FailedPrecondition, "",
 			"this node was started without a configuration to show or reload: start it with `tidewire server`"}
 	}
-	return s.services.Settings, nil
+	return from, nil
 }
 
 // GetConfig implements adminv1.ConfigServiceServer.

@@ -14,31 +14,16 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Recoverer recovers partitions. A Cluster may implement it.
-type Recoverer interface {
-	// PlanRecovery asks the replicas of a partition, and has the best one repaired from the others. It refuses a
-	// partition that can elect a leader.
-	PlanRecovery(ctx context.Context, group uint64) (*api.RecoveryPlan, error)
-	// Recover carries out a plan, and returns the partition after it.
-	Recover(ctx context.Context, plan *api.RecoveryPlan) (*catalog.Partition, error)
-	// DismissLosses is cluster.Catalog.DismissLosses.
-	DismissLosses(ctx context.Context, group uint64, losses []catalog.Loss) error
-}
-
-// recoverer returns the Recoverer, and the stream that a request names.
-func (s *Server) recoverer(ctx context.Context, stream string) (Recoverer, *catalog.Stream, error) {
-	to, err := s.node.Recoverer()
-	state := s.node.State()
-	switch st := state.Stream(stream); {
-	case err != nil:
-		return nil, nil, err
-	case stream == "":
-		return nil, nil, badField("stream", "is missing: give the name of a stream")
-	case st == nil || !s.sees(ctx)(st):
-		return nil, nil, catalog.UnknownStream(stream, "does not exist")
-	default:
-		return to, st, nil
+// visibleStream returns the stream that a request names.
+func (s *Server) visibleStream(ctx context.Context, name string) (*catalog.Stream, error) {
+	if name == "" {
+		return nil, badField("stream", "is missing: give the name of a stream")
 	}
+	st := s.state().Stream(name)
+	if st == nil || !s.sees(ctx)(st) {
+		return nil, catalog.UnknownStream(name, "does not exist")
+	}
+	return st, nil
 }
 
 func checkPartition(st *catalog.Stream, number uint32) error {
@@ -50,14 +35,14 @@ func checkPartition(st *catalog.Stream, number uint32) error {
 
 // RecoverPartition implements adminv1.PartitionServiceServer.
 func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartitionRequest) (*adminv1.RecoverPartitionResponse, error) {
-	to, st, err := s.recoverer(ctx, r.Stream)
+	st, err := s.visibleStream(ctx, r.Stream)
 	if err == nil {
 		err = checkPartition(st, r.Partition)
 	}
 	if err != nil {
 		return nil, err
 	}
-	plan, err := to.PlanRecovery(ctx, st.Partitions[r.Partition].Group)
+	plan, err := s.placer.PlanRecovery(ctx, st.Partitions[r.Partition].Group)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +55,7 @@ func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartiti
 	case r.Etag != out.Etag:
 		return nil, fmt.Errorf("%w: the replicas differ from the preview, so get a new one", catalog.ErrChanged)
 	}
-	at, err := to.Recover(ctx, plan)
+	at, err := s.placer.Recover(ctx, plan)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +67,7 @@ func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartiti
 
 // ListLosses implements adminv1.PartitionServiceServer.
 func (s *Server) ListLosses(ctx context.Context, r *adminv1.ListLossesRequest) (*adminv1.ListLossesResponse, error) {
-	_, st, err := s.recoverer(ctx, r.Stream)
+	st, err := s.visibleStream(ctx, r.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +83,7 @@ func (s *Server) ListLosses(ctx context.Context, r *adminv1.ListLossesRequest) (
 
 // DismissLosses implements adminv1.PartitionServiceServer.
 func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequest) (*adminv1.DismissLossesResponse, error) {
-	to, st, err := s.recoverer(ctx, r.Stream)
+	st, err := s.visibleStream(ctx, r.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +102,7 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 		byGroup[at.Group] = append(byGroup[at.Group], catalog.Loss{Start: l.StartOffset, End: l.EndOffset})
 	}
 	for _, group := range slices.Sorted(maps.Keys(byGroup)) {
-		if err := to.DismissLosses(ctx, group, byGroup[group]); err != nil {
+		if err := s.placer.DismissLosses(ctx, group, byGroup[group]); err != nil {
 			return nil, err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/tap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/h2flow"
 	"github.com/tidewire/tidewire/internal/network/link"
@@ -34,7 +35,7 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	switch meant, at := info.Header.Get(logv1.ClusterHeader), from.adminElsewhere(); {
 	case from.closed(): // gRPC had read this call before the connection was closed
 		return nil, net.ErrClosed
-	case len(meant) > 0 && meant[0] != s.clusterID():
+	case len(meant) > 0 && meant[0] != s.env.Identity.ClusterHex:
 		err = build(codes.Unavailable, "this address leads to another cluster than the one that the call is meant for")
 	case at != "" && !calls.AboutRecords(method):
 		err = build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at),
@@ -84,10 +85,10 @@ func callerOf(ctx context.Context) *caller {
 }
 
 // callers are the credentials of the server. They make a caller of each connection, and agree on nothing with the client.
-type callers struct{ gate *calls.Gate }
+type callers struct{ memory *memory.Memory }
 
 func (c callers) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	m := h2flow.NewMeter(conn, c.gate.Memory)
+	m := h2flow.NewMeter(conn, c.memory)
 	return m, &caller{conn: m.Conn, meter: m}, nil
 }
 

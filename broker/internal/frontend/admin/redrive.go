@@ -31,7 +31,7 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 			return nil, badField("subject", "%v", err)
 		}
 	}
-	all, n, err := s.find(ctx, r.Consumer, "", toLook)
+	n, err := s.find(ctx, r.Consumer, "", toLook)
 	if err != nil {
 		return nil, err
 	}
@@ -52,17 +52,17 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 	}
 	var out api.Redriven
 	for _, one := range from {
-		if err := s.node.Authorize(calls.Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
+		if err := s.may(calls.Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
 			return nil, err
 		}
-		if err := s.node.Authorize(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
+		if err := s.may(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
 			return nil, err
 		}
 		one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published
 		if one.Count == 0 {
 			break
 		}
-		did, err := all.Redrive(ctx, one)
+		did, err := s.engine.Redriver.Redrive(ctx, one)
 		out.Published += did.Published
 		for _, l := range did.Letters {
 			out.Add(l)

@@ -18,7 +18,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 	if len(r.Reason) > wire.MaxReason {
 		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
 	}
-	all, n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
+	n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 		return nil, badField("offset", "the queue reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
 	}
 	at := &found[0]
-	changed, err := changeAll(ctx, all, api.ConsumerChange{Name: r.Consumer, Reject: &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")},
+	changed, err := s.changeAll(ctx, api.ConsumerChange{Name: r.Consumer, Reject: &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")},
 		Check: r.ValidateOnly, Partition: &at.Partition}, found)
 	if err != nil {
 		return nil, err

@@ -30,10 +30,10 @@ func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRe
 		restore.Runs = r.Ahead.Runs
 		restore.End = r.Ahead.EndOffset
 	}
-	end, err := s.node.Restore(ctx, restore)
+	end, err := s.as(ctx).Restore(ctx, restore)
 	if err != nil {
 		return nil, err
 	}
-	window := min(s.gate.Memory.Transit.Largest()/windowShare, link.MaxWindow)
+	window := min(s.env.Memory.Transit.Largest()/windowShare, link.MaxWindow)
 	return &adminv1.RestoreRecordsResponse{EndOffset: end, WindowBytes: uint64(window)}, nil
 }

@@ -44,7 +44,7 @@ func (s *Server) partitionsOf(streams []*catalog.Stream, wanted bool) map[uint64
 	if !wanted {
 		return nil
 	}
-	return s.node.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st.Deleted != 0 }))
+	return s.engine.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st.Deleted != 0 }))
 }
 
 // describeStream is toProto for a caller that has the states of the partitions.
@@ -53,8 +53,8 @@ func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []ap
 	p.Id, p.Etag, p.CreateTime = st.ID, st.ETag(), timestamppb.New(time.UnixMilli(st.Created))
 	p.Restoring = st.Restoring
 	p.FormerSubjects = st.Former
-	p.AutopilotPublishRate = s.node.State().Throttle(st.ID).Rate
-	describeRole(s.node.State(), st, p)
+	p.AutopilotPublishRate = s.state().Throttle(st.ID).Rate
+	describeRole(s.state(), st, p)
 	p.KeepsWhenFull = streamrules.RulesOf(st).KeepsWhenFull()
 	streamnotes.Export(st, p)
 	if rules := streamrules.RulesOf(st); rules.Consumed() {
@@ -63,12 +63,12 @@ func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []ap
 	if st.Deleted != 0 {
 		at := time.UnixMilli(st.Deleted)
 		p.DeleteTime = timestamppb.New(at)
-		p.PurgeTime = timestamppb.New(at.Add(s.node.DeleteGrace()))
+		p.PurgeTime = timestamppb.New(at.Add(s.env.Config().DeleteGrace))
 	}
 	if partitions && st.Deleted != 0 {
-		p.DeletedBytes = s.node.DeletedBytes(st)
+		p.DeletedBytes = s.engine.DeletedBytes(st)
 		if st.Tiering != nil {
-			for _, size := range s.node.ArchivedBytes(st) {
+			for _, size := range s.engine.ArchivedBytes(st) {
 				p.DeletedArchivedBytes += size
 			}
 		}
@@ -84,7 +84,7 @@ func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []ap
 			}
 		}
 		if st.Tiering != nil {
-			for i, size := range s.node.ArchivedBytes(st) {
+			for i, size := range s.engine.ArchivedBytes(st) {
 				p.PartitionStates[i].ArchivedBytes = size
 			}
 		}
@@ -135,7 +135,7 @@ func (s *Server) once(r change, do func(options []catalog.Option) (*catalog.Stre
 		if err != nil {
 			return nil, err
 		}
-		if st, found, err := s.node.Replay(id, digest); err != nil {
+		if st, found, err := s.engine.Replay(id, digest); err != nil {
 			return nil, err
 		} else if found {
 			return s.toProto(st, false), nil
@@ -206,7 +206,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		}
 	}
 	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
-		return s.node.CreateStream(ctx, spec, r.ValidateOnly, options...)
+		return s.as(ctx).CreateStream(ctx, spec, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -220,7 +220,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 
 // GetStream implements adminv1.StreamServiceServer.
 func (s *Server) GetStream(ctx context.Context, r *adminv1.GetStreamRequest) (*adminv1.GetStreamResponse, error) {
-	state := s.node.State()
+	state := s.state()
 	var st *catalog.Stream
 	switch {
 	case r.Name == "" && r.Id == 0:
@@ -352,7 +352,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		case "mirror.oversize":
 			update.Notes = streamnotes.Oversize.Set(update.Notes, in.Mirror.GetOversize())
 		case "read_only", "mirror", "protocol_settings":
-			if err := updateRole(s.node.State(), in, path, &update); err != nil {
+			if err := updateRole(s.state(), in, path, &update); err != nil {
 				return nil, err
 			}
 		case "sealed":
@@ -368,7 +368,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			return nil, badField("update_mask", "%q is no field of a stream", path)
 		}
 	}
-	if err := checkRole(s.node.State().Stream(in.Name), paths, &update); err != nil {
+	if err := checkRole(s.state().Stream(in.Name), paths, &update); err != nil {
 		return nil, err
 	}
 	if onlyFields && update.Retention != nil {
@@ -380,9 +380,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			options = append(options, catalog.Foresee(&ahead))
 		}
 		if onlyFields {
-			old := s.node.State().Stream(in.Name)
+			old := s.state().Stream(in.Name)
 			if old == nil {
-				return nil, missing(s.node.State(), in.Name, 0)
+				return nil, missing(s.state(), in.Name, 0)
 			}
 			merged := old.Retention
 			for _, path := range paths {
@@ -400,18 +400,18 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 				options = append(options, catalog.WithETag(old.ETag()))
 			}
 		}
-		return s.node.UpdateStream(ctx, in.Name, update, r.ValidateOnly, options...)
+		return s.as(ctx).UpdateStream(ctx, in.Name, update, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
 	}
 	out := &adminv1.UpdateStreamResponse{Stream: st}
-	if to, err := s.node.Cluster(); err == nil && (update.Replicas != nil || update.Partitions != nil) {
-		state := s.node.State()
+	if update.Replicas != nil || update.Partitions != nil {
+		state := s.state()
 		if !r.ValidateOnly {
 			ahead = state.Ahead()
 		}
-		_, work := to.Moves(ctx, of(state.Stream(in.Name), ahead), 0)
+		_, work := s.placer.Moves(ctx, of(state.Stream(in.Name), ahead), 0)
 		work.Leaderships = 0
 		out.Work = workToProto(work)
 	}
@@ -429,7 +429,7 @@ func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamReques
 		return nil, badField("name", "is missing")
 	}
 	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
-		return s.node.DeleteStream(ctx, r.Name, r.ValidateOnly, options...)
+		return s.as(ctx).DeleteStream(ctx, r.Name, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -439,7 +439,7 @@ func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamReques
 
 // deleted finds the stream that an undelete or a purge is about. living says that the request may also mean a living stream.
 func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
-	state := s.node.State()
+	state := s.state()
 	if id != 0 {
 		if st := state.Streams[id]; st != nil && name != "" && st.Name != name {
 			return 0, badField("name", "stream #%d is %q, not %q", id, st.Name, name)
@@ -471,7 +471,7 @@ func (s *Server) UndeleteStream(ctx context.Context, r *adminv1.UndeleteStreamRe
 		if err != nil {
 			return nil, err
 		}
-		return s.node.UndeleteStream(ctx, id, r.ValidateOnly, options...)
+		return s.as(ctx).UndeleteStream(ctx, id, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -489,7 +489,7 @@ func (s *Server) PurgeStream(ctx context.Context, r *adminv1.PurgeStreamRequest)
 		if r.Force {
 			options = append(options, catalog.WithForce())
 		}
-		return s.node.PurgeStream(ctx, id, r.ValidateOnly, options...)
+		return s.as(ctx).PurgeStream(ctx, id, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -520,13 +520,13 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 		return nil, err
 	}
 	if r.Confirmed {
-		if err := s.node.Confirm(ctx); err != nil {
+		if err := s.engine.ConfirmCatalog(ctx); err != nil {
 			return nil, err
 		}
 	}
 	var found []*catalog.Stream
 	out := &adminv1.ListStreamsResponse{}
-	state := s.node.State()
+	state := s.state()
 	sees := s.sees(ctx)
 	for _, st := range state.Streams {
 		switch {

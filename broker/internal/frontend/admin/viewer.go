@@ -27,15 +27,13 @@ type viewer struct {
 func (s *Server) viewerOf(ctx context.Context) *viewer { return s.viewerFor(ctx, calls.Caller(ctx)) }
 
 func (s *Server) viewerFor(ctx context.Context, id *auth.Identity) *viewer {
-	v := &viewer{catalog: s.node.State(), sees: s.node.Sees(id), clients: s.node.SeesClients(id),
-		lists: func(filters []string) bool { return s.node.MayList(id, filters) },
-		reads: func(filters []string) bool { return s.node.MayRead(id, filters) }}
+	caller := s.engine.As(*id)
+	reads := func(filters []string) bool { return caller.Could(auth.Read, "", filters...) }
+	v := &viewer{catalog: s.state(), sees: s.guard.Sees(id), lists: reads, reads: reads,
+		clients: caller.Could(auth.DescribeClients, ""), user: id.Principal()}
 	v.load = func() []api.ConsumerState {
 		read, _ := s.readStored(ctx, v.catalog, s.allConsumers)()
 		return read.consumers
-	}
-	if id != nil {
-		v.user = id.Principal()
 	}
 	return v
 }

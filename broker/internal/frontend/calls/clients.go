@@ -75,7 +75,7 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 			}
 		}
 		connected, end := context.WithCancel(context.Background())
-		at, conn.clients = len(conn.clients), append(conn.clients, client{g.roster.Add(conn.Door, *id, strings.Join(c.Agent, " "), func() {
+		at, conn.clients = len(conn.clients), append(conn.clients, client{g.env.Clients.Add(conn.Door, *id, strings.Join(c.Agent, " "), func() {
 			g.log.Info("connection closed: an operator has disconnected the client", zap.Stringer("client", id))
 			end()
 			time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })

@@ -78,7 +78,7 @@ func (g *Gate) Explain(method string, err error) (f Failure) {
 		f.Code, f.Wire = codes.Internal, &wire.Error{Code: wire.CodeInternal, Message: err.Error() + ", reference " + ref}
 		return f
 	}
-	f.Wire = g.node.WireError(err)
+	f.Wire = g.env.WireError(err)
 	f.Code = grpcCodes[f.Wire.Code]
 	switch {
 	case f.Code == codes.OK:
@@ -103,6 +103,6 @@ func (g *Gate) Refused(c *Call, reason, words string, about wire.About) {
 	if c.Conn.Door != "" {
 		id := c.Conn.identity()
 		id.Name, _ = g.Claimed(c)
-		g.failures.Add(failures.Refusal(c.Conn.Door, &id, strings.Join(c.Agent, " "), reason, words, about))
+		g.env.Failures.Add(failures.Refusal(c.Conn.Door, &id, strings.Join(c.Agent, " "), reason, words, about))
 	}
 }

@@ -15,7 +15,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 
-	"github.com/tidewire/tidewire/broker/internal/base/failures"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
@@ -26,26 +27,6 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// Node is what a Gate needs of its node. Its methods are safe for concurrent use.
-type Node interface {
-	// Identify makes id that of the holder of the token in the header, if there is one. id is what the connection says.
-	Identify(ctx context.Context, id *auth.Identity, header string) error
-	// Claimed returns the principal that a call proves, or "". needed says that the node serves only callers with a name.
-	Claimed(id auth.Identity, header string) (principal string, needed bool)
-	// Authorize returns an error if a client may not do something. stream is a name, or "".
-	Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error
-	WireError(err error) *wire.Error // logs internal errors in full
-	Shared() (*memory.Memory, *roster.Roster, *quota.Book, *failures.Book)
-}
-
-// Metrics counts calls. telemetry.Metrics implements it.
-type Metrics interface {
-	// Call counts a call that has ended. method is one that exists, or "unknown".
-	Call(method string, code codes.Code)
-	// CallPanicked counts a call that has panicked.
-	CallPanicked()
-}
 
 const (
 	// Deadline is for calls that have none, and do not last.
@@ -60,23 +41,18 @@ const (
 type Gate struct {
 	Lane               // of the callers that have none of their own
 	CutOff atomic.Bool // the node reaches no leader
-	Memory *memory.Memory
 
-	node     Node
-	log      *zap.Logger
-	metrics  Metrics
-	roster   *roster.Roster
-	quotas   *quota.Book
-	failures *failures.Book
-	lanes    sync.Map // see laneOf
-	ending   context.Context
-	end      context.CancelFunc
+	env    *env.Env
+	guard  *access.Guard
+	log    *zap.Logger
+	lanes  sync.Map // see laneOf
+	ending context.Context
+	end    context.CancelFunc
 }
 
 // NewGate returns the Gate of a node.
-func NewGate(node Node, log *zap.Logger, metrics Metrics) *Gate {
-	g := &Gate{Lane: newLane(), node: node, log: log, metrics: metrics}
-	g.Memory, g.roster, g.quotas, g.failures = node.Shared()
+func NewGate(nodeEnv *env.Env, gd *access.Guard) *Gate {
+	g := &Gate{Lane: newLane(), env: nodeEnv, guard: gd, log: nodeEnv.Log.Named("admin")}
 	g.ending, g.end = context.WithCancel(context.Background())
 	return g
 }
@@ -126,7 +102,7 @@ var (
 func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			g.metrics.CallPanicked()
+			g.env.Metrics.CallPanicked()
 			err = g.internal("panic in an admin call", c.Method, zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
 		}
 	}()
@@ -154,7 +130,7 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 			defer c.endAtExpiry(end)()
 		}
 	}
-	c.meter = g.quotas.Meter(c.id.Principal())
+	c.meter = g.env.Usage.Meter(c.id.Principal())
 	if !AboutRecords(c.Method) || c.Conn.Door == "" {
 		return serve(ctx)
 	}
@@ -181,14 +157,14 @@ func (g *Gate) allow(ctx context.Context, c *Call) (*auth.Identity, error) {
 	case c.Authorize != nil:
 		return id, c.Authorize(id)
 	}
-	return id, g.node.Authorize(id, auth.DescribeNode, "")
+	return id, g.guard.Authorize(new(access.Answers), id, auth.DescribeNode, "")
 }
 
 // Identify returns who the caller is, without a look at its permissions.
 func (g *Gate) Identify(ctx context.Context, c *Call) (*auth.Identity, error) {
 	id := c.Conn.identity()
 	for _, header := range c.credential() {
-		if err := g.node.Identify(ctx, &id, header); err != nil {
+		if err := g.guard.Bearer(ctx, &id, header); err != nil {
 			return nil, err
 		}
 	}
@@ -229,8 +205,11 @@ func (g *Gate) Claimed(c *Call) (name string, known bool) {
 }
 
 func (g *Gate) principalOf(c *Call) (principal string, known bool) {
-	principal, needed := g.node.Claimed(c.Conn.identity(), strings.Join(c.Authorization, ","))
-	return principal, principal != "" || !needed
+	if g.env.Certs == nil { // the node serves callers without a name
+		return "", true
+	}
+	principal = g.guard.Claimed(c.Conn.identity(), strings.Join(c.Authorization, ","))
+	return principal, principal != ""
 }
 
 // Authenticate refuses a call whose sender the node does not know, so that its request need not be read. With turn, the
@@ -246,7 +225,7 @@ func (g *Gate) Authenticate(ctx context.Context, c Call, turn bool) error {
 	}
 	if authorize := c.Authorize; authorize != nil {
 		c.Authorize = func(id *auth.Identity) error {
-			if name, _ := g.node.Claimed(*id, ""); name != "" { // another node has just created the token
+			if g.guard.Claimed(*id, "") != "" { // another node has just created the token
 				return nil
 			}
 			return authorize(id) // explains and audits the refusal
@@ -260,7 +239,7 @@ func (g *Gate) Authenticate(ctx context.Context, c Call, turn bool) error {
 
 // Observe counts and logs a call that has ended. It never logs what the call carried.
 func (g *Gate) Observe(method string, from net.Conn, began time.Time, code codes.Code) {
-	g.metrics.Call(method, code)
+	g.env.Metrics.Call(method, code)
 	level := zap.DebugLevel
 	if code == codes.Internal || code == codes.DataLoss || code == codes.Unknown {
 		level = zap.WarnLevel

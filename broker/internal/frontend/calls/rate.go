@@ -40,7 +40,7 @@ const strangers = auth.Everyone
 
 func (g *Gate) laneOf(principal string, known bool) Lane {
 	key := strangers
-	if tabs := g.quotas.Meter(principal).Tabs(); len(tabs) > 0 {
+	if tabs := g.env.Usage.Meter(principal).Tabs(); len(tabs) > 0 {
 		key = tabs[0].Who
 	} else if known {
 		return g.Lane

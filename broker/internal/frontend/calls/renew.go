@@ -70,7 +70,7 @@ func (c *Call) Renew(ctx context.Context, token string) error {
 	l := c.lease
 	id := c.Conn.identity()
 	header := "Bearer " + token
-	if err := l.gate.node.Identify(ctx, &id, header); err != nil {
+	if err := l.gate.guard.Bearer(ctx, &id, header); err != nil {
 		return err
 	}
 	if id.Principal() != c.id.Principal() {

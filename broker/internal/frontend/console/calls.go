@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -91,7 +90,7 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	}
 	id := calls.Caller(ctx)
 	settings := c.settings()
-	mirrors := admin.Mirrors(ctx, c.admin)
+	mirrors := c.admin.Mirrors(ctx)
 	others := []otherNode{}
 	for _, n := range c.otherNodes(ctx) {
 		others = append(others, otherNode{n.ID, n.Address})

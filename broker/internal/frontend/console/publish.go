@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 	"github.com/tidewire/tidewire/internal/auth"
@@ -47,7 +46,7 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 	}
 	body := httprules.Body{Conn: conn, Writer: w, Request: r, Size: r.ContentLength - jsonBytes, Held: held}
 	caller := func() (*auth.Identity, error) {
-		return admin.Identify(r.Context(), c.admin, conn, []string{r.Header.Get("Authorization")})
+		return c.admin.Identify(r.Context(), conn, []string{r.Header.Get("Authorization")})
 	}
 	limit := c.records.RecordLimit(r.Context(), caller, m.Subject, body.Size)
 	m.Value, err = body.Value(limit)

@@ -25,7 +25,7 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 	node := &adminv1.NodeActivity{Node: mg.Identity.Node, Connections: uint64(max(mg.Connections.Load(), 0)), Sync: positive(mg.disk.SyncTimes.Median(now)),
 		WriteAge: durationpb.New(mg.replicas.WriteAge()), PublishMemory: min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1), DiskFull: disk.Full,
 		ClockDistrusted: mg.disk.ClockDoubt.Load(), CatalogOlder: mg.disk.CatalogOld.Load(), SegmentBytes: uint64(segment)}
-	node.DiskForecast, node.ConsumerForecasts = warnings(mg.latestForecast())
+	node.DiskForecast, node.ConsumerForecasts = warnings(mg.Forecast())
 	out := &placement.NodeActivity{Replicas: make(map[uint64]traffic.Rates)}
 	if lags := mg.lags.latest.Load(); lags != nil {
 		out.ForecastsLags = true

@@ -66,7 +66,7 @@ func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, er
 		return a, err
 	}
 	a.Whole = true
-	a.Forecast, err = proto.Marshal(mg.latestForecast())
+	a.Forecast, err = proto.Marshal(mg.Forecast())
 	return a, err
 }
 

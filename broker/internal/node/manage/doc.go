@@ -1,2 +1,3 @@
-// Package manage has what operators see and do: the admin API, the console, health checks, metrics and forecasts.
+// Package manage watches the node and its cluster for operators: health checks, metrics, findings and forecasts. It also
+// starts the front ends for gRPC and HTTP.
 package manage

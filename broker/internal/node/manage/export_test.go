@@ -1,22 +1,17 @@
 package manage
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidewire/tidewire/broker/internal/observe/outlook"
 	"github.com/tidewire/tidewire/internal/forecast"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 func (mg *Manager) LastForecast() *atomic.Pointer[adminv1.Forecast] { return &mg.lastForecast }
-func (mg *Manager) LatestForecast() *adminv1.Forecast               { return mg.latestForecast() }
 func (mg *Manager) OpenForecasts(now time.Time) *forecasts          { return mg.openForecasts(now) }
-
-func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster { return mg.outlook(ctx) }
 
 func After(now time.Time, d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(d)) }
 
@@ -35,9 +30,6 @@ func (f *forecasts) Look(now time.Time)      { f.look(now) }
 func (f *forecasts) Update(now time.Time)    { f.update(now) }
 func (f *forecasts) Stored() *forecast.Store { return f.stored }
 func (f *forecasts) Failed() bool            { return f.failed }
-
-func (mg *Manager) AccessService() *accessService { return &accessService{manager: mg} }
-func (mg *Manager) AdminNode() *adminNode         { return &adminNode{manager: mg} }
 
 func (mg *Manager) JudgeNow() { mg.judge() }
 

@@ -231,8 +231,8 @@ func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time
 	}
 }
 
-// latestForecast is the forecast for the admin API; nil if there is none yet.
-func (mg *Manager) latestForecast() *adminv1.Forecast {
+// Forecast is the forecast for the admin API; nil if there is none yet.
+func (mg *Manager) Forecast() *adminv1.Forecast {
 	f := mg.lastForecast.Load()
 	lags := mg.lags.latest.Load()
 	if f == nil || lags == nil {
@@ -251,7 +251,7 @@ func warnings(f *adminv1.Forecast) (disk *adminv1.DiskForecast, consumers []*adm
 
 // measureForecast adds the forecast to the metrics.
 func (mg *Manager) measureForecast(s *telemetry.State) {
-	f := mg.latestForecast()
+	f := mg.Forecast()
 	until := func(t *timestamppb.Timestamp) float64 {
 		if t == nil {
 			return math.Inf(1)

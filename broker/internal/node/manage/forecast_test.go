@@ -57,7 +57,7 @@ func startOrders(t *testing.T, keep wire.Retention) (*node.Node, *replica.Partit
 	p := Connect(t, n)
 	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1, Retention: keep})
 	p.Fill(st, 0, Values("orders.a", 1000, "%0100d"))
-	Eventually(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	Eventually(t, "the first forecast", func() bool { return n.Manager.Forecast() != nil })
 	return n, ReplicaOn(t, n, n.Catalog.State().Stream("orders"))
 }
 
@@ -74,7 +74,7 @@ func (f *forecaster) pass(minutes int, p *replica.Partition, rate float64) *admi
 		f.now = f.now.Add(time.Minute)
 		f.look(f.now)
 	}
-	return f.Manager.LatestForecast()
+	return f.Manager.Forecast()
 }
 
 func within(got, want, part float64) bool { return math.Abs(got-want) <= part*want }
@@ -177,7 +177,7 @@ func TestForecastWithoutFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = StartNode(t, dir, func(c *env.Config) { c.Logger = zaptest.NewLogger(t) })
-	Eventually(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	Eventually(t, "the first forecast", func() bool { return n.Manager.Forecast() != nil })
 	now := halfHour()
 	forecasts := n.Manager.OpenForecasts(now)
 	f := &forecaster{n, now, forecasts.Look}

@@ -39,8 +39,8 @@ func (mg *Manager) answerOutlook(context.Context, peer.Nothing) (a outlookAnswer
 	return a, err
 }
 
-// outlook asks all nodes what they forecast.
-func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
+// Outlook asks all nodes what they forecast.
+func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	state := mg.Catalog.State()

@@ -76,7 +76,7 @@ func (h *smallDisks) start(t *testing.T, count int) (nodes []*node.Node) {
 		nodes, last = append(nodes, n), n
 	}
 	for _, n := range nodes {
-		Eventually(t, "the first forecast", func() bool { return (count == 1 || n.Knows(count)) && n.Manager.LatestForecast() != nil })
+		Eventually(t, "the first forecast", func() bool { return (count == 1 || n.Knows(count)) && n.Manager.Forecast() != nil })
 	}
 	return nodes
 }
@@ -113,13 +113,13 @@ func TestOneForecast(t *testing.T) {
 		f.looks(t, 60, usual)
 		for _, want := range []time.Duration{7 * time.Minute, 5 * time.Minute, 30 * time.Minute} {
 			left := f.looks(t, 35, fillingIn(n, want))
-			if got := n.Manager.LatestForecast().Disk.GetFullTime().AsTime().Sub(f.now); got != left || !within(left.Seconds(), want.Seconds(), .02) {
+			if got := n.Manager.Forecast().Disk.GetFullTime().AsTime().Sub(f.now); got != left || !within(left.Seconds(), want.Seconds(), .02) {
 				t.Errorf("learned %v: the forecast says %v and the judge %v, want %v", learned, got, left, want)
 			}
 			f.looks(t, 300, fillingIn(n, want))
 		}
-		if left := f.looks(t, 35, usual); left != 0 || !fillsBy(n.Manager.LatestForecast(), usual) {
-			t.Errorf("learned %v: after the flood %v, %v", learned, left, n.Manager.LatestForecast().Disk)
+		if left := f.looks(t, 35, usual); left != 0 || !fillsBy(n.Manager.Forecast(), usual) {
+			t.Errorf("learned %v: after the flood %v, %v", learned, left, n.Manager.Forecast().Disk)
 		}
 		f.looks(t, 10, fillingIn(n, time.Minute))
 		for range 30 {

@@ -35,8 +35,8 @@ func (mg *Manager) Judge() {
 
 func (mg *Manager) judge() {
 	began := time.Now()
-	s, err := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Watched)
-	if err != nil || mg.Ctx.Err() != nil { // a node that stops gets no answers
+	s := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Watched)
+	if mg.Ctx.Err() != nil { // a node that stops gets no answers
 		return
 	}
 	mg.placer.Observe(mg.observations(s, began))

@@ -5,7 +5,6 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -72,7 +71,6 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 		return mg.status(r), nil
 	})
 	mg.handleConsole()
-	peer.Handle(mg.peers, peer.AskClients, mg.answerClients)
 	peer.Handle(mg.peers, peer.AskOutlook, mg.answerOutlook)
 	peer.Handle(mg.peers, peer.AskSteps, func(context.Context, peer.Nothing) (steps.Found, error) { return mg.series.Steps(), nil })
 	return mg
@@ -80,13 +78,12 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 
 // StartHTTP starts the servers for HTTP and gRPC. Their connections come from the client port, or from the admin port.
 func (mg *Manager) StartHTTP() {
-	node := &adminNode{manager: mg, began: time.Now()}
-	mg.gate = calls.NewGate(node, mg.Log.Named("admin"), mg.Metrics)
+	mg.gate = calls.NewGate(mg.Env, mg.guard)
 	rs := records.New(mg.Env, mg.guard, mg.engine, mg.loopback.NewPool(records.ClientName))
 	mg.LogAPI = logapi.New(mg.Env, mg.guard, mg.replicas, rs)
-	mg.Admin = admin.New(node, mg.gate, admin.Services{Access: &accessService{manager: mg}, Quotas: &quotaService{manager: mg},
-		Backups: &backupService{node: node}, Mirrors: &mirrorService{node: node}, Log: mg.LogAPI, Settings: mg.recorder.Settings(),
-		Past: past{mg}})
+	mg.Admin = admin.New(admin.Parts{Env: mg.Env, Disk: mg.disk, Guard: mg.guard, Peers: mg.peers, Replicas: mg.replicas,
+		Consumers: mg.consumers, Recorder: mg.recorder, Placer: mg.placer, Engine: mg.engine, Gate: mg.gate, Log: mg.LogAPI,
+		Observer: mg})
 	mg.web = web.New(mg.webConfig(rs, httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {

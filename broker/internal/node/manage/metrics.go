@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/frontend/console"
 	"github.com/tidewire/tidewire/broker/internal/frontend/httpapi"
@@ -17,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/records"
 	"github.com/tidewire/tidewire/broker/internal/frontend/web"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -214,4 +216,22 @@ func (mg *Manager) StopTracing() {
 	if err := mg.Tracer.Stop(ctx); err != nil {
 		mg.Log.Debug("the last spans were not taken", zap.Error(err))
 	}
+}
+
+// measureQuotas returns the limits of all quotas, for the metrics.
+func measureQuotas(book *quota.Book) (all []telemetry.Quota) {
+	for _, t := range book.Tabs() {
+		r := book.Report(t, time.Now())
+		r.Used[auth.StoredBytes] = r.Stored
+		for i, most := range t.Terms().Limits {
+			if l := auth.Limit(i); most > 0 {
+				q := telemetry.Quota{Who: t.Who, Limit: l.String(), Most: most, Reached: r.Hits[l]}
+				if l != auth.Streams && l != auth.Consumers {
+					q.Used = &r.Used[l]
+				}
+				all = append(all, q)
+			}
+		}
+	}
+	return all
 }

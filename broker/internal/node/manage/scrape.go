@@ -8,7 +8,6 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
@@ -24,7 +23,7 @@ func (mg *Manager) metricsFor(c net.Conn, r *http.Request) prometheus.Gatherer {
 	if complete {
 		return mg.Metrics.Gatherer()
 	}
-	visible := admin.VisibleMetrics(r.Context(), mg.Admin, &id, mg.Metrics.Gatherer())
+	visible := mg.Admin.VisibleMetrics(r.Context(), &id, mg.Metrics.Gatherer())
 	return prometheus.Gatherers{visible, telemetry.Partial(id.Name)}
 }
 

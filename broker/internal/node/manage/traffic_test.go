@@ -126,7 +126,7 @@ func TestOutageIsNoSilence(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	st, now := CreateOn(t, n, catalog.StreamSpec{Name: "orders"}), halfHour()
 	part := ReplicaOn(t, n, st)
-	Eventually(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	Eventually(t, "the first forecast", func() bool { return n.Manager.Forecast() != nil })
 	plantRates(t, n, "streams", now, map[uint64][2]float64{st.ID: {800, 800}})
 	forecasts := n.Manager.OpenForecasts(now)
 	f := &forecaster{n, now, forecasts.Look}

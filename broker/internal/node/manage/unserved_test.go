@@ -37,7 +37,7 @@ func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
 		t.Fatalf("%+v, %v", listed, err)
 	}
 	groups := Examined(t, asked).Named["single"].Groups
-	told := asked.Manager.AdminNode().Partitions(st)
+	told := asked.Engine.PartitionsOf([]*catalog.Stream{st})[st.ID]
 	for i, p := range st.Partitions {
 		down := p.Nodes[0] == holder
 		if client, admin := listed[0].Partitions[i].Leader, told[i].Leader; (client == 0) != down || (admin == 0) != down || leaderless(groups[i]) != down {

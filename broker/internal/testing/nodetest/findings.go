@@ -10,11 +10,7 @@ import (
 // Examined returns the state of the cluster, as a node sees it now.
 func Examined(t testing.TB, n *node.Node) *diagnose.Snapshot {
 	t.Helper()
-	s, err := n.Manager.Admin.Snapshot(t.Context(), n.Consumers.Routine)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
+	return n.Manager.Admin.Snapshot(t.Context(), n.Consumers.Routine)
 }
 
 // Problems returns the texts of what keeps the cluster from being settled, as a node sees it now.

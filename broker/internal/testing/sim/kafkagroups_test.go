@@ -297,7 +297,7 @@ func TestIdleKafkaGroupsGiveOneFinding(t *testing.T) {
 	w.ok(cmp.Or(hung.join(), hung.commit(1)), "commit")
 	time.Sleep(2 * time.Minute)
 	n := w.machines[1].node()
-	for _, s := range []*diagnose.Snapshot{must(n.Manager.Admin.Snapshot(w.ctx, n.Consumers.Routine)), must(n.Manager.Admin.Snapshot(w.ctx, n.Consumers.Watched))} {
+	for _, s := range []*diagnose.Snapshot{n.Manager.Admin.Snapshot(w.ctx, n.Consumers.Routine), n.Manager.Admin.Snapshot(w.ctx, n.Consumers.Watched)} {
 		found := s.Why(diagnose.Target{}).Findings.Serious()
 		if len(found) != 2 || found[0].Kind != "consumer-stuck" || found[0].About != "consumer hung" || found[1].Kind != "groups-idle" {
 			t.Errorf("%d findings, such as %+v", len(found), found[:min(len(found), 3)])

@@ -1,4 +1,4 @@
-package manage_test
+package admin_test
 
 import (
 	"strings"
@@ -20,7 +20,7 @@ func TestTokens(t *testing.T) {
 	now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	n := StartSecure(t, authority, func(c *env.Config) { c.Clock = now })
 	authority.WriteKey(n.Certs.Path())
-	s := n.Manager.AccessService()
+	s := n.Manager.Admin
 
 	for name, bad := range map[string]*adminv1.CreateTokenRequest{
 		"nobody":            {},
@@ -85,7 +85,7 @@ func TestNodeTokenNeedsKey(t *testing.T) {
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3)
 	create := func() error {
-		_, err := (nodes[0].Manager.AccessService()).CreateToken(t.Context(), &adminv1.CreateTokenRequest{Node: true})
+		_, err := nodes[0].Manager.Admin.CreateToken(t.Context(), &adminv1.CreateTokenRequest{Node: true})
 		return err
 	}
 	if err := create(); err == nil || !strings.Contains(err.Error(), "ca.key") {

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/raft"
@@ -49,7 +50,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 			}
 		}
 		r.Doubt, r.Unheard = p.Raft.Group().Doubt()
-		if r.Doubt && p.Joining.Load() { // a leader of an older version does not name its learners
+		if r.Doubt && p.Joining.Load() { // the leader names its learners, but may not answer
 			r.Votes = false
 		}
 		r.Undecided = p.Raft.Group().Undecided()
@@ -92,14 +93,8 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 	}
 }
 
-// adminCluster is the cluster as the admin API sees it (admin.Cluster).
-type adminCluster struct {
-	*placement.Placer
-	*Manager
-}
-
-// Cluster implements admin.Cluster.
-func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
+// Cluster implements admin.Observer.
+func (mg *Manager) Cluster(ctx context.Context) admin.ClusterInfo {
 	state := mg.Catalog.State()
 	info := admin.ClusterInfo{ID: mg.Identity.ClusterHex, Rebalancing: state.Rebalance}
 	statuses := mg.placer.AskStatuses(ctx, state, placement.StatusRequest{Activity: true})
@@ -150,7 +145,7 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		info.Nodes = append(info.Nodes, one)
 	}
 	info.Survey = mg.survey(ctx, state, statuses, info.Nodes)
-	return info, nil
+	return info
 }
 
 // roleOf is the role of a server in a group, as far as this replica knows.
@@ -166,31 +161,6 @@ func (mg *Manager) roleOf(g *raft.Group, server raft.ServerID) string {
 	return admin.RoleLearner
 }
 
-// Replicas implements admin.Cluster.
-func (mg *Manager) Replicas(ctx context.Context, st *catalog.Stream) [][]admin.Replica {
-	replicas := placement.ReplicasOf(mg.placer.Statuses(ctx, mg.Catalog.State()))
-	out := make([][]admin.Replica, len(st.Partitions))
-	for i, p := range st.Partitions {
-		on := replicas[p.Group]
-		leader := on.Leader()
-		high := on.High()
-		for _, id := range p.Nodes {
-			one := admin.Replica{Node: id}
-			if r, ok := on[id]; ok {
-				one.Role, one.Reachable, one.End, one.Lag = admin.RoleVoter, true, r.End, p.Span(r.End, high)
-				switch {
-				case mg.NodeOf(leader) == id:
-					one.Role = admin.RoleLeader
-				case !r.Votes:
-					one.Role = admin.RoleLearner
-				}
-			}
-			out[i] = append(out[i], one)
-		}
-	}
-	return out
-}
-
 // keyBudgets returns the budgets that stored keys and subjects fill.
 func (mg *Manager) keyBudgets() []diagnose.Budget {
 	m := mg.Memory
@@ -198,4 +168,16 @@ func (mg *Manager) keyBudgets() []diagnose.Budget {
 		{Holds: "keys", Used: m.Keys.Used(), Limit: m.Keys.Limit()},
 		{Holds: "subjects", Used: m.Subjects(), Limit: m.SubjectCeiling()},
 	}
+}
+
+// reachedQuotas returns the limits that have held a client back at this node in the last minute.
+func (mg *Manager) reachedQuotas() (all []diagnose.Reached) {
+	for _, t := range mg.Usage.Tabs() {
+		r := mg.Usage.Report(t, time.Now())
+		for _, l := range r.Reached {
+			all = append(all, diagnose.Reached{Who: t.Who, Limit: l.String(), Most: t.Terms().Limits[l], Rate: l < auth.Connections,
+				Now: slices.Contains(r.Recent, l) || slices.Contains(r.Hungry, l)})
+		}
+	}
+	return all
 }

@@ -1,4 +1,4 @@
-package manage
+package admin
 
 import (
 	"context"
@@ -13,12 +13,6 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// mirrorService implements MirrorService of the admin API.
-type mirrorService struct {
-	adminv1.UnsafeMirrorServiceServer
-	node *adminNode
-}
 
 const (
 	mostPartitions   = 256 // in one request
@@ -35,12 +29,11 @@ func checkCount(what string, count, most int) error {
 }
 
 // SaveConsumers implements adminv1.MirrorServiceServer.
-func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsumersRequest) (*adminv1.SaveConsumersResponse, error) {
+func (s *Server) SaveConsumers(ctx context.Context, r *adminv1.SaveConsumersRequest) (*adminv1.SaveConsumersResponse, error) {
 	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
 		return nil, err
 	}
 	out := new(adminv1.SaveConsumersResponse)
-	backups := &backupService{node: s.node}
 	var size atomic.Int64
 	var all errgroup.Group
 	all.SetLimit(partitionsAtOnce)
@@ -49,7 +42,7 @@ func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsum
 		out.Partitions = append(out.Partitions, one)
 		all.Go(func() error {
 			one.Problem = s.problemOf(func() (err error) {
-				one.Page, err = backups.SavePartition(ctx, r.Partitions[i])
+				one.Page, err = s.SavePartition(ctx, r.Partitions[i])
 				return err
 			})
 			size.Add(int64(proto.Size(one)))
@@ -63,15 +56,15 @@ func (s *mirrorService) SaveConsumers(ctx context.Context, r *adminv1.SaveConsum
 }
 
 // problemOf returns the error of a part of a call as the client may see it, or "".
-func (s *mirrorService) problemOf(do func() error) string {
-	if err := s.node.manager.Guarded(do); err != nil {
-		return s.node.manager.WireError(err).Message
+func (s *Server) problemOf(do func() error) string {
+	if err := s.env.Guarded(do); err != nil {
+		return s.env.WireError(err).Message
 	}
 	return ""
 }
 
 // MirrorConsumers implements adminv1.MirrorServiceServer.
-func (s *mirrorService) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumersRequest) (*adminv1.MirrorConsumersResponse, error) {
+func (s *Server) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumersRequest) (*adminv1.MirrorConsumersResponse, error) {
 	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
 		return nil, err
 	}
@@ -81,7 +74,7 @@ func (s *mirrorService) MirrorConsumers(ctx context.Context, r *adminv1.MirrorCo
 	for i, p := range r.Partitions {
 		all.Go(func() error {
 			if problem := s.problemOf(func() (err error) {
-				out.Partitions[i], err = s.node.caller(ctx).MirrorConsumers(ctx, p)
+				out.Partitions[i], err = s.as(ctx).MirrorConsumers(ctx, p)
 				return err
 			}); problem != "" {
 				out.Partitions[i] = &adminv1.MirroredResult{Problem: problem}
@@ -93,7 +86,7 @@ func (s *mirrorService) MirrorConsumers(ctx context.Context, r *adminv1.MirrorCo
 }
 
 // ReportMirrors implements adminv1.MirrorServiceServer.
-func (s *mirrorService) ReportMirrors(ctx context.Context, r *adminv1.ReportMirrorsRequest) (*adminv1.ReportMirrorsResponse, error) {
+func (s *Server) ReportMirrors(ctx context.Context, r *adminv1.ReportMirrorsRequest) (*adminv1.ReportMirrorsResponse, error) {
 	if err := checkCount("reports", len(r.Reports), catalog.MaxStreams); err != nil {
 		return nil, err
 	}
@@ -108,11 +101,11 @@ func (s *mirrorService) ReportMirrors(ctx context.Context, r *adminv1.ReportMirr
 		}
 		news = append(news, n)
 	}
-	return new(adminv1.ReportMirrorsResponse), s.node.caller(ctx).ReportMirrors(ctx, news)
+	return new(adminv1.ReportMirrorsResponse), s.as(ctx).ReportMirrors(ctx, news)
 }
 
 // SettleStream implements adminv1.MirrorServiceServer.
-func (s *mirrorService) SettleStream(ctx context.Context, r *adminv1.SettleStreamRequest) (*adminv1.SettleStreamResponse, error) {
-	ends, err := s.node.caller(ctx).Settle(ctx, r.Id)
+func (s *Server) SettleStream(ctx context.Context, r *adminv1.SettleStreamRequest) (*adminv1.SettleStreamResponse, error) {
+	ends, err := s.as(ctx).Settle(ctx, r.Id)
 	return &adminv1.SettleStreamResponse{EndOffsets: ends}, err
 }

@@ -1,4 +1,4 @@
-package manage
+package admin
 
 import (
 	"context"
@@ -12,46 +12,40 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// backupService implements BackupService of the admin API.
-type backupService struct {
-	adminv1.UnsafeBackupServiceServer
-	node *adminNode
-}
-
 // SavePartition implements adminv1.BackupServiceServer.
-func (s *backupService) SavePartition(ctx context.Context, r *adminv1.SavePartitionRequest) (*adminv1.SavePartitionResponse, error) {
-	got, err := s.node.caller(ctx).SavePartition(ctx, r.Id, r.Partition, r.PageToken)
+func (s *Server) SavePartition(ctx context.Context, r *adminv1.SavePartitionRequest) (*adminv1.SavePartitionResponse, error) {
+	got, err := s.as(ctx).SavePartition(ctx, r.Id, r.Partition, r.PageToken)
 	return &adminv1.SavePartitionResponse{Consumers: got.Consumers, NextPageToken: got.Next, Withheld: got.Withheld, Removals: got.Removals,
 		Deletions: got.Deletions, Consumed: got.Consumed}, err
 }
 
 // RestoreConsumer implements adminv1.BackupServiceServer.
-func (s *backupService) RestoreConsumer(ctx context.Context, r *adminv1.RestoreConsumerRequest) (*adminv1.RestoreConsumerResponse, error) {
+func (s *Server) RestoreConsumer(ctx context.Context, r *adminv1.RestoreConsumerRequest) (*adminv1.RestoreConsumerResponse, error) {
 	if r.GetRemoveAll() {
-		return new(adminv1.RestoreConsumerResponse), s.node.caller(ctx).RemoveRestoredConsumers(ctx, r.Id, r.Partition)
+		return new(adminv1.RestoreConsumerResponse), s.as(ctx).RemoveRestoredConsumers(ctx, r.Id, r.Partition)
 	}
-	got, err := s.node.caller(ctx).RestoreConsumer(ctx, r.Id, r.Partition, r.GetConsumer())
+	got, err := s.as(ctx).RestoreConsumer(ctx, r.Id, r.Partition, r.GetConsumer())
 	return &adminv1.RestoreConsumerResponse{Halted: got.Halted, StartsOver: got.StartsOver}, err
 }
 
 // AddCopy implements adminv1.BackupServiceServer.
-func (s *backupService) AddCopy(ctx context.Context, r *adminv1.AddCopyRequest) (*adminv1.AddCopyResponse, error) {
-	return new(adminv1.AddCopyResponse), s.node.caller(ctx).AddCopy(ctx, r.Id, r.Copy.GetKind(), r.Copy.GetPlace())
+func (s *Server) AddCopy(ctx context.Context, r *adminv1.AddCopyRequest) (*adminv1.AddCopyResponse, error) {
+	return new(adminv1.AddCopyResponse), s.as(ctx).AddCopy(ctx, r.Id, r.Copy.GetKind(), r.Copy.GetPlace())
 }
 
 // ListCopies implements adminv1.BackupServiceServer. Like an erasure, it works without a leader of the catalog.
-func (s *backupService) ListCopies(ctx context.Context, r *adminv1.ListCopiesRequest) (*adminv1.ListCopiesResponse, error) {
+func (s *Server) ListCopies(ctx context.Context, r *adminv1.ListCopiesRequest) (*adminv1.ListCopiesResponse, error) {
 	confirming, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	unconfirmed := s.node.manager.engine.ConfirmCatalog(confirming)
-	st, err := s.stream(r.Name)
+	unconfirmed := s.engine.ConfirmCatalog(confirming)
+	st, err := s.livingStream(r.Name)
 	if err == nil && r.Subject != "" {
 		err = wire.ValidFilter(r.Subject)
 	}
 	if err != nil {
 		return nil, err
 	}
-	all, partial, err := s.node.caller(ctx).Copies(ctx, st, r.Subject)
+	all, partial, err := s.as(ctx).Copies(ctx, st, r.Subject)
 	out := &adminv1.ListCopiesResponse{Partial: partial || unconfirmed != nil}
 	for _, c := range all {
 		one := &adminv1.Copy{Kind: c.Kind, Place: c.Place, By: c.By, Stream: c.Stream}
@@ -64,20 +58,20 @@ func (s *backupService) ListCopies(ctx context.Context, r *adminv1.ListCopiesReq
 }
 
 // ForgetCopy implements adminv1.BackupServiceServer.
-func (s *backupService) ForgetCopy(ctx context.Context, r *adminv1.ForgetCopyRequest) (*adminv1.ForgetCopyResponse, error) {
-	if err := s.node.manager.engine.ConfirmCatalog(ctx); err != nil {
+func (s *Server) ForgetCopy(ctx context.Context, r *adminv1.ForgetCopyRequest) (*adminv1.ForgetCopyResponse, error) {
+	if err := s.engine.ConfirmCatalog(ctx); err != nil {
 		return nil, err
 	}
-	st, err := s.stream(r.Name)
+	st, err := s.livingStream(r.Name)
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.node.caller(ctx).ForgetCopy(ctx, st, r.Place)
+	found, err := s.as(ctx).ForgetCopy(ctx, st, r.Place)
 	return &adminv1.ForgetCopyResponse{Found: found}, err
 }
 
-func (s *backupService) stream(name string) (*catalog.Stream, error) {
-	if st := s.node.State().Stream(name); st != nil {
+func (s *Server) livingStream(name string) (*catalog.Stream, error) {
+	if st := s.state().Stream(name); st != nil {
 		return st, nil
 	}
 	return nil, catalog.UnknownStream(name, "does not exist")

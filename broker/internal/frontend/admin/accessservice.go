@@ -1,4 +1,4 @@
-package manage
+package admin
 
 import (
 	"cmp"
@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
@@ -20,12 +19,6 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// accessService implements AccessService of the admin API. The API has authorized a call before the call comes here.
-type accessService struct {
-	adminv1.UnsafeAccessServiceServer
-	manager *Manager
-}
 
 // How long a token is valid by default. A token for nodes gives its holder the cluster's secret, and is needed only once.
 const (
@@ -60,11 +53,11 @@ func principal(who string, groups []string) (string, error) {
 }
 
 // ListRules implements adminv1.AccessServiceServer.
-func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest) (*adminv1.ListRulesResponse, error) {
+func (s *Server) ListRules(_ context.Context, r *adminv1.ListRulesRequest) (*adminv1.ListRulesResponse, error) {
 	if err := noToken(r.Who); err != nil {
 		return nil, err
 	}
-	rules := a.manager.Catalog.State().CurrentAccess().Rules
+	rules := s.state().CurrentAccess().Rules
 	if r.Who != "" {
 		who, err := principal(r.Who, r.Groups)
 		if err != nil {
@@ -72,7 +65,7 @@ func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest
 		}
 		rules = auth.Concerning(rules, who)
 	}
-	out := &adminv1.ListRulesResponse{Enforced: a.manager.guard.ByRules()}
+	out := &adminv1.ListRulesResponse{Enforced: s.guard.ByRules()}
 	for i := range rules {
 		out.Rules = append(out.Rules, ruleToProto(&rules[i]))
 	}
@@ -80,33 +73,33 @@ func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest
 }
 
 // AddRule implements adminv1.AccessServiceServer.
-func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) (*adminv1.AddRuleResponse, error) {
+func (s *Server) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) (*adminv1.AddRuleResponse, error) {
 	in := r.GetRule()
 	rule := auth.Rule{Effect: auth.Effect(in.GetEffect()), Who: in.GetWho(), Subject: in.GetSubject(), Role: in.GetRole()}
 	for _, right := range in.GetRights() {
 		rule.Rights = append(rule.Rights, auth.Right(right))
 	}
-	added, err := a.manager.Catalog.AddRules(ctx, []auth.Rule{rule}, a.by(ctx, rule)...)
+	added, err := s.env.Catalog.AddRules(ctx, []auth.Rule{rule}, s.by(ctx, rule)...)
 	if err != nil {
 		return nil, err
 	}
 	var unconfirmed string
 	if rule.Effect != auth.Allow { // a deny can shut somebody out, and so can a role
-		unconfirmed = a.spread(ctx)
+		unconfirmed = s.spread(ctx)
 	}
-	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.manager.guard.ByRules(),
-		Warning: strings.Trim(a.manager.guard.Issuers.Doubt(rule.Who)+"; "+unconfirmed, "; ")}, nil
+	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: s.guard.ByRules(),
+		Warning: strings.Trim(s.guard.Issuers.Doubt(rule.Who)+"; "+unconfirmed, "; ")}, nil
 }
 
 // spread waits for a moment until the other nodes have a change that ends access. From then on, they announce it ahead
 // of their records (access.Guard.CatchUp). It returns a warning about the nodes that have not confirmed it.
-func (a *accessService) spread(ctx context.Context) (warning string) {
-	if !a.manager.Clustered || a.manager.Certs == nil {
+func (s *Server) spread(ctx context.Context) (warning string) {
+	if !s.env.Clustered || s.env.Certs == nil {
 		return ""
 	}
-	confirmed := append(a.manager.engine.Spread(ctx), a.manager.Identity.Node)
+	confirmed := append(s.engine.Spread(ctx), s.env.Identity.Node)
 	var late []string
-	for _, id := range slices.Sorted(maps.Keys(a.manager.Catalog.State().Nodes)) {
+	for _, id := range slices.Sorted(maps.Keys(s.state().Nodes)) {
 		if !slices.Contains(confirmed, id) {
 			late = append(late, fmt.Sprint("node ", id))
 		}
@@ -119,21 +112,21 @@ func (a *accessService) spread(ctx context.Context) (warning string) {
 }
 
 // RemoveRule implements adminv1.AccessServiceServer.
-func (a *accessService) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleRequest) (*adminv1.RemoveRuleResponse, error) {
-	removed, err := a.manager.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, a.by(ctx)...)
+func (s *Server) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleRequest) (*adminv1.RemoveRuleResponse, error) {
+	removed, err := s.env.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, s.by(ctx)...)
 	out := &adminv1.RemoveRuleResponse{}
 	if len(removed) > 0 {
 		out.Rule = ruleToProto(&removed[0])
 		if removed[0].Effect != auth.Deny {
-			out.Warning = a.spread(ctx)
+			out.Warning = s.spread(ctx)
 		}
 	}
 	return out, err
 }
 
 // by names the caller to the catalog, if the rules are what lets the caller change them. added are the new rules.
-func (a *accessService) by(ctx context.Context, added ...auth.Rule) []catalog.Option {
-	if !a.manager.guard.ByRules() {
+func (s *Server) by(ctx context.Context, added ...auth.Rule) []catalog.Option {
+	if !s.guard.ByRules() {
 		return nil
 	}
 	id := calls.Caller(ctx)
@@ -142,13 +135,13 @@ func (a *accessService) by(ctx context.Context, added ...auth.Rule) []catalog.Op
 	}
 	principal := id.Principal()
 	if len(added) > 0 { // the catalog compares names exactly, and must see a deny that would lock the caller out
-		principal = auth.WithSpellings(slices.Concat(a.manager.Catalog.State().CurrentAccess().Rules, added), principal)
+		principal = auth.WithSpellings(slices.Concat(s.state().CurrentAccess().Rules, added), principal)
 	}
 	return []catalog.Option{catalog.ByIssuer(principal)}
 }
 
 // Explain implements adminv1.AccessServiceServer.
-func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*adminv1.ExplainResponse, error) {
+func (s *Server) Explain(_ context.Context, r *adminv1.ExplainRequest) (*adminv1.ExplainResponse, error) {
 	asked := auth.Rule{Effect: auth.Allow, Who: r.Who, Rights: []auth.Right{auth.Right(r.Right)}, Subject: r.Subject} // the rule that would allow it
 	if err := asked.Check(); err != nil {
 		return nil, err
@@ -157,13 +150,13 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	now := a.manager.Catalog.State().CurrentAccess()
+	now := s.state().CurrentAccess()
 	policy, err := auth.NewPolicy(now.Version, now.Rules)
 	if err != nil {
 		return nil, err
 	}
 	d := policy.Explain(who, asked.Rights[0], r.Subject)
-	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: a.manager.guard.ByRules()}
+	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: s.guard.ByRules()}
 	if d.Rule != nil {
 		out.Rule = ruleToProto(d.Rule)
 	}
@@ -171,10 +164,10 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 }
 
 // WhoAmI implements adminv1.AccessServiceServer.
-func (a *accessService) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv1.WhoAmIResponse, error) {
+func (s *Server) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv1.WhoAmIResponse, error) {
 	id := calls.Caller(ctx)
-	now := a.manager.Catalog.State().CurrentAccess()
-	out := &adminv1.WhoAmIResponse{Name: id.Name, Method: cmp.Or(id.Method, "none"), TokenId: id.Token, Groups: id.Groups(), Enforced: a.manager.guard.ByRules()}
+	now := s.state().CurrentAccess()
+	out := &adminv1.WhoAmIResponse{Name: id.Name, Method: cmp.Or(id.Method, "none"), TokenId: id.Token, Groups: id.Groups(), Enforced: s.guard.ByRules()}
 	if i := slices.IndexFunc(now.Tokens, func(t catalog.Token) bool { return t.ID == id.Token }); i >= 0 {
 		out.ExpireTime = tokenToProto(&now.Tokens[i]).ExpireTime
 	} else if !id.Expires.IsZero() {
@@ -200,23 +193,23 @@ func tokenToProto(t *catalog.Token) *adminv1.Token {
 }
 
 // CreateToken implements adminv1.AccessServiceServer.
-func (a *accessService) CreateToken(ctx context.Context, r *adminv1.CreateTokenRequest) (*adminv1.CreateTokenResponse, error) {
-	if a.manager.Certs == nil {
-		return nil, admin.ErrNoTokens
+func (s *Server) CreateToken(ctx context.Context, r *adminv1.CreateTokenRequest) (*adminv1.CreateTokenResponse, error) {
+	if s.env.Certs == nil {
+		return nil, ErrNoTokens
 	}
 	lifetime := clientTokenLifetime
 	if r.Node {
 		lifetime = nodeTokenLifetime
-		if err := a.manager.peers.MakesCerts(ctx); err != nil {
+		if err := s.peers.MakesCerts(ctx); err != nil {
 			return nil, err
 		}
 	}
 	if r.Lifetime != nil {
 		lifetime = r.Lifetime.AsDuration() // the catalog refuses what is out of range
 	}
-	secret := a.manager.Certs.NewToken()
+	secret := s.env.Certs.NewToken()
 	hash := secret.Hash()
-	t, err := a.manager.Catalog.AddToken(ctx, catalog.Token{ID: secret.ID, Name: r.Who, Node: r.Node, Hash: hash[:]}, lifetime)
+	t, err := s.env.Catalog.AddToken(ctx, catalog.Token{ID: secret.ID, Name: r.Who, Node: r.Node, Hash: hash[:]}, lifetime)
 	if err != nil {
 		return nil, err
 	}
@@ -224,10 +217,10 @@ func (a *accessService) CreateToken(ctx context.Context, r *adminv1.CreateTokenR
 }
 
 // ListTokens implements adminv1.AccessServiceServer.
-func (a *accessService) ListTokens(context.Context, *adminv1.ListTokensRequest) (*adminv1.ListTokensResponse, error) {
+func (s *Server) ListTokens(context.Context, *adminv1.ListTokensRequest) (*adminv1.ListTokensResponse, error) {
 	out := &adminv1.ListTokensResponse{}
-	now := a.manager.Config().Clock().UnixMilli()
-	tokens := a.manager.Catalog.State().CurrentAccess().Tokens
+	now := s.env.Config().Clock().UnixMilli()
+	tokens := s.state().CurrentAccess().Tokens
 	for i := range tokens {
 		if now < tokens[i].Expires {
 			out.Tokens = append(out.Tokens, tokenToProto(&tokens[i]))
@@ -237,15 +230,15 @@ func (a *accessService) ListTokens(context.Context, *adminv1.ListTokensRequest) 
 }
 
 // RevokeToken implements adminv1.AccessServiceServer.
-func (a *accessService) RevokeToken(ctx context.Context, r *adminv1.RevokeTokenRequest) (*adminv1.RevokeTokenResponse, error) {
-	revoked, err := a.manager.Catalog.RevokeToken(ctx, r.TokenId)
+func (s *Server) RevokeToken(ctx context.Context, r *adminv1.RevokeTokenRequest) (*adminv1.RevokeTokenResponse, error) {
+	revoked, err := s.env.Catalog.RevokeToken(ctx, r.TokenId)
 	if err != nil {
 		r.TokenId = "" // it may be the secret by mistake, and the audit log takes the request from here
 	}
 	out := &adminv1.RevokeTokenResponse{}
 	if revoked != nil {
 		out.Token = tokenToProto(revoked)
-		out.Warning = a.spread(ctx)
+		out.Warning = s.spread(ctx)
 	}
 	return out, err
 }
@@ -255,32 +248,32 @@ func revocationToProto(r *catalog.Revocation) *adminv1.Revocation {
 }
 
 // RevokeCertificate implements adminv1.AccessServiceServer.
-func (a *accessService) RevokeCertificate(ctx context.Context, r *adminv1.RevokeCertificateRequest) (*adminv1.RevokeCertificateResponse, error) {
+func (s *Server) RevokeCertificate(ctx context.Context, r *adminv1.RevokeCertificateRequest) (*adminv1.RevokeCertificateResponse, error) {
 	asked := catalog.Revocation{Key: r.KeyId, Role: creds.Role(r.Role), Name: r.Who, Node: r.Node}
 	if !creds.IsKeyID(r.KeyId) {
 		r.KeyId = "" // it may be a secret by mistake, and the audit log takes the request from here
 	}
-	if a.manager.Certs == nil {
-		return nil, env.Concerning(admin.ErrNoCertificates, wire.About{Detail: wire.DetailNoCertificates})
+	if s.env.Certs == nil {
+		return nil, env.Concerning(ErrNoCertificates, wire.About{Detail: wire.DetailNoCertificates})
 	}
 	var down []uint64
-	up := a.manager.peers.ConnectedServers()
-	for id, n := range a.manager.Catalog.State().Nodes {
+	up := s.peers.ConnectedServers()
+	for id, n := range s.state().Nodes {
 		if !slices.Contains(up, n.Server()) {
 			down = append(down, id)
 		}
 	}
 	slices.Sort(down)
-	revoked, err := a.manager.Catalog.Revoke(ctx, asked, calls.Caller(ctx).Key, r.Force, down...)
+	revoked, err := s.env.Catalog.Revoke(ctx, asked, calls.Caller(ctx).Key, r.Force, down...)
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked), Warning: a.spread(ctx)}, nil
+	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked), Warning: s.spread(ctx)}, nil
 }
 
 // ListRevocations implements adminv1.AccessServiceServer.
-func (a *accessService) ListRevocations(context.Context, *adminv1.ListRevocationsRequest) (*adminv1.ListRevocationsResponse, error) {
-	all := slices.Clone(a.manager.Catalog.State().CurrentAccess().Revoked)
+func (s *Server) ListRevocations(context.Context, *adminv1.ListRevocationsRequest) (*adminv1.ListRevocationsResponse, error) {
+	all := slices.Clone(s.state().CurrentAccess().Revoked)
 	slices.SortStableFunc(all, func(a, b catalog.Revocation) int { return cmp.Compare(a.Time, b.Time) })
 	out := &adminv1.ListRevocationsResponse{}
 	for i := range all {

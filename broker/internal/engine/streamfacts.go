@@ -1,0 +1,70 @@
+package engine
+
+import (
+	"context"
+	"path"
+
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/catalog"
+)
+
+// PartitionsOf returns the partitions of streams that are not deleted, by the id of the stream. It asks each other node
+// once.
+func (en *Engine) PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Partition {
+	ctx, cancel := context.WithTimeout(en.Ctx, peer.StatusTime)
+	defer cancel()
+	replicas := en.replicas
+	looked := replicas.LookAt(ctx, streams, false)
+	all := make(map[uint64][]api.Partition)
+	for _, st := range streams {
+		for i, info := range replicas.Describe(st, looked).Partitions {
+			if info.Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
+				info.Leader = 0
+			}
+			group := st.Partitions[i].Group
+			state, asked := looked[group]
+			if p := replicas.Partitions.Group(group); !asked && p != nil && info.Epoch != 0 {
+				state.Gapless = p.Gapless()
+			}
+			all[st.ID] = append(all[st.ID], api.Partition{PartitionInfo: info, Gapless: state.Gapless})
+		}
+	}
+	return all
+}
+
+// ArchivedBytes returns what each partition of a stream has in object storage.
+func (en *Engine) ArchivedBytes(st *catalog.Stream) []uint64 {
+	ctx, cancel := context.WithTimeout(en.Ctx, peer.StatusTime)
+	defer cancel()
+	if st.Deleted != 0 { // its partitions do not run
+		return en.replicas.ListedBytes(ctx, st)
+	}
+	looked := en.replicas.LookAt(ctx, []*catalog.Stream{st}, false)
+	all := en.replicas.Partitions.All()
+	sizes := make([]uint64, len(st.Partitions))
+	for i := range st.Partitions {
+		sizes[i] = looked[st.Partitions[i].Group].Moved
+		if p := all[replica.Key{Stream: st.ID, Number: uint32(i)}]; p != nil {
+			sizes[i] = uint64(p.Tier.State().Bytes())
+		}
+	}
+	return sizes
+}
+
+// DeletedBytes returns what the files of a deleted stream take on this node. It reads the disk. A file that is removed
+// meanwhile, for example by a purge, counts as 0.
+func (en *Engine) DeletedBytes(st *catalog.Stream) (total uint64) {
+	for _, p := range st.Partitions {
+		dir := disk.PartitionDir(p.Group)
+		names, _ := en.disk.Data.Fs.List(dir)
+		for _, name := range names {
+			if size, err := en.disk.Data.Fs.Size(path.Join(dir, name)); err == nil {
+				total += uint64(size)
+			}
+		}
+	}
+	return total
+}

@@ -1,0 +1,9 @@
+package admin_test
+
+import (
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
+)
+
+func TestMain(m *testing.M) { nodetest.Main(m) }
