@@ -356,7 +356,8 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 	return got, err
 }
 
-// Consumers implements admin.Consumers.
+// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name is
+// empty. It also returns the partitions that did not answer, which may have it too.
 func (cs *Consumers) Consumers(ctx context.Context, name string) ([]api.ConsumerState, []api.SilentPartition) {
 	page := cs.Page(ctx, api.ConsumerRange{Name: name})
 	return page.States, page.Silent
@@ -437,7 +438,7 @@ func (cs *Consumers) CheckRoom(st *catalog.Stream, c *api.ConsumerChange) error 
 	return nil
 }
 
-// ChangeConsumer implements admin.Consumers.
+// ChangeConsumer changes a consumer in its partitions; see engine.Caller.ChangeConsumer.
 func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	got, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {

@@ -13,9 +13,10 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
-// Erase begins to remove records of a stream from all replicas; see admin.Erasures. From then on, no reader gets them. It refuses a stream that
+// Erase begins to remove records of a stream from all replicas. From then on, no reader gets them. It refuses a stream that
 // moves records to an object store.
 //
+// With an error, it returns the partitions in which the erasure has begun.
 // Without an ID, the client cannot ask when the erasure has ended.
 // The client needs the right for all subjects of the stream, or for the filter.
 func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
@@ -88,7 +89,7 @@ func eraseDetails(e *api.Erase, begun []api.Erasure) string {
 	return details
 }
 
-// Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
+// Erasures returns the erasures of a stream that are not finished. unknown are the partitions without a leader.
 func (en *Engine) Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32) {
 	return en.jobs.Erasures(ctx, st)
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// Drain implements admin.Mover.
+// Drain has a node lead nothing, or ends that. With check it changes nothing.
 func (pl *Placer) Drain(ctx context.Context, node uint64, on, check bool) error {
 	_, err := pl.Catalog.DrainNode(ctx, node, on, onlyCheck(check)...)
 	return err
 }
 
-// Keep implements admin.Mover.
+// Keep ends the removal of a node. With check it changes nothing.
 func (pl *Placer) Keep(ctx context.Context, node uint64, check bool) error {
 	_, err := pl.Catalog.KeepNode(ctx, node, onlyCheck(check)...)
 	return err
@@ -30,7 +30,7 @@ func onlyCheck(check bool) []catalog.Option {
 	return nil
 }
 
-// Remove implements admin.Mover.
+// Remove begins the removal of a node, and returns the moves that follow. With check it changes nothing.
 func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []catalog.Move, err error) {
 	recoveries, err := pl.mayRemove(ctx, node, successor)
 	if err != nil {
@@ -50,7 +50,7 @@ func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool
 	return pl.Catalog.State().Ahead(), err
 }
 
-// Rebalance implements admin.Mover.
+// Rebalance begins or ends a rebalance, and returns the moves that follow. With check it changes nothing.
 func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalog.Move, err error) {
 	on = on && len(pl.Catalog.State().Nodes) > 1 // a node that is alone does not plan, so it would never end the rebalance
 	if check {
@@ -61,7 +61,11 @@ func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalo
 	return pl.Catalog.State().Ahead(), err
 }
 
-// Moves implements admin.Mover.
+// Moves returns the partitions whose replicas are moving, and those whose leader is drained and cannot pass the
+// leadership on. They are ordered by stream and partition.
+//
+// The work that is left consists of the moves in ahead, and of the leaderships of node from. If from is 0, those are the
+// leaderships of all drained and leaving nodes.
 func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) (now []api.Move, left api.Work) {
 	state := pl.Catalog.State()
 	replicas := ReplicasOf(pl.Statuses(ctx, state))

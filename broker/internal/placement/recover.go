@@ -33,7 +33,8 @@ func (pl *Placer) RecoverAll(ctx context.Context) {
 	}
 }
 
-// PlanRecovery implements admin.Recoverer.
+// PlanRecovery asks the replicas of a partition, and has the best one repaired from the others. It refuses a partition
+// that can elect a leader.
 func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*api.RecoveryPlan, error) {
 	if err := pl.Catalog.Confirm(ctx); err != nil {
 		return nil, err
@@ -148,7 +149,7 @@ func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 	return able > len(best.Voters)/2
 }
 
-// Recover implements admin.Recoverer.
+// Recover carries out a plan, and returns the partition after it.
 func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*catalog.Partition, error) {
 	if err := pl.Catalog.BeginRecovery(ctx, plan.Partition, plan.Recovery); err != nil {
 		return nil, err
@@ -164,7 +165,7 @@ func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*catalog
 	}
 }
 
-// DismissLosses implements admin.Recoverer.
+// DismissLosses is catalog.Catalog.DismissLosses.
 func (pl *Placer) DismissLosses(ctx context.Context, group uint64, losses []catalog.Loss) error {
 	return pl.Catalog.DismissLosses(ctx, group, losses)
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Transfer implements admin.Cluster.
+// Transfer moves leaderships, and returns how many it has moved. If a requested one has not moved, it also returns an
+// error.
 func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error) {
 	state := pl.Catalog.State()
 	var to raft.ServerID

@@ -290,7 +290,7 @@ func (jb *Jobs) Removals(ctx context.Context, st *catalog.Stream) (uint64, error
 	return a.Removals, err
 }
 
-// Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
+// Erasures returns the erasures of a stream that are not finished. unknown are the partitions without a leader.
 func (jb *Jobs) Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, 3*peer.StatusTime) // a leader waits up to StatusTime for a majority, and again for all replicas
 	defer cancel()

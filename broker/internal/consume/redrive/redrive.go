@@ -68,7 +68,7 @@ type redriveAnswer struct {
 	large int // bytes of the large records that the node has published
 }
 
-// Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
+// Redrive publishes dead letters again. The leaders of the partitions with the dead letters do the work, one after the other.
 func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
 	state := s.Catalog.State()
 	st := state.StreamOf(r.DeadLetter)
