@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -82,7 +83,9 @@ func withPrivateStream(t *testing.T) *catalog.State {
 	defer c.Stop()
 	_, err = c.CreateStream(t.Context(), catalog.StreamSpec{Name: "private"})
 	check(err)
-	return c.State()
+	state := *c.State()
+	state.Consumers = new(definitions.Table)
+	return &state
 }
 
 // A new field fails this test until lookfacts.go says who may see it.
