@@ -66,7 +66,8 @@ func (s *Server) GetClient(ctx context.Context, r *adminv1.GetClientRequest) (*a
 	case len(found.Clients) == 0:
 		return nil, &failure{explain.UnknownClient, "UNKNOWN_CLIENT", codes.NotFound, "", fmt.Sprintf("client %s is not connected", r.ClientId)}
 	}
-	info, out := &found.Clients[0], clientsOf(found)[0]
+	info := &found.Clients[0]
+	out := clientsOf(found)[0]
 	for _, u := range info.Uses {
 		out.Uses = append(out.Uses, &adminv1.ClientUse{Kind: u.Kind, Stream: u.Stream, Subject: u.Subject, Consumer: u.Consumer})
 	}

@@ -32,7 +32,9 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	from := callerOf(ctx)
 	method := info.FullMethodName
 	var name string
-	switch meant, at := info.Header.Get(logv1.ClusterHeader), from.adminElsewhere(); {
+	meant := info.Header.Get(logv1.ClusterHeader)
+	at := from.adminElsewhere()
+	switch {
 	case from.closed(): // gRPC had read this call before the connection was closed
 		return nil, net.ErrClosed
 	case len(meant) > 0 && meant[0] != s.env.Identity.ClusterHex:

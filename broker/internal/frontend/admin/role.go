@@ -93,7 +93,8 @@ func checkRole(st *catalog.Stream, paths []string, update *catalog.StreamUpdate)
 	}
 	// A NATS client can turn off compaction at the source.
 	if follows := slices.Contains(paths, "protocol_settings"); follows && update.KeepLatest != nil && *update.KeepLatest == 0 {
-		update.KeepLatest, update.Uncompact = nil, st.KeepLatest > 0 && len(st.Partitions) == 1
+		update.KeepLatest = nil
+		update.Uncompact = st.KeepLatest > 0 && len(st.Partitions) == 1
 	}
 	return nil
 }

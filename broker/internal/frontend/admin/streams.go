@@ -50,7 +50,9 @@ func (s *Server) partitionsOf(streams []*catalog.Stream, wanted bool) map[uint64
 // describeStream is toProto for a caller that has the states of the partitions.
 func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []api.Partition) *adminv1.Stream {
 	p := api.SettingsOf(st)
-	p.Id, p.Etag, p.CreateTime = st.ID, st.ETag(), timestamppb.New(time.UnixMilli(st.Created))
+	p.Id = st.ID
+	p.Etag = st.ETag()
+	p.CreateTime = timestamppb.New(time.UnixMilli(st.Created))
 	p.Restoring = st.Restoring
 	p.FormerSubjects = st.Former
 	p.AutopilotPublishRate = s.state().Throttle(st.ID).Rate

@@ -75,11 +75,13 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 			}
 		}
 		connected, end := context.WithCancel(context.Background())
-		at, conn.clients = len(conn.clients), append(conn.clients, client{g.env.Clients.Add(conn.Door, *id, strings.Join(c.Agent, " "), func() {
+		listed := g.env.Clients.Add(conn.Door, *id, strings.Join(c.Agent, " "), func() {
 			g.log.Info("connection closed: an operator has disconnected the client", zap.Stringer("client", id))
 			end()
 			time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })
-		}), id.Name, id.Token, connected, uncount})
+		})
+		at = len(conn.clients)
+		conn.clients = append(conn.clients, client{listed, id.Name, id.Token, connected, uncount})
 	}
 	c.client = conn.clients[at].Client
 	return conn.clients[at].connected, nil

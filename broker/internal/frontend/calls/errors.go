@@ -75,7 +75,8 @@ func (g *Gate) Explain(method string, err error) (f Failure) {
 		f.Metadata = about.Metadata()
 	}
 	if ref := f.Metadata["reference"]; ref != "" {
-		f.Code, f.Wire = codes.Internal, &wire.Error{Code: wire.CodeInternal, Message: err.Error() + ", reference " + ref}
+		f.Code = codes.Internal
+		f.Wire = &wire.Error{Code: wire.CodeInternal, Message: err.Error() + ", reference " + ref}
 		return f
 	}
 	f.Wire = g.env.WireError(err)

@@ -25,7 +25,8 @@ func (c *Call) endAtExpiry(end context.CancelCauseFunc) (stop func() bool) {
 	l := c.lease
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.id, l.expiry = c.id, time.AfterFunc(time.Until(c.id.Expires), func() {
+	l.id = c.id
+	l.expiry = time.AfterFunc(time.Until(c.id.Expires), func() {
 		if err := c.Outlived(); err != nil { // nil after a step of the clock
 			end(err)
 		}

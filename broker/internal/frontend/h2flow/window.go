@@ -113,7 +113,9 @@ func (w *window) allow() {
 }
 
 func (w *window) renewLocked() {
-	switch next, size := w.wanted && w.start == w.taken, int(w.end-w.start-prefixBytes); {
+	next := w.wanted && w.start == w.taken
+	size := int(w.end - w.start - prefixBytes)
+	switch {
 	case next && size > OrdinaryBytes && w.told < w.end:
 		w.told = w.end
 		w.large <- announced{size, w.prefix[0] != 0}

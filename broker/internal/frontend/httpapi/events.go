@@ -56,7 +56,8 @@ func follow(x *exchange) error {
 	}
 	e := &events{exchange: x, at: slices.Clone(first.Positions), saved: make(map[int64]bool)}
 	for _, p := range e.at {
-		e.saved[millis(p.ValidTime)], e.saved[millis(x.records.ValidHere(p))] = true, true
+		e.saved[millis(p.ValidTime)] = true
+		e.saved[millis(x.records.ValidHere(p))] = true
 	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)

@@ -71,7 +71,8 @@ func (x *exchange) failureOf(err error) *failure {
 	f := refusal(cmp.Or(closerStatuses[we.Code], httprules.Status(told.Code)), we.Code, we.Message)
 	f.code = told.Code
 	f.details = told.Metadata
-	f.about, f.Fields = we.About, errorinfo.JSON(we.About, we.Transient())
+	f.about = we.About
+	f.Fields = errorinfo.JSON(we.About, we.Transient())
 	if we.Retriable() || f.code == codes.ResourceExhausted || f.code == codes.Unavailable || f.code == codes.DeadlineExceeded {
 		f.retryAfter = max(1, int(math.Ceil(we.RetryAfter.Seconds())))
 	}

@@ -210,7 +210,8 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 	if err := proto.Unmarshal(u.chunks[0], r); err != nil {
 		return nil, err
 	}
-	u.chunks[0], u.chunks = nil, u.chunks[1:]
+	u.chunks[0] = nil
+	u.chunks = u.chunks[1:]
 	for _, m := range r.Messages {
 		m.Subject = cmp.Or(given.Subject, m.Subject)
 		m.Ttl = given.Ttl

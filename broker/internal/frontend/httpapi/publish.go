@@ -27,7 +27,8 @@ func publish(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	m.Subject, m.Headers = x.path[0], withTrace(m.Headers, x.trace())
+	m.Subject = x.path[0]
+	m.Headers = withTrace(m.Headers, x.trace())
 	m.Value, err = x.value(logv1.LogService_Produce_FullMethodName, m.Subject)
 	if err != nil {
 		return err

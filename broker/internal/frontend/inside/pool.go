@@ -208,7 +208,8 @@ func (c *Client) Release() {
 		return
 	}
 	idle := p.idle.PushBack(c)
-	c.idle, c.expiry = idle, time.AfterFunc(idleTime, func() {
+	c.idle = idle
+	c.expiry = time.AfterFunc(idleTime, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if c.idle == idle {

@@ -336,7 +336,8 @@ func (sc *scan) forward(ctx context.Context) error {
 			return err
 		}
 		if room := sc.Limit - len(sc.hits); len(records) > room {
-			records, next = records[:room], records[room].Offset
+			next = records[room].Offset
+			records = records[:room]
 		}
 		sc.hits = append(sc.hits, sc.hitsOf(records)...)
 		sc.start = next

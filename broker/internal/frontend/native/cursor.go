@@ -430,7 +430,8 @@ func (c *cursor) run() {
 func (c *cursor) readFrame() error {
 	if !c.located {
 		at, err := c.part.Resolve(c.start)
-		c.frameEnd, c.reader = at, c.part.Reader(at)
+		c.frameEnd = at
+		c.reader = c.part.Reader(at)
 		return err
 	}
 	limit := c.part.High()

@@ -116,7 +116,8 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	}
 	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1), pageLeft: int64(q.PageBytes)}
 	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
-	f.cursor, c.sink = c, f
+	f.cursor = c
+	c.sink = f
 	f.tombstones = q.Tombstones
 	c.tombstones.Since = s.began(q.Age)
 	if q.Filter == "" {

@@ -48,7 +48,8 @@ func (s *session) knowsRates() bool { return s.meter != nil && s.features&wire.F
 // tellRates tells the client how fast it may publish, if that has changed or if this is the first time.
 func (s *session) tellRates(first bool) {
 	if r := s.meter.Rates(quota.Store); (first || r != s.told) && s.knowsRates() {
-		s.told, s.out = r, r.AppendTo(s.output(), 0)
+		s.told = r
+		s.out = r.AppendTo(s.output(), 0)
 	}
 }
 

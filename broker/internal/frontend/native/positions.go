@@ -158,7 +158,8 @@ func (m *consumption) caughtUp(c *cursor) bool {
 // failed implements sink. The client is told of records that cannot be read, and the cursor goes on after them.
 func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 	s := m.session
-	we, gap := *s.server.WireError(env.Concerning(err, m.about)), replica.Unread(err)
+	we := *s.server.WireError(env.Concerning(err, m.about))
+	gap := replica.Unread(err)
 	if gap.Why == replica.Damaged { // the next leader goes on with these records
 		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}

@@ -286,7 +286,8 @@ func (p *producer) open() error {
 
 // takes returns an error unless the connection takes one more batch.
 func (p *producer) takes(size int64) error {
-	switch s, err := p.session, p.open(); {
+	s := p.session
+	switch err := p.open(); {
 	case err != nil:
 		return err
 	case p.waiting >= wire.MaxInFlightBatches:

@@ -173,7 +173,8 @@ type enrollment struct {
 
 // StartLoops starts gnet's loops, without a listener of their own.
 func (srv *Server) StartLoops() (err error) {
-	srv.readers, srv.storeReaders = srv.newReaders(readerCount), srv.newReaders(tierReaders)
+	srv.readers = srv.newReaders(readerCount)
+	srv.storeReaders = srv.newReaders(tierReaders)
 	if host, ok := srv.Host.(loopHost); ok {
 		srv.gnet = host.Loops(&handler{server: srv}, len(srv.loops))
 		srv.booted = true

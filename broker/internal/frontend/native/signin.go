@@ -43,7 +43,8 @@ func (s *session) renew(f wire.Frame) error {
 		case id.Principal() != s.identity.Principal():
 			return issuers.ErrIdentityChanged
 		default:
-			s.proved, s.out = id, wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+			s.proved = id
+			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
 		}
 		return nil
 	})

@@ -99,7 +99,8 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c.transit = s.Memory.Transit.Open()
 	c.spare = s.Memory.Transit.Open()
 	c.usual = smallBuffer
-	c.batches.memory, c.batches.dropped = c.transit, func(b *atomicBatch) { c.refund(b.charged, b.chargedBytes, false) }
+	c.batches.memory = c.transit
+	c.batches.dropped = func(b *atomicBatch) { c.refund(b.charged, b.chargedBytes, false) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.out.Init(s.countUnsent, func() { c.drop(env.ClosedConsumer, "it does not read its messages fast enough") })
@@ -139,7 +140,9 @@ func (c *conn) read() {
 		used, err := c.serve(buf[:have], &need)
 		c.flushLinks()
 		if err == errLarge {
-			used, need, err = have, 1, c.serveLarge(buf[used:have])
+			err = c.serveLarge(buf[used:have])
+			used = have
+			need = 1
 		}
 		if err == errEnded {
 			return

@@ -41,7 +41,9 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 		info = jsapi.NewConsumerInfo(k.stream.name, k.shown.Load(), *nodes, time.Now())
 		k.ledger.Describe(info)
 		k.halts()
-		info.Waiting, info.PushBound, info.Halted = len(k.waiting), k.config.DeliverTo != "" && k.listens(), k.push.halted
+		info.Waiting = len(k.waiting)
+		info.PushBound = k.config.DeliverTo != "" && k.listens()
+		info.Halted = k.push.halted
 	})
 	if !ok {
 		return nil, k.errEnded()

@@ -31,7 +31,10 @@ func (k *consumer) announce(e *jsapi.Event, then func()) {
 	if !k.stream.server.captures(e) {
 		k.stream.server.tellSubscribers(e)
 		then()
-	} else if k.advisories = append(k.advisories, advisory{e, then}); len(k.advisories) == 1 {
+		return
+	}
+	k.advisories = append(k.advisories, advisory{e, then})
+	if len(k.advisories) == 1 {
 		k.storeAdvisory()
 	}
 }

@@ -28,7 +28,8 @@ func (c *conn) refused(reason, words string, about wire.About) {
 
 // refusedWith is refused for an error of the node or of JetStream. what and about describe the request.
 func (c *conn) refusedWith(what string, about wire.About, err error) {
-	reason, asked := diagnose.ReasonOther, wire.About{Consumer: about.Consumer} // err has that name without the stream
+	reason := diagnose.ReasonOther
+	asked := wire.About{Consumer: about.Consumer} // err has that name without the stream
 	if own, is := errors.AsType[*jsapi.Error](err); is {
 		if own.Routine() {
 			return

@@ -77,7 +77,10 @@ func (k *consumer) store() {
 func (k *consumer) stored(u *ledger.Update, err error) {
 	if errors.Is(err, external.ErrMoved) { // the next request finds it at its new place
 		k.over = true
-	} else if k.progress.failed = err != nil; err != nil {
+		return
+	}
+	k.progress.failed = err != nil
+	if err != nil {
 		k.log.Warn("a consumer's acks could not be stored", zap.Error(err))
 		k.ledger.Return(u)
 	}

@@ -173,13 +173,16 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			p.size += int64(2 * (len(o.Subject) + len(o.Head) + len(o.Data)))
 		}
 		err = c.takeTransit(t, p.size)
-	} else if p.batch, err = c.batches.add(t.stream.ID, p.Message, p.charged, e, err, time.Now()); p.batch != nil {
-		p.size = p.batch.held
-		p.ID = ""
-		t.backlog.bytes.Add(p.size)
-	} else if err == nil { // more messages are to come
-		c.send(p.reply, nil, nil)
-		return
+	} else {
+		p.batch, err = c.batches.add(t.stream.ID, p.Message, p.charged, e, err, time.Now())
+		if p.batch != nil {
+			p.size = p.batch.held
+			p.ID = ""
+			t.backlog.bytes.Add(p.size)
+		} else if err == nil { // more messages are to come
+			c.send(p.reply, nil, nil)
+			return
+		}
 	}
 	if err != nil {
 		p.refuse(err)

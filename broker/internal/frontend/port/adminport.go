@@ -91,7 +91,8 @@ func (a *AdminPort) sniff(c sys.Conn) {
 	pt := a.port
 	defer pt.Connections.Add(-1) // a connection that goes on is counted again
 	_ = c.SetDeadline(time.Now().Add(pt.Config().HandshakeTimeout))
-	conn, id := net.Conn(c), access.Anonymous(c.RemoteAddr())
+	conn := net.Conn(c)
+	id := access.Anonymous(c.RemoteAddr())
 	said := sniff.Foreign
 	first := []byte(nil)
 	err := error(nil)

@@ -36,7 +36,9 @@ type Port struct {
 func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers) *Port {
 	pt := &Port{Env: nodeEnv, guard: gd, peers: ps}
 	pt.Handshakes.port = pt
-	pt.HTTP1, pt.HTTP2, pt.Kafka = newHandoff(pt.AdminAddr), newHandoff(pt.AdminAddr), newHandoff(pt.KafkaAddr)
+	pt.HTTP1 = newHandoff(pt.AdminAddr)
+	pt.HTTP2 = newHandoff(pt.AdminAddr)
+	pt.Kafka = newHandoff(pt.KafkaAddr)
 	pt.Kafka.resets = true
 	return pt
 }

@@ -126,7 +126,10 @@ func (f *feed) report(r *logv1.ConsumeStreamResponse) {
 }
 
 // limit lets the node send so many records and no more. It is called before the reading begins.
-func (f *feed) limit(credit uint64) { f.limited, f.credit = true, credit }
+func (f *feed) limit(credit uint64) {
+	f.limited = true
+	f.credit = credit
+}
 
 // give lets the node send more records.
 func (f *feed) give(credit uint64) {

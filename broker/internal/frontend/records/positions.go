@@ -28,7 +28,8 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 		for rec, err := range sub.All(ctx) {
 			if err == nil {
 				id := rec.StreamID()
-				next[place{id, rec.Partition}], f.valid[id] = rec.Offset+1, s.ValidTime(id, f.valid[id], rec.Stored())
+				next[place{id, rec.Partition}] = rec.Offset + 1
+				f.valid[id] = s.ValidTime(id, f.valid[id], rec.Stored())
 			}
 			due = errors.Is(err, errReportDue)
 			if due || !yield(rec, err) {

@@ -355,7 +355,8 @@ func (p *production) failLocked(number uint64, err error) {
 	if p.err == nil || unknown && !wasUnknown || unknown == wasUnknown && number < p.failed {
 		p.failed = number
 		e := publishError(err)
-		e.Details, p.err = map[string]string{"message": strconv.FormatUint(number, 10)}, e
+		e.Details = map[string]string{"message": strconv.FormatUint(number, 10)}
+		p.err = e
 	}
 }
 

@@ -58,7 +58,8 @@ func (s *streams) look() {
 			s.feed.deleted(st.Name)
 		}
 	}
-	s.next, s.looked = now.NextStream, weak.Make(now)
+	s.next = now.NextStream
+	s.looked = weak.Make(now)
 }
 
 // wasDeleted is also true if a restored stream has got the same id.

@@ -114,7 +114,8 @@ func (f *forecasts) outdated(now time.Time) bool {
 	}
 	var all, changed float64
 	for id, p := range f.paces {
-		all, changed = all+f.last.rates[id], changed+math.Abs(p.Rate()-f.last.rates[id])
+		all += f.last.rates[id]
+		changed += math.Abs(p.Rate() - f.last.rates[id])
 	}
 	return f.last.full || f.last.fills || changed > rateDrift*all || f.last.catalog != f.manager.Catalog.State()
 }
@@ -148,7 +149,9 @@ func (f *forecasts) update(now time.Time) {
 	alarm := chosen.disk.GetAlarmTime() // long-range warnings rest on the learned forecast alone
 	if recent != nil {
 		if present := f.present(report, recent, streams); learned == nil || prefersPresent(present, chosen) {
-			chosen, out.Stored.Basis, f.last.fills = present, presentBasis, present.fullWithin(presentWarns)
+			chosen = present
+			out.Stored.Basis = presentBasis
+			f.last.fills = present.fullWithin(presentWarns)
 		}
 	}
 	out.Disk = chosen.disk

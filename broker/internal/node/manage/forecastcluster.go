@@ -67,7 +67,8 @@ func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster {
 				Nodes: slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(p.Joining, id) || state.GivenUp(id) })})
 		}
 	}
-	c.Now, c.Place = time.Now(), func(lost []uint64, added int) map[uint64][]uint64 { return placeAhead(state, c, lost, added) }
+	c.Now = time.Now()
+	c.Place = func(lost []uint64, added int) map[uint64][]uint64 { return placeAhead(state, c, lost, added) }
 	return c
 }
 

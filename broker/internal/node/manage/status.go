@@ -40,7 +40,8 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	s.DiskSpare = uint64(mg.disk.Pool.Bytes())
 	s.Decision = mg.placer.Decision()
 	s.Damaged, s.MoreDamaged = mg.replicas.Damaged()
-	s.Tiering, s.Unread = mg.replicas.Tiering.WhyUnmoved(), mg.replicas.Tiering.WhyUnread(time.Now())
+	s.Tiering = mg.replicas.Tiering.WhyUnmoved()
+	s.Unread = mg.replicas.Tiering.WhyUnread(time.Now())
 	for _, p := range mg.replicas.Partitions.All() {
 		r := p.State()
 		for _, m := range p.Raft.Group().Members() {

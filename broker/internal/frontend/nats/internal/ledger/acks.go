@@ -110,7 +110,8 @@ func (l *Ledger) Refuse(a *jsapi.Ack, now time.Time) {
 		l.extend(d, now.Add(a.Delay))
 		l.urgent = true
 	} else if !d.queued {
-		d.queued, l.again = true, append(l.again, d)
+		d.queued = true
+		l.again = append(l.again, d)
 	}
 }
 

@@ -289,7 +289,8 @@ func (l *Ledger) extend(d *delivery, until time.Time) {
 
 func (l *Ledger) unqueue(d *delivery) {
 	if d.queued {
-		d.queued, l.again = false, without(l.again, slices.Index(l.again, d))
+		d.queued = false
+		l.again = without(l.again, slices.Index(l.again, d))
 	}
 }
 
@@ -355,7 +356,8 @@ func (l *Ledger) TakeBack(now time.Time) {
 			l.exhaust(d)
 		default:
 			l.fail(d, "no answer within the ack wait")
-			d.queued, l.again = true, append(l.again, d)
+			d.queued = true
+			l.again = append(l.again, d)
 		}
 	}
 }
@@ -483,7 +485,8 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 	info.Delivered = l.Delivered
 	info.Floor = l.floor
 	info.Pending = l.cursor.Left
-	info.Delivered.Active, info.Floor.Active = info.Delivered.Active.UTC(), info.Floor.Active.UTC()
+	info.Delivered.Active = info.Delivered.Active.UTC()
+	info.Floor.Active = info.Floor.Active.UTC()
 	info.Floor.Stream = min(l.floor.Stream, max(l.from, l.openFromLocked(0)))
 	info.AckPending = len(l.pending)
 	if l.config.MaxDeliver != 1 {

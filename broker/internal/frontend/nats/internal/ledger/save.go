@@ -204,7 +204,8 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	}
 	open = slices.DeleteFunc(open, func(offset uint64) bool { return l.find(offset) != nil })
 	l.untold = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
-	c.Next, c.Missed = max(to, x.First), x.MissedSince(open, to)
+	c.Next = max(to, x.First)
+	c.Missed = x.MissedSince(open, to)
 	if x.Unread(to) > 0 {
 		c.Next = max(to, x.Deleted)
 	}

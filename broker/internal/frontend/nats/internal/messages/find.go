@@ -55,7 +55,9 @@ func (s Stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err err
 		case !r.Time.IsZero():
 			offset, exists = x.Find(from, nil)
 		default:
-			offset, exists, to = from, x.At(from) != 0, r.Seq
+			offset = from
+			exists = x.At(from) != 0
+			to = r.Seq
 		}
 		switch {
 		case !exists:

@@ -26,7 +26,10 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
 	} else {
 		err := s.Held.Look(func(x *subjectindex.Index) {
-			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
+			out.Messages = x.Seen
+			out.Bytes = x.Bytes
+			first = x.Oldest()
+			end = x.Next
 			out.Subjects = len(x.ByName)
 			newest = x.Skipped.Back(end, 1)
 			out.NumDeleted = max(int(x.Skipped.Records(first, end))-int(x.Seen), 0)

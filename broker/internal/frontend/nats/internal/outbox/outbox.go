@@ -56,7 +56,10 @@ func (b *Box) Init(unsent func(more int64) (most int64), overflow func()) {
 }
 
 // Begin sets the first bytes, before another goroutine uses the box. least is how many bytes may wait, whatever the node says.
-func (b *Box) Begin(first []byte, least int64) { b.bytes, b.least = first, least }
+func (b *Box) Begin(first []byte, least int64) {
+	b.bytes = first
+	b.least = least
+}
 
 // Add has put append to what waits. It sets ahead, unless that is nil, if the sender should pause. It returns false if the connection has ended.
 // A client that leaves too much unread is disconnected, without a word: clients give up for good after an error that they do not know.
