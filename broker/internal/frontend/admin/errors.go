@@ -186,8 +186,3 @@ func build(code codes.Code, message string, details ...protoadapt.MessageV1) err
 	}
 	return with.Err()
 }
-
-// Lacks returns the error for a call that needs a part which the node does not have.
-func Lacks(reason, message string) error {
-	return &failure{explain.NoCluster, reason, codes.FailedPrecondition, "", message}
-}

@@ -47,7 +47,8 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 	return out, nil
 }
 
-// unresolved is the failure for a name that means nothing, or several things. Released commands split its message at the line break.
+// unresolved is the failure for a name that means nothing, or several things.
+// Some releases of the commands split its message at the line break.
 func unresolved(err error) error {
 	p, ok := errors.AsType[*problem.Error](err)
 	if !ok {

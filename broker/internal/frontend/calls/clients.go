@@ -19,7 +19,7 @@ import (
 // Conn is a connection on which calls come. Each call has its own token, so there may be several clients.
 type Conn struct {
 	net.Conn
-	Door string // the protocol in the list of clients; empty for the console, which is no client
+	Protocol string // in the list of clients; empty for the console, which is no client
 
 	mu      sync.Mutex // guards the fields below
 	clients []client
@@ -75,7 +75,7 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 			}
 		}
 		connected, end := context.WithCancel(context.Background())
-		listed := g.env.Clients.Add(conn.Door, *id, strings.Join(c.Agent, " "), func() {
+		listed := g.env.Clients.Add(conn.Protocol, *id, strings.Join(c.Agent, " "), func() {
 			g.log.Info("connection closed: an operator has disconnected the client", zap.Stringer("client", id))
 			end()
 			time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })

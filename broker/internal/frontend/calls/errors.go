@@ -101,9 +101,9 @@ func (g *Gate) internal(what, method string, details ...zap.Field) error {
 
 // Refused counts an error that a client gets. The console is no client.
 func (g *Gate) Refused(c *Call, reason, words string, about wire.About) {
-	if c.Conn.Door != "" {
+	if c.Conn.Protocol != "" {
 		id := c.Conn.identity()
 		id.Name, _ = g.Claimed(c)
-		g.env.Failures.Add(failures.Refusal(c.Conn.Door, &id, strings.Join(c.Agent, " "), reason, words, about))
+		g.env.Failures.Add(failures.Refusal(c.Conn.Protocol, &id, strings.Join(c.Agent, " "), reason, words, about))
 	}
 }

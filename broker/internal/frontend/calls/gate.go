@@ -131,7 +131,7 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 		}
 	}
 	c.meter = g.env.Usage.Meter(c.id.Principal())
-	if !AboutRecords(c.Method) || c.Conn.Door == "" {
+	if !AboutRecords(c.Method) || c.Conn.Protocol == "" {
 		return serve(ctx)
 	}
 	connected, err := g.enroll(c)

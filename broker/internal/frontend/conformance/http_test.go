@@ -22,7 +22,7 @@ var httpDoor = &adapter[*curl]{
 	description: description{
 		name: "HTTP",
 		requests: func(t *testing.T) []string {
-			return inSource(t, "../httpapi/door.go", `\{"[A-Z]+", "/v1/.*", (\w+)\}`)
+			return inSource(t, "../httpapi/server.go", `\{"[A-Z]+", "/v1/.*", (\w+)\}`)
 		},
 		beside: map[string]string{"it returns no record": "describe"},
 		lacks: map[operation]string{consume: "a client keeps its own position, in the id of the last event", restore: manages, createStream: manages,

@@ -68,7 +68,7 @@ const (
 
 // NewMeter wraps a connection from which nothing was read yet.
 func NewMeter(c net.Conn, m *memory.Memory) *Meter {
-	return &Meter{Conn: &calls.Conn{Conn: c, Door: roster.GRPC}, state: m.State.Open(), transit: m.Transit.Open(), in: bufio.NewReaderSize(c, readBuffer), inLeft: prefaceBytes,
+	return &Meter{Conn: &calls.Conn{Conn: c, Protocol: roster.GRPC}, state: m.State.Open(), transit: m.Transit.Open(), in: bufio.NewReaderSize(c, readBuffer), inLeft: prefaceBytes,
 		calls: make(map[uint32]*Call), grants: make(map[uint32]uint32)}
 }
 

@@ -23,7 +23,7 @@ const writePiece = 256 << 10
 
 // exchange is one request with its answer.
 type exchange struct {
-	*Door
+	*Server
 	conn net.Conn
 	from calls.Call // without a method
 	w    http.ResponseWriter

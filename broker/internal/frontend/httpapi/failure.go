@@ -38,7 +38,7 @@ func (f *failure) Error() string { return f.Message }
 
 func (f *failure) is(code wire.Code) bool { return f.Reason == code.String() }
 
-// refusal is an error of HTTP itself, which no other door has.
+// refusal is an error of HTTP itself, which no other front end has.
 func refusal(status int, code wire.Code, why string) *failure {
 	return &failure{Reason: code.String(), Message: why, ID: explain.Wire(uint16(code)).String(), status: status, code: codes.InvalidArgument,
 		Fields: errorinfo.JSON(wire.About{}, false)}

@@ -63,7 +63,7 @@ func TestDescriptionHasTheRoutes(t *testing.T) {
 		return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 	}
 	if !maps.EqualFunc(described, httpapi.Routes(), same) {
-		t.Errorf("openapi.json has\n%v\nthe door has\n%v", described, httpapi.Routes())
+		t.Errorf("openapi.json has\n%v\nthe server has\n%v", described, httpapi.Routes())
 	}
 }
 

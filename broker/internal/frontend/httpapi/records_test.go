@@ -142,7 +142,7 @@ func testBadLines(t *testing.T, n *node.Node, u *user) {
 	large := `{"subject":"bad","value":"` + strings.Repeat("x", 1<<20) + `"}` + "\n"
 	u.do(413, "POST /v1/publish", good+"\n"+good+large+good).has("TOO_LARGE", `"line":4,"lines":{"stored":[[1,3]],"unknown":[]}`)
 	u.do(200, "GET /v1/records/bad/0", "").values("good", "good")
-	late := `{"subject":"bad","value":"","headers":[{"name":"Tidewire-Delay","value":"soon"}]}` + "\n" // the leader refuses it, after the door has refused the next
+	late := `{"subject":"bad","value":"","headers":[{"name":"Tidewire-Delay","value":"soon"}]}` + "\n" // the leader refuses it, after the server has refused the next
 	u.do(400, "POST /v1/publish", late+large).has(`"line":1,"lines":{"stored":[],"unknown":[]}`)
 }
 

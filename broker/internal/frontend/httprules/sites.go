@@ -1,4 +1,4 @@
-// Package httprules has the rules that the console and the HTTP door share.
+// Package httprules has the rules that the console and the HTTP API share.
 package httprules
 
 import "net/http"

@@ -93,7 +93,7 @@ func (lb *Loopback) connectHere(id auth.Identity, chargesReads bool) (net.Conn, 
 		lb.Connections.Add(-1)
 		return nil, err
 	}
-	if err := lb.port.Door.Take(its, port.Entrant{Gateway: true, Identity: id, ChargesReads: chargesReads}); err != nil {
+	if err := lb.port.Native.Take(its, port.Entrant{Gateway: true, Identity: id, ChargesReads: chargesReads}); err != nil {
 		_ = mine.Close()
 		return nil, err
 	}

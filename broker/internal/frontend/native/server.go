@@ -135,7 +135,7 @@ const GatewayReaders = 128
 // NATSClientName is the name of the native clients that publish for clients of NATS.
 const NATSClientName = "NATS"
 
-// Take gives a connection to a loop. It implements door.
+// Take gives a connection to a loop. It implements port.Native.
 func (srv *Server) Take(c net.Conn, from port.Entrant) error {
 	e := &enrollment{Entrant: from}
 	sys.WithoutZone(c.LocalAddr())

@@ -29,7 +29,7 @@ func (c *cursor) passesTombstones() bool {
 			return sink.failed(c, notice, false)
 		}
 	case *subscription:
-		if s.features&wire.FeatureBuckets != 0 { // an older client does not say whether it began at the first record
+		if s.features&wire.FeatureBuckets != 0 { // without it, the client does not say whether it began at the first record
 			notice = c.missedTombstones()
 		}
 	case *consumption:

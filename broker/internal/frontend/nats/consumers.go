@@ -365,7 +365,7 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 			}
 		}
 		defer k.stream.kept().claim(k.name)()
-		if keep && k.id.Load() == 0 && k.stream.kept().state(k.name) != nil { // it was only in memory, and another door has its name
+		if keep && k.id.Load() == 0 && k.stream.kept().state(k.name) != nil { // it was only in memory, and another front end has its name
 			return errNameInUse
 		}
 		err := k.state.Take(configSize(next.Config) - configSize(k.config))

@@ -41,7 +41,7 @@ func (cs keptConsumers) storedName(name string) string {
 	return importnames.ConsumerName(cs.log.Stream().Name, name)
 }
 
-// claim keeps other doors from making, changing or removing the consumer with this name, until release.
+// claim keeps other front ends from making, changing or removing the consumer with this name, until release.
 func (cs keptConsumers) claim(name string) (release func()) {
 	return cs.partition.Claim(cs.storedName(name))
 }

@@ -98,7 +98,7 @@ func TestNATSLimitsCountHeldMessages(t *testing.T) {
 	Eventually(t, "the old segments are deleted", func() bool { return ReplicaOn(t, n, st).Start() > 15 })
 }
 
-// What a limit has dropped stays dropped, whichever door makes room.
+// What a limit has dropped stays dropped, whichever front end makes room.
 func TestNATSDroppedMessagesStayDropped(t *testing.T) {
 	for name, c := range map[string]struct {
 		settings string
@@ -276,7 +276,7 @@ func TestNATSRollupForAllReaders(t *testing.T) {
 	Eventually(t, "the older messages are removed", func() bool { return slices.Equal(FetchAll(t, n, st), []string{"sum"}) })
 }
 
-// A sealed stream loses no records, at any door.
+// A sealed stream loses no records, at any front end.
 func TestSealedStreamKeepsRecords(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir(), ServeNATS)

@@ -111,7 +111,7 @@ func (a *acceptor) admit(c sys.Conn) {
 		pt.Handshakes.begin(c)
 		return
 	}
-	if err := pt.Door.Take(c, Entrant{}); err != nil {
+	if err := pt.Native.Take(c, Entrant{}); err != nil {
 		a.warn("a connection cannot be served", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // AdminPort listens on a separate address for HTTP and gRPC. Its connections go to the same servers that take those of the client port in a
-// node without an admin port. The client port then serves only LogService and the HTTP door.
+// node without an admin port. The client port then serves only LogService and the HTTP API.
 type AdminPort struct {
 	port     *Port
 	listener sys.Listener

@@ -25,7 +25,7 @@ type Port struct {
 	HTTP2      *Handoff   // connections from the client port, or from the admin port
 	Kafka      *Handoff   // connections from the client port
 	AdminPort  *AdminPort // nil: HTTP and gRPC come to the client port
-	Door       Door
+	Native     Native
 	accepting  *acceptor
 	bootstrap  *acceptor // of Config.KafkaAddress; nil if there is none
 	external   *acceptor // for outside clients; nil if there is none
@@ -43,13 +43,13 @@ func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers) *Port {
 	return pt
 }
 
-// Door serves the connections that speak Tidewire's protocol, and those without TLS whose protocol is not known yet.
-type Door interface {
+// Native serves the connections that speak Tidewire's protocol, and those without TLS whose protocol is not known yet.
+type Native interface {
 	// Take takes over a connection that is counted in the node, also if it returns an error.
 	Take(c net.Conn, e Entrant) error
 }
 
-// Entrant is what the node knows of a connection when a door takes it.
+// Entrant is what the node knows of a connection when the native front end takes it.
 type Entrant struct {
 	TLS          *tls.Conn     // nil without TLS
 	Below        *TLSRecords   // carries the records of tls
@@ -80,7 +80,7 @@ func (pt *Port) Listen() error {
 	return pt.listenKafka()
 }
 
-// Accept begins to give connections to the door, and to the listeners for HTTP and gRPC.
+// Accept begins to give connections to the native front end, and to the listeners for HTTP and gRPC.
 func (pt *Port) Accept() {
 	for _, a := range []*acceptor{pt.accepting, pt.bootstrap, pt.external} {
 		if a != nil {
@@ -113,7 +113,7 @@ func (pt *Port) TryAddress() error {
 	return nil
 }
 
-// Unlisten closes the client port. After that no connection is on its way from there to the door.
+// Unlisten closes the client port. After that no connection is on its way from there to the native front end.
 func (pt *Port) Unlisten() {
 	for _, a := range []*acceptor{pt.external, pt.bootstrap, pt.accepting} {
 		if a != nil {

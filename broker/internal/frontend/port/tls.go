@@ -250,7 +250,7 @@ func (s *TLSStream) refuse(err *wire.Error) {
 // enroll gives the connection to a loop. first are bytes that have been read from it.
 func (s *TLSStream) enroll(first []byte) {
 	s.below.onLoop = true
-	if err := s.port.Door.Take(s.socket, Entrant{TLS: s.Conn, Below: s.below, First: first, Identity: s.Identity}); err != nil {
+	if err := s.port.Native.Take(s.socket, Entrant{TLS: s.Conn, Below: s.below, First: first, Identity: s.Identity}); err != nil {
 		s.port.Log.Warn("a connection cannot be served", zap.Error(err))
 	}
 }

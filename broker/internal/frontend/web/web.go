@@ -2,7 +2,7 @@
 // are enabled.
 //
 // For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console,
-// and those for /v1 to the HTTP door.
+// and those for /v1 to the HTTP API.
 package web
 
 import (
@@ -71,7 +71,7 @@ type Console interface {
 // ConsolePath is where the console is.
 const ConsolePath = "/console"
 
-// apiPath is where the HTTP door is.
+// apiPath is where the HTTP API is.
 const apiPath = "/v1"
 
 // signInPath is where a client without credentials learns how to get them.

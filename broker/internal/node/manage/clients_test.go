@@ -79,7 +79,7 @@ func TestWrongRequestsAboutClients(t *testing.T) {
 	a.await(1)
 }
 
-// Each door takes a client off the roster when it goes.
+// Each front end takes a client off the roster when it goes.
 func TestClientsThatLeave(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS)
 	CreateOn(t, n, catalog.StreamSpec{Name: "orders"})

@@ -40,7 +40,7 @@ func streamOf(series string) uint64 {
 
 // open reads the stores. They can be used in spite of an error.
 func (h *history) open(root *os.Root, now time.Time) (all error) {
-	all = root.RemoveAll(forecastDir + "/consumers") // 0.2.0 keeps the speeds of consumers there
+	all = root.RemoveAll(forecastDir + "/consumers") // stored data may have this directory, and nothing reads it
 	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "outages": &h.outages} {
 		var err error
 		*s, err = forecast.Open(root, forecastDir+"/"+name, forecastSeries, now)

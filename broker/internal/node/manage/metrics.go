@@ -71,7 +71,7 @@ func (mg *Manager) measureMirrors() map[string]int64 {
 }
 
 // webConfig is what the node serves over HTTP.
-func (mg *Manager) webConfig(rs *records.Service, door *httpapi.Door) web.Config {
+func (mg *Manager) webConfig(rs *records.Service, api *httpapi.Server) web.Config {
 	cfg := mg.Config()
 	c := web.Config{
 		Version: struct {
@@ -84,7 +84,7 @@ func (mg *Manager) webConfig(rs *records.Service, door *httpapi.Door) web.Config
 		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
 		Console: console.New(mg.Env, mg.guard, mg.gate, mg.Admin, mg.LogAPI, rs, mg),
-		API:     door,
+		API:     api,
 		SignIn:  mg.signIn,
 		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.natsPage, NATS: mg.natsPage,
 	}

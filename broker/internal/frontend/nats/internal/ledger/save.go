@@ -229,7 +229,7 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		l.floor = jsapi.Place{Consumer: at[2], Stream: at[3]}
 		l.older = m.Older
 		l.spent = m.Spent
-	case k.Note == "": // an older version has stored it, and has not counted
+	case k.Note == "": // its settings are in the catalog, and it has no counts
 		l.Delivered = jsapi.Place{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer
 	}

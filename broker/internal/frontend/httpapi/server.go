@@ -20,17 +20,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Door serves the requests below /v1. Its methods are safe for concurrent use.
-type Door struct {
+// Server serves the requests below /v1. Its methods are safe for concurrent use.
+type Server struct {
 	env     *env.Env
 	gate    *calls.Gate
 	records *records.Service
 	conns   sync.Map // a *calls.Conn for each net.Conn that has made a request
 }
 
-// New returns the door of a node.
-func New(nodeEnv *env.Env, gate *calls.Gate, rs *records.Service) *Door {
-	return &Door{env: nodeEnv, gate: gate, records: rs}
+// New returns the HTTP front end of a node.
+func New(nodeEnv *env.Env, gate *calls.Gate, rs *records.Service) *Server {
+	return &Server{env: nodeEnv, gate: gate, records: rs}
 }
 
 // route is one method on one path.
@@ -62,13 +62,13 @@ func (r *route) match(path string) (values []string, ok bool) {
 }
 
 // Serve answers a request. c is the connection of r.
-func (d *Door) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
-	s, known := d.conns.Load(c)
+func (s *Server) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
+	from, known := s.conns.Load(c)
 	if !known {
-		s = &calls.Conn{Conn: c, Door: roster.HTTP}
-		d.conns.Store(c, s)
+		from = &calls.Conn{Conn: c, Protocol: roster.HTTP}
+		s.conns.Store(c, from)
 	}
-	x := &exchange{Door: d, conn: c, from: calls.Call{Conn: s.(*calls.Conn)}, w: w, r: r, held: d.env.Memory.Transit.Open()}
+	x := &exchange{Server: s, conn: c, from: calls.Call{Conn: from.(*calls.Conn)}, w: w, r: r, held: s.env.Memory.Transit.Open()}
 	defer x.held.Close()
 	x.from.Transit = x.held
 	if err := x.serve(); err != nil {
@@ -77,9 +77,9 @@ func (d *Door) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
 }
 
 // Closed forgets a connection that has ended.
-func (d *Door) Closed(c net.Conn) {
-	if s, known := d.conns.LoadAndDelete(c); known {
-		s.(*calls.Conn).Ended()
+func (s *Server) Closed(c net.Conn) {
+	if from, known := s.conns.LoadAndDelete(c); known {
+		from.(*calls.Conn).Ended()
 	}
 }
 
