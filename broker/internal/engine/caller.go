@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/engine/groups"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/timeline"
@@ -88,4 +90,18 @@ func (c *Caller) Stream(state *catalog.State, name string) (*catalog.Stream, err
 		return nil, catalog.UnknownStream(name, "does not exist: create it, or see the list of streams")
 	}
 	return st, nil
+}
+
+// Applicant returns the client as package consume judges it.
+func (c *Caller) Applicant() consume.Applicant {
+	return consume.Applicant{ID: c.id, May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll(),
+		MayShare: c.MayShareGroup, Reserve: c.Reserve}
+}
+
+// Groups returns the Kafka groups as the client uses them.
+func (c *Caller) Groups() *groups.Client { return c.engine.Groups.For(c.id, c) }
+
+// MayShareGroup is groups.Client.MayShareGroup.
+func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
+	return c.Groups().MayShareGroup(name, st)
 }

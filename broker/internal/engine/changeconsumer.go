@@ -27,7 +27,7 @@ func (c *Caller) ChangeConsumer(ctx context.Context, change api.ConsumerChange) 
 		}
 	}
 	if !change.Check && !change.Remove && change.PauseUntil == nil {
-		if err := en.NoteSeek(ctx, change.Name); err != nil {
+		if err := en.Groups.NoteSeek(ctx, change.Name); err != nil {
 			return nil, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/redrive"
 	"github.com/tidewire/tidewire/broker/internal/consume/saving"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/engine/groups"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -32,6 +33,7 @@ type Engine struct {
 	placer    *placement.Placer
 	adoptNATS AdoptNATS
 
+	Groups   *groups.Groups
 	Offsets  *kafkaoffsets.Store
 	Saver    *saving.Saver
 	Redriver *redrive.Redriver
@@ -42,7 +44,6 @@ type Engine struct {
 	writables sync.Map // by the name of a quota, see writableBy
 	rates     quota.Streams
 
-	groups   groups
 	keyCount keyCount
 	surveys  keySurveys
 	restores restoreOrder
@@ -56,11 +57,10 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	en.Saver = saving.New(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
 	en.Offsets = kafkaoffsets.New(cs, ps, rs)
 	en.Redriver = redrive.New(cs, ps, rs)
-	en.groups.all = en.newCoordinator()
+	en.Groups = groups.New(nodeEnv, dk, gd, ps, cs, en.Offsets)
 	peer.Handle(ps, peer.AskClients, en.answerClients)
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskDemand, en.answerDemand)
-	peer.Handle(ps, peer.AskGroupNews, en.answerNews)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskSettle, en.answerSettle)
 	peer.Handle(ps, peer.AskRestoreAhead, en.answerRestoreAhead)

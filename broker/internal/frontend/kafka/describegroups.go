@@ -13,9 +13,9 @@ const dead coordinator.State = "Dead"
 
 func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
 	groups := distinct(req.Groups)
-	stored := sync.OnceValues(func() (map[string]bool, error) { return c.caller.WithOffsets(c.ctx, groups) })
+	stored := sync.OnceValues(func() (map[string]bool, error) { return c.caller.Groups().WithOffsets(c.ctx, groups) })
 	for _, group := range groups {
-		about, err := c.caller.DescribeGroup(group)
+		about, err := c.caller.Groups().DescribeGroup(group)
 		if about.State == coordinator.Empty {
 			var has map[string]bool
 			if has, err = stored(); has[group] {

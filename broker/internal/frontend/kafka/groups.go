@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine/groups"
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,7 +22,7 @@ func (c *conn) groupCode(group string, err error, again *kerr.Error) int16 {
 	if _, is := errors.AsType[*refusal](err); is || err == nil {
 		return c.code(err)
 	}
-	if told, is := errors.AsType[*engine.GroupError](err); is {
+	if told, is := errors.AsType[*groups.GroupError](err); is {
 		return c.refuse(told.Code, told.Message, err)
 	}
 	if code, is := errors.AsType[*kerr.Error](err); is {

@@ -10,7 +10,7 @@ import (
 
 func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
 	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
-	resp.ErrorCode = c.memberCode(req.Group, c.caller.Heartbeat(r))
+	resp.ErrorCode = c.memberCode(req.Group, c.caller.Groups().Heartbeat(r))
 	if resp.ErrorCode == 0 {
 		c.door.heardMember.Store(new(time.Now()))
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/engine/groups"
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -28,7 +28,7 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 		r.Topics = append(r.Topics, subscribed(req, p.Metadata)...)
 	}
 	r.Topics = slices.Clone(distinct(r.Topics))
-	joined, err := c.caller.JoinGroup(c.ctx, r)
+	joined, err := c.caller.Groups().JoinGroup(c.ctx, r)
 	resp.Generation = -1
 	resp.MemberID = cmp.Or(joined.Member, req.MemberID)
 	resp.ErrorCode = c.memberCode(req.Group, explainJoin(&r, err))
@@ -50,7 +50,7 @@ func subscribed(req *kmsg.JoinGroupRequest, metadata []byte) []string {
 	var m kmsg.ConsumerMemberMetadata
 	// Every version begins like version 0, and some clients leave out the later fields of the version that they state.
 	if req.ProtocolType != consumerProtocol || len(metadata) < 2 || m.ReadFrom(append([]byte{0, 0}, metadata[2:]...)) != nil {
-		return []string{engine.NameAsTopic(req.Group)}
+		return []string{groups.NameAsTopic(req.Group)}
 	}
 	return slices.DeleteFunc(m.Topics, func(topic string) bool { return wire.ValidStreamName(topic) != nil })
 }

@@ -9,13 +9,13 @@ import (
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	leave := func(member string, instance *string) int16 {
 		r := coordinator.Ref{Group: req.Group, Member: member, Instance: orEmpty(instance)}
-		return c.memberCode(req.Group, c.caller.LeaveGroup(r))
+		return c.memberCode(req.Group, c.caller.Groups().LeaveGroup(r))
 	}
 	if req.Version < 3 {
 		resp.ErrorCode = leave(req.MemberID, nil)
 		return
 	}
-	resp.ErrorCode = c.memberCode(req.Group, c.door.engine.Coordinates())
+	resp.ErrorCode = c.memberCode(req.Group, c.door.engine.Groups.Coordinates())
 	if resp.ErrorCode != 0 {
 		return
 	}

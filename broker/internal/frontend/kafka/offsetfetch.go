@@ -11,7 +11,7 @@ import (
 
 // offsetFetch says that a partition has no offset only if its leader confirms that. The client may then skip to the end of the partition.
 func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
-	refusal := c.door.engine.Coordinates()
+	refusal := c.door.engine.Groups.Coordinates()
 	if req.Topics == nil && req.Version >= 2 {
 		c.fetchAllOffsets(req.Group, refusal, resp)
 		return
@@ -27,7 +27,7 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 			}
 		}
 	}
-	c.caller.FetchOffsets(c.ctx, req.Group, named.open())
+	c.caller.Groups().FetchOffsets(c.ctx, req.Group, named.open())
 	resp.ErrorCode = c.offsetCode(req.Group, refusal)
 	for i, t := range req.Topics {
 		told := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
@@ -58,7 +58,7 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchResponse) {
 	var offsets []*kafkaoffsets.Offset
 	if err == nil {
-		offsets, err = c.caller.AllOffsets(c.ctx, group)
+		offsets, err = c.caller.Groups().AllOffsets(c.ctx, group)
 	}
 	resp.ErrorCode = c.offsetCode(group, err)
 	for i, o := range offsets {

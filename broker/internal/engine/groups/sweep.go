@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"cmp"
@@ -34,34 +34,34 @@ const (
 var groupExpiry = &auth.Identity{Name: "kafka.group-expiry", Method: "expiry"}
 
 // sweepTime returns the time between two sweeps.
-func (en *Engine) sweepTime() time.Duration {
-	return min(cmp.Or(en.Config().KafkaGroupExpiry/sweepsPerExpiry, sweepEvery), sweepEvery)
+func (gs *Groups) sweepTime() time.Duration {
+	return min(cmp.Or(gs.Config().KafkaGroupExpiry/sweepsPerExpiry, sweepEvery), sweepEvery)
 }
 
 // SweepGroups keeps the records of Kafka groups complete, and deletes expired groups, until the node stops.
-func (en *Engine) SweepGroups() {
-	for range en.Every(time.Second) {
+func (gs *Groups) SweepGroups() {
+	for range gs.Every(time.Second) {
 		due := false
-		_ = en.coordinate(func(t *tenure, now time.Time) error {
-			if latest := now.Add(en.sweepTime()); latest.Before(t.sweep) { // the setting has changed
+		_ = gs.coordinate(func(t *tenure, now time.Time) error {
+			if latest := now.Add(gs.sweepTime()); latest.Before(t.sweep) { // the setting has changed
 				t.sweep = latest
 			}
 			due = !now.Before(t.sweep)
 			if due {
-				t.sweep = now.Add(en.sweepTime())
+				t.sweep = now.Add(gs.sweepTime())
 			}
 			return nil
 		})
 		if due {
-			en.expireGroups(en.reconcileGroups(en.Ctx, ""))
+			gs.expireGroups(gs.reconcileGroups(gs.Ctx, ""))
 		}
 	}
 }
 
 // noteUse postpones the expiry of a group. It rounds the time up, so that most commits need no write to the catalog.
-func (en *Engine) noteUse(t *tenure, name string) {
-	if r, clock := t.records[name], en.Config().Clock(); r != nil && r.Until != 0 && r.Until < clock.UnixMilli() {
-		t.changed(name).Until = clock.Add(en.sweepTime()).UnixMilli()
+func (gs *Groups) noteUse(t *tenure, name string) {
+	if r, clock := t.records[name], gs.Config().Clock(); r != nil && r.Until != 0 && r.Until < clock.UnixMilli() {
+		t.changed(name).Until = clock.Add(gs.sweepTime()).UnixMilli()
 	}
 }
 
@@ -138,16 +138,16 @@ func byName(found []consume.State) map[string]storedName {
 // reconcileGroups makes the record of a name, or all for "", agree with the partitions. Offsets also come from older builds
 // and backups, and operators remove them. It returns the streams of the groups that may expire: only Kafka clients use
 // them, and all their partitions have answered.
-func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
+func (gs *Groups) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
 	began := time.Now()
-	found, silent := en.consumers.Groups(ctx, name)
+	found, silent := gs.consumers.Groups(ctx, name)
 	names := byName(found)
 	unknown := make(map[uint64]bool)
 	for _, p := range silent {
 		unknown[p.Stream.ID] = true
 	}
 	unused = make(map[string]map[uint64]*catalog.Stream)
-	_ = en.coordinate(func(t *tenure, now time.Time) error {
+	_ = gs.coordinate(func(t *tenure, now time.Time) error {
 		if t.began.After(began) { // the answers may lack what the last coordinator has stored
 			return nil
 		}
@@ -173,11 +173,11 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 				}
 			}
 			// The catalog lacks a record if there was no room.
-			if wide := n.wide || r.Wide && len(silent) > 0; wide != r.Wide || en.Catalog.State().KafkaGroups[name] == nil {
+			if wide := n.wide || r.Wide && len(silent) > 0; wide != r.Wide || gs.Catalog.State().KafkaGroups[name] == nil {
 				t.changed(name).Wide = wide
 			}
 			if n.used && len(r.Streams) > 0 {
-				en.noteUse(t, name)
+				gs.noteUse(t, name)
 			} else if !n.used && complete && len(n.streams) > 0 {
 				unused[name] = n.streams
 			}
@@ -189,10 +189,10 @@ func (en *Engine) reconcileGroups(ctx context.Context, name string) (unused map[
 
 // expired returns nil if a group has had no member and no commit for Config.KafkaGroupExpiry. After an outage, its clients
 // first get time to return.
-func (en *Engine) expired(t *tenure, now time.Time, name string) error {
+func (gs *Groups) expired(t *tenure, now time.Time, name string) error {
 	r := t.records[name]
-	expiry := en.Config().KafkaGroupExpiry
-	clock := en.disk.Trusted.Load()
+	expiry := gs.Config().KafkaGroupExpiry
+	clock := gs.disk.Trusted.Load()
 	if r == nil || r.Until == 0 || len(t.Keys(name)) > 0 || expiry == 0 || clock == nil ||
 		clock.Sub(time.UnixMilli(r.Until)) < expiry || now.Sub(t.began) < min(expiry, sweepEvery) {
 		return kerr.NonEmptyGroup
@@ -201,25 +201,25 @@ func (en *Engine) expired(t *tenure, now time.Time, name string) error {
 }
 
 // expireGroups deletes the offsets of those groups that have expired.
-func (en *Engine) expireGroups(unused map[string]map[uint64]*catalog.Stream) {
-	expiry := en.Config().KafkaGroupExpiry
-	if expiry == 0 || len(unused) == 0 || !en.disk.MayDelete() {
+func (gs *Groups) expireGroups(unused map[string]map[uint64]*catalog.Stream) {
+	expiry := gs.Config().KafkaGroupExpiry
+	if expiry == 0 || len(unused) == 0 || !gs.disk.MayDelete() {
 		return
 	}
 	node := consume.Applicant{May: func(auth.Action, string, ...string) error { return nil }}
 	var all errgroup.Group
 	all.SetLimit(expiriesAtOnce)
 	for name, streams := range unused {
-		expired := func(t *tenure, now time.Time) error { return en.expired(t, now, name) }
-		if en.coordinate(expired) != nil {
+		expired := func(t *tenure, now time.Time) error { return gs.expired(t, now, name) }
+		if gs.coordinate(expired) != nil {
 			continue
 		}
 		all.Go(func() error {
 			offsets := offsetsIn(maps.Values(streams))
-			_ = en.removeOffsetsIf(en.Ctx, name, offsets, node, expired) // the next sweep tries again
+			_ = gs.removeOffsetsIf(gs.Ctx, name, offsets, node, expired) // the next sweep tries again
 			if slices.ContainsFunc(offsets, func(o *kafkaoffsets.Offset) bool { return o.Found && o.Err == nil }) {
-				en.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
-				en.guard.Audit.Acted(groupExpiry, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
+				gs.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
+				gs.guard.Audit.Acted(groupExpiry, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
 			}
 			return nil
 		})

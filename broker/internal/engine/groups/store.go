@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"context"
@@ -102,9 +102,9 @@ func (t *tenure) idOf(name string) string {
 
 // durably is coordinate, and then waits until the catalog has all changes to a name. So the next coordinator never
 // restores an assignment that this one has replaced.
-func (en *Engine) durably(ctx context.Context, name string, do func(t *tenure, now time.Time) error) error {
+func (gs *Groups) durably(ctx context.Context, name string, do func(t *tenure, now time.Time) error) error {
 	var awaited *groupWrite
-	err := en.coordinate(func(t *tenure, now time.Time) error {
+	err := gs.coordinate(func(t *tenure, now time.Time) error {
 		err := do(t, now)
 		for _, w := range []*groupWrite{t.writing, t.next} {
 			if w != nil && w.names[name] {
@@ -125,29 +125,28 @@ func (en *Engine) durably(ctx context.Context, name string, do func(t *tenure, n
 }
 
 // storeGroups writes records until none has changed. After a failure, the coordinator begins again from the catalog.
-func (en *Engine) storeGroups() {
-	g := &en.groups
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for t := g.tenure; t != nil && t.next != nil; t = g.tenure {
+func (gs *Groups) storeGroups() {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	for t := gs.tenure; t != nil && t.next != nil; t = gs.tenure {
 		t.writing, t.next = t.next, nil
-		records := t.copyRecords(t.writing.names, en.Config().Clock())
+		records := t.copyRecords(t.writing.names, gs.Config().Clock())
 		var err error
-		if t.used || en.Config().KafkaGroupExpiry > 0 {
-			g.mu.Unlock()
-			err = en.writeGroups(t, records)
-			g.mu.Lock()
+		if t.used || gs.Config().KafkaGroupExpiry > 0 {
+			gs.mu.Unlock()
+			err = gs.writeGroups(t, records)
+			gs.mu.Lock()
 		}
 		if err != nil {
-			en.Log.Debug("the catalog has not stored the Kafka groups", zap.Error(err))
-			if err = kerr.NotCoordinator; g.tenure == t {
-				g.resignLocked()
+			gs.Log.Debug("the catalog has not stored the Kafka groups", zap.Error(err))
+			if err = kerr.NotCoordinator; gs.tenure == t {
+				gs.resignLocked()
 			}
 		}
 		t.writing.finish(err)
 		t.writing = nil
 	}
-	g.storing = false
+	gs.storing = false
 }
 
 // copyRecords brings the records of names up to date, and returns copies with their members. nil stands for no record.
@@ -172,16 +171,16 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 }
 
 // writeGroups stores records, as far as they fit.
-func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error {
-	state := en.Catalog.State()
+func (gs *Groups) writeGroups(t *tenure, records map[string]*groupRecord) error {
+	state := gs.Catalog.State()
 	for _, r := range records {
-		r.trimMembers(en.guard.ToStore)
+		r.trimMembers(gs.guard.ToStore)
 	}
-	ctx, cancel := context.WithTimeout(en.Ctx, storeTime)
+	ctx, cancel := context.WithTimeout(gs.Ctx, storeTime)
 	defer cancel()
 	changed, cut := t.room.changes(records, state.KafkaGroups)
 	if len(cut) > 0 {
-		en.Log.Warn("the catalog has no room for some Kafka groups, so they will rebalance and may lose their owner "+
+		gs.Log.Warn("the catalog has no room for some Kafka groups, so they will rebalance and may lose their owner "+
 			"when the coordinator changes; delete unused groups, or set kafka.group-expiry",
 			zap.Int("groups", len(cut)), zap.String("example", cut[0]))
 	}
@@ -191,7 +190,7 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 		entry[name] = data
 		size = size + len(name) + len(data)
 		if size >= mostRecordBytes {
-			if err := en.Catalog.StoreKafkaGroups(ctx, t.term, entry); err != nil {
+			if err := gs.Catalog.StoreKafkaGroups(ctx, t.term, entry); err != nil {
 				return err
 			}
 			entry = make(map[string][]byte)
@@ -201,21 +200,21 @@ func (en *Engine) writeGroups(t *tenure, records map[string]*groupRecord) error 
 	if size == 0 {
 		return nil
 	}
-	return en.Catalog.StoreKafkaGroups(ctx, t.term, entry)
+	return gs.Catalog.StoreKafkaGroups(ctx, t.term, entry)
 }
 
 // loadGroups fills a new tenure from the catalog.
-func (en *Engine) loadGroups(t *tenure) {
+func (gs *Groups) loadGroups(t *tenure) {
 	t.records = make(map[string]*groupRecord)
 	t.room = newGroupRoom()
-	t.used = len(en.Catalog.State().KafkaGroups) > 0
-	for name, data := range en.Catalog.State().KafkaGroups {
+	t.used = len(gs.Catalog.State().KafkaGroups) > 0
+	for name, data := range gs.Catalog.State().KafkaGroups {
 		r, err := decodeGroup(data)
 		for i := range r.Groups {
 			err = errors.Join(err, t.Restore(t.began, name, &r.Groups[i]))
 		}
 		if err != nil {
-			en.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
+			gs.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
 		}
 		t.records[name] = r
 		if !t.room.take(name, r, data) || err != nil || r.Until == 0 && r.Groups == nil {

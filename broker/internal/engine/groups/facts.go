@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"cmp"
@@ -14,9 +14,9 @@ import (
 )
 
 // GroupFacts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
-func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
+func (gs *Groups) GroupFacts() (all []diagnose.KafkaGroup) {
 	var members [][]coordinator.Member
-	_ = en.coordinate(func(t *tenure, now time.Time) error {
+	_ = gs.coordinate(func(t *tenure, now time.Time) error {
 		for name := range t.Names() {
 			for _, key := range t.Keys(name) {
 				g := diagnose.KafkaGroup{Name: name}
@@ -45,7 +45,7 @@ func (en *Engine) GroupFacts() (all []diagnose.KafkaGroup) {
 			ids = append(ids, m.ClientID)
 		}
 		slices.Sort(hosts)
-		all[i].Streams = slices.Collect(maps.Values(en.idsOf(topics)))
+		all[i].Streams = slices.Collect(maps.Values(gs.idsOf(topics)))
 		all[i].Hosts = slices.Compact(hosts)
 		all[i].Applications = diagnose.ApplicationsOf(ids)
 	}
@@ -60,15 +60,15 @@ func nameMember(m *coordinator.JoinRequest) string {
 
 // countExit counts a member that has left a Kafka group. Teams can have groups with the same name, so it counts under
 // the first of its topics, which decides who sees it.
-func (en *Engine) countExit(name string, m *coordinator.JoinRequest, reason string) {
+func (gs *Groups) countExit(name string, m *coordinator.JoinRequest, reason string) {
 	f := failures.Exit(0, name, nameMember(m), reason)
 	for _, topic := range m.Topics {
-		if st := en.Catalog.State().Stream(topic); st != nil {
+		if st := gs.Catalog.State().Stream(topic); st != nil {
 			f.Stream = st.ID
 			break
 		}
 	}
 	f.Protocol = roster.Kafka
 	f.Session = m.Session
-	en.Failures.Add(f)
+	gs.Failures.Add(f)
 }

@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"crypto/rand"
@@ -10,16 +10,29 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/failures"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// groups has the consumer groups of Kafka clients. The leader of the catalog coordinates all of them.
-type groups struct {
+// Groups has the consumer groups of Kafka clients. The leader of the catalog coordinates all of them.
+type Groups struct {
+	*env.Env
+
+	disk      *disk.Disk
+	guard     *access.Guard
+	peers     *peer.Peers
+	consumers *consume.Consumers
+	offsets   *kafkaoffsets.Store
+
 	mu      sync.Mutex // guards the fields below; its holder never waits
 	all     *coordinator.Coordinator
 	tenure  *tenure // nil while this node is not the coordinator
@@ -27,7 +40,15 @@ type groups struct {
 	storing bool    // a goroutine runs storeGroups
 }
 
-// tenure is one period in which this node is the coordinator. groups.mu guards it.
+// New returns the Groups of a node. It starts nothing.
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers, offsets *kafkaoffsets.Store) *Groups {
+	gs := &Groups{Env: nodeEnv, disk: dk, guard: gd, peers: ps, consumers: cs, offsets: offsets}
+	gs.all = gs.newCoordinator()
+	peer.Handle(ps, peer.AskGroupNews, gs.answerNews)
+	return gs
+}
+
+// tenure is one period in which this node is the coordinator. Groups.mu guards it.
 type tenure struct {
 	*coordinator.Coordinator
 	term    storage.Term    // of the catalog
@@ -59,80 +80,78 @@ func groupError(code *kerr.Error, format string, args ...any) error {
 // tickEvery is the precision of the coordinator's timeouts.
 const tickEvery = 50 * time.Millisecond
 
-func (en *Engine) newCoordinator() *coordinator.Coordinator {
-	all := coordinator.New(&en.Memory.State, rand.Text)
-	all.Changed = func(name string) { en.groups.tenure.changed(name) }
+func (gs *Groups) newCoordinator() *coordinator.Coordinator {
+	all := coordinator.New(&gs.Memory.State, rand.Text)
+	all.Changed = func(name string) { gs.tenure.changed(name) }
 	all.Left = func(name string, m *coordinator.JoinRequest, lost bool, others int) {
-		en.countExit(name, m, failures.ExitReason(lost, others))
+		gs.countExit(name, m, failures.ExitReason(lost, others))
 	}
-	all.Replaced = func(name string, m *coordinator.JoinRequest) { en.countExit(name, m, diagnose.MemberReplaced) }
+	all.Replaced = func(name string, m *coordinator.JoinRequest) { gs.countExit(name, m, diagnose.MemberReplaced) }
 	all.Count = func(owner string, restored bool) (func(), error) {
-		meter := en.Usage.Meter(owner)
+		meter := gs.Usage.Meter(owner)
 		if restored {
 			return meter.Resume(), nil
 		}
 		end, err := meter.Open(auth.Subscriptions)
 		if err != nil { // clients retry this code, so they can wait for the session of a crashed member to end
-			return nil, groupError(kerr.CoordinatorNotAvailable, "%s", en.WireError(err).Message)
+			return nil, groupError(kerr.CoordinatorNotAvailable, "%s", gs.WireError(err).Message)
 		}
 		return end, nil
 	}
 	return all
 }
 
-// coordinate calls do with groups.mu. If this node is not the coordinator, it returns kerr.NotCoordinator instead.
-func (en *Engine) coordinate(do func(t *tenure, now time.Time) error) error {
-	g := &en.groups
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	catalog := en.Catalog.Group()
+// coordinate calls do with Groups.mu. If this node is not the coordinator, it returns kerr.NotCoordinator instead.
+func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	catalog := gs.Catalog.Group()
 	now := time.Now()
 	term := catalog.Term()
 	leading := catalog.Leading()
-	leads := catalog.IsLeader() && !en.Stalled.Load()
-	if t := g.tenure; t != nil && (!leads || t.term != term || t.leading != leading) {
-		g.resignLocked()
+	leads := catalog.IsLeader() && !gs.Stalled.Load()
+	if t := gs.tenure; t != nil && (!leads || t.term != term || t.leading != leading) {
+		gs.resignLocked()
 	}
 	if !leads {
 		return kerr.NotCoordinator
 	}
-	if g.tenure == nil {
-		g.tenure = &tenure{Coordinator: g.all, term: term, leading: leading, began: now, fence: rand.Text()}
-		en.loadGroups(g.tenure)
+	if gs.tenure == nil {
+		gs.tenure = &tenure{Coordinator: gs.all, term: term, leading: leading, began: now, fence: rand.Text()}
+		gs.loadGroups(gs.tenure)
 	}
-	err := do(g.tenure, now)
-	if !g.ticking && !g.all.Idle() {
-		g.ticking = en.Requests.Go(en.tickGroups)
+	err := do(gs.tenure, now)
+	if !gs.ticking && !gs.all.Idle() {
+		gs.ticking = gs.Requests.Go(gs.tickGroups)
 	}
-	if !g.storing && g.tenure.next != nil {
-		g.storing = en.Requests.Go(en.storeGroups)
+	if !gs.storing && gs.tenure.next != nil {
+		gs.storing = gs.Requests.Go(gs.storeGroups)
 	}
 	return err
 }
 
 // resignLocked ends the tenure.
-func (g *groups) resignLocked() {
-	if w := g.tenure.next; w != nil {
+func (gs *Groups) resignLocked() {
+	if w := gs.tenure.next; w != nil {
 		w.finish(kerr.NotCoordinator)
 	}
-	g.all.Reset()
-	g.tenure = nil
+	gs.all.Reset()
+	gs.tenure = nil
 }
 
 // Coordinates returns kerr.NotCoordinator unless this node answers requests about Kafka groups.
-func (en *Engine) Coordinates() error {
-	return en.coordinate(func(*tenure, time.Time) error { return nil })
+func (gs *Groups) Coordinates() error {
+	return gs.coordinate(func(*tenure, time.Time) error { return nil })
 }
 
 // tickGroups gives the coordinator the time while it has members.
-func (en *Engine) tickGroups() {
-	for range en.Every(tickEvery) {
-		_ = en.coordinate(func(t *tenure, now time.Time) error { t.Tick(now); return nil })
-		g := &en.groups
-		g.mu.Lock()
-		idle := g.all.Idle()
-		g.ticking = !idle
-		g.mu.Unlock()
+func (gs *Groups) tickGroups() {
+	for range gs.Every(tickEvery) {
+		_ = gs.coordinate(func(t *tenure, now time.Time) error { t.Tick(now); return nil })
+		gs.mu.Lock()
+		idle := gs.all.Idle()
+		gs.ticking = !idle
+		gs.mu.Unlock()
 		if idle {
 			return
 		}
@@ -140,9 +159,9 @@ func (en *Engine) tickGroups() {
 }
 
 // Readers returns the members of a Kafka group, or of all groups for "", if this node coordinates them.
-func (en *Engine) Readers(name string) (readers []consume.Reader) {
+func (gs *Groups) Readers(name string) (readers []consume.Reader) {
 	members := make(map[string][]coordinator.Member)
-	_ = en.coordinate(func(t *tenure, _ time.Time) error {
+	_ = gs.coordinate(func(t *tenure, _ time.Time) error {
 		for _, name := range namesIn(t, name) {
 			for _, key := range t.Keys(name) {
 				members[name] = append(members[name], t.Describe(key).Members...)

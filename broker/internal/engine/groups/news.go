@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"context"
@@ -22,21 +22,21 @@ type groupNews struct {
 }
 
 // NoteSeek postpones the expiry of the Kafka group with this name, if there is one.
-func (en *Engine) NoteSeek(ctx context.Context, name string) error {
-	stored, expires := en.Catalog.State().KafkaGroups, en.Config().KafkaGroupExpiry > 0
+func (gs *Groups) NoteSeek(ctx context.Context, name string) error {
+	stored, expires := gs.Catalog.State().KafkaGroups, gs.Config().KafkaGroupExpiry > 0
 	if stored[name] == nil && (!expires || stored[unsweptName] != nil) {
 		return nil
 	}
 	// An operator may turn the expiry on later. Until then, a seek also works without a coordinator.
-	if err := en.tellCoordinator(ctx, groupNews{Name: name}); expires {
+	if err := gs.tellCoordinator(ctx, groupNews{Name: name}); expires {
 		return err
 	}
 	return nil
 }
 
-// withGroup adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.
-func (en *Engine) withGroup(st *catalog.Stream, name string, data []byte) ([]byte, error) {
-	stored := en.Catalog.State().KafkaGroups[name]
+// WithGroup adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.
+func (gs *Groups) WithGroup(st *catalog.Stream, name string, data []byte) ([]byte, error) {
+	stored := gs.Catalog.State().KafkaGroups[name]
 	if stored == nil {
 		return data, nil
 	}
@@ -49,11 +49,11 @@ func (en *Engine) withGroup(st *catalog.Stream, name string, data []byte) ([]byt
 	return one.Encode(), err
 }
 
-// restoreGroup is the reverse of withGroup. Anybody can write a backup, so only an administrator can restore an owner
+// RestoreGroup is the reverse of WithGroup. Anybody can write a backup, so only an administrator can restore an owner
 // that may not read the stream.
-func (c *Caller) restoreGroup(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
+func (c *Client) RestoreGroup(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	news := groupNews{one.Name, st.ID, one.Group}
-	if !c.Could(auth.ChangeAccess, "") && c.engine.lacks(auth.Identity{Name: news.Owner}, st.Name) {
+	if !c.Could(auth.ChangeAccess, "") && c.groups.lacks(auth.Identity{Name: news.Owner}, st.Name) {
 		news.Owner = ""
 	}
 	if news.ID != nil && importnames.GroupName(string(*news.ID)) != one.Name {
@@ -62,15 +62,15 @@ func (c *Caller) restoreGroup(ctx context.Context, st *catalog.Stream, one *save
 	if news.Group == (saved.Group{}) {
 		return nil
 	}
-	return c.engine.tellCoordinator(ctx, news)
+	return c.groups.tellCoordinator(ctx, news)
 }
 
 // tellCoordinator returns when the catalog has the news.
-func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
+func (gs *Groups) tellCoordinator(ctx context.Context, news groupNews) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	return atleader.Retry(ctx, func() (bool, error) {
-		err := en.peers.Ask(ctx, en.Catalog.Group().Leader(), peer.AskGroupNews, news, nil)
+		err := gs.peers.Ask(ctx, gs.Catalog.Group().Leader(), peer.AskGroupNews, news, nil)
 		if err != nil {
 			return true, &raft.NotLeaderError{Group: catalog.CatalogGroup}
 		}
@@ -79,9 +79,9 @@ func (en *Engine) tellCoordinator(ctx context.Context, news groupNews) error {
 }
 
 // answerNews answers peer.AskGroupNews.
-func (en *Engine) answerNews(ctx context.Context, news groupNews) (none peer.Nothing, err error) {
-	return none, en.durably(ctx, news.Name, func(t *tenure, now time.Time) error {
-		en.noteUse(t, news.Name)
+func (gs *Groups) answerNews(ctx context.Context, news groupNews) (none peer.Nothing, err error) {
+	return none, gs.durably(ctx, news.Name, func(t *tenure, now time.Time) error {
+		gs.noteUse(t, news.Name)
 		if news.Stream != 0 {
 			id := news.Name
 			if news.ID != nil {

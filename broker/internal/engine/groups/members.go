@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"cmp"
@@ -21,21 +21,21 @@ import (
 var errNoGroupID = groupError(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
 
 // JoinGroup returns when the client is in a generation of a Kafka group.
-func (c *Caller) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
+func (c *Client) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
 	if r.Group == "" {
 		return coordinator.Joined{}, errNoGroupID
 	}
-	en := c.engine
+	gs := c.groups
 	id := r.Group
 	name := importnames.GroupName(r.Group)
 	r.Owner = c.id
-	r.Streams = en.idsOf(r.Topics)
+	r.Streams = gs.idsOf(r.Topics)
 	if err := c.mayUseOffsets(ctx, name, r.Topics, true); err != nil {
 		return coordinator.Joined{}, err
 	}
-	return await(ctx, en, name, func(t *tenure, now time.Time, answer func(coordinator.Joined, error)) (err error) {
+	return await(ctx, gs, name, func(t *tenure, now time.Time, answer func(coordinator.Joined, error)) (err error) {
 		member := coordinator.Ref{Group: t.KeyOf(name, r.Member), Member: r.Member}
-		if err := en.sameStreams(t, now, name, member); err != nil {
+		if err := gs.sameStreams(t, now, name, member); err != nil {
 			return err
 		}
 		r.Group, err = c.groupFor(t, now, name, member, r.Topics)
@@ -54,7 +54,7 @@ func (c *Caller) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coor
 }
 
 // groupFor returns the key of the group that a client joins. If it belongs to several, it merges them.
-func (c *Caller) groupFor(t *tenure, now time.Time, name string, member coordinator.Ref, topics []string) (string, error) {
+func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordinator.Ref, topics []string) (string, error) {
 	keys := t.Related(name, c.id.Name, topics)
 	if t.Has(member.Group, member.Member) && !slices.Contains(keys, member.Group) {
 		keys = append(keys, member.Group)
@@ -77,8 +77,8 @@ func (c *Caller) groupFor(t *tenure, now time.Time, name string, member coordina
 }
 
 // SyncGroup returns the assignment of a member.
-func (c *Caller) SyncGroup(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
-	return await(ctx, c.engine, importnames.GroupName(r.Group), func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
+func (c *Client) SyncGroup(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
+	return await(ctx, c.groups, importnames.GroupName(r.Group), func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
 		r.Ref, err = c.member(t, now, r.Ref)
 		if err == nil {
 			t.Sync(now, r, answer)
@@ -88,8 +88,8 @@ func (c *Caller) SyncGroup(ctx context.Context, r coordinator.SyncRequest) (coor
 }
 
 // Heartbeat keeps a member alive.
-func (c *Caller) Heartbeat(r coordinator.Ref) error {
-	return c.engine.coordinate(func(t *tenure, now time.Time) (err error) {
+func (c *Client) Heartbeat(r coordinator.Ref) error {
+	return c.groups.coordinate(func(t *tenure, now time.Time) (err error) {
 		if r, err = c.member(t, now, r); err != nil {
 			return err
 		}
@@ -98,10 +98,10 @@ func (c *Caller) Heartbeat(r coordinator.Ref) error {
 }
 
 // LeaveGroup removes a member. If the client is not that member, the audit log gets a line.
-func (c *Caller) LeaveGroup(r coordinator.Ref) error {
+func (c *Client) LeaveGroup(r coordinator.Ref) error {
 	name := importnames.GroupName(r.Group)
 	own := false
-	err := c.engine.coordinate(func(t *tenure, now time.Time) (err error) {
+	err := c.groups.coordinate(func(t *tenure, now time.Time) (err error) {
 		if r, err = c.member(t, now, r); err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (c *Caller) LeaveGroup(r coordinator.Ref) error {
 }
 
 // member returns r with the key of its group. It checks the permissions for each request, because ACLs and streams change.
-func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinator.Ref, error) {
+func (c *Client) member(t *tenure, now time.Time, r coordinator.Ref) (coordinator.Ref, error) {
 	if r.Group == "" {
 		return r, errNoGroupID
 	}
@@ -128,9 +128,9 @@ func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinato
 		}
 		r.Group = keys[max(slices.IndexFunc(keys, func(key string) bool { return t.HasOwner(key, c.id.Name) }), 0)]
 	}
-	err := c.engine.readsTopics(c.May, t.Topics(r.Group))
+	err := c.groups.readsTopics(c.May, t.Topics(r.Group))
 	if err == nil {
-		return r, c.engine.sameStreams(t, now, name, r)
+		return r, c.groups.sameStreams(t, now, name, r)
 	}
 	if errors.Is(err, auth.ErrDenied) && t.HasOwner(r.Group, c.id.Name) {
 		_ = t.Leave(now, r) // or the others would wait for it
@@ -139,9 +139,9 @@ func (c *Caller) member(t *tenure, now time.Time, r coordinator.Ref) (coordinato
 }
 
 // idsOf returns the ids of the streams of those topics that exist.
-func (en *Engine) idsOf(topics []string) map[string]uint64 {
+func (gs *Groups) idsOf(topics []string) map[string]uint64 {
 	ids := make(map[string]uint64)
-	state := en.Catalog.State()
+	state := gs.Catalog.State()
 	for _, topic := range topics {
 		if st := state.Stream(topic); st != nil {
 			ids[topic] = st.ID
@@ -152,8 +152,8 @@ func (en *Engine) idsOf(topics []string) map[string]uint64 {
 
 // sameStreams removes a member if one of its topics was recreated since it joined. Clients commit and fetch by the name of
 // a topic, so it would continue at its old offsets, and skip the records before them. As a new member, it asks for the offsets again.
-func (en *Engine) sameStreams(t *tenure, now time.Time, name string, r coordinator.Ref) error {
-	state := en.Catalog.State()
+func (gs *Groups) sameStreams(t *tenure, now time.Time, name string, r coordinator.Ref) error {
+	state := gs.Catalog.State()
 	for topic, id := range t.Streams(r.Group, r.Member) {
 		if st := state.Stream(topic); st != nil && st.ID != id {
 			_ = t.Leave(now, r)
@@ -165,14 +165,14 @@ func (en *Engine) sameStreams(t *tenure, now time.Time, name string, r coordinat
 
 // await calls begin, which hands answer to the coordinator unless it returns an error. It waits for the answer, and then
 // until the catalog has the group.
-func await[T any](ctx context.Context, en *Engine, name string, begin func(t *tenure, now time.Time, answer func(T, error)) error) (none T, err error) {
+func await[T any](ctx context.Context, gs *Groups, name string, begin func(t *tenure, now time.Time, answer func(T, error)) error) (none T, err error) {
 	type outcome struct {
 		value T
 		err   error
 	}
 	var asked *tenure
 	got := make(chan outcome, 1)
-	if err := en.coordinate(func(t *tenure, now time.Time) error {
+	if err := gs.coordinate(func(t *tenure, now time.Time) error {
 		asked = t
 		return begin(t, now, func(value T, err error) { got <- outcome{value, err} })
 	}); err != nil {
@@ -183,7 +183,7 @@ func await[T any](ctx context.Context, en *Engine, name string, begin func(t *te
 		if o.err != nil {
 			return o.value, o.err
 		}
-		return o.value, en.durably(ctx, name, asked.continues)
+		return o.value, gs.durably(ctx, name, asked.continues)
 	case <-ctx.Done():
 		return none, kerr.NotCoordinator
 	}

@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/internal/auth"
@@ -28,8 +29,8 @@ func NameAsTopic(id string) string { return noStream + importnames.GroupName(id)
 const noStream = "/"
 
 // readsTopics returns an error unless a client may read all of these topics.
-func (en *Engine) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
-	state := en.Catalog.State()
+func (gs *Groups) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
+	state := gs.Catalog.State()
 	for topic := range topics {
 		subjects := []string{strings.TrimPrefix(topic, noStream)}
 		if st := state.Stream(topic); st != nil {
@@ -43,9 +44,9 @@ func (en *Engine) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
 }
 
 // sees reports whether the client may know of the members of a group.
-func (c *Caller) sees(t *tenure, key string) bool {
+func (c *Client) sees(t *tenure, key string) bool {
 	for range t.Topics(key) {
-		return c.engine.readsTopics(c.MayUnaudited, t.Topics(key)) == nil
+		return c.groups.readsTopics(c.MayUnaudited, t.Topics(key)) == nil
 	}
 	return t.HasOwner(key, c.id.Name) || c.ReadsAll()
 }
@@ -61,15 +62,15 @@ func deniedGroup(name string, err error) error {
 
 // mayJoin returns an error unless the client and the members of some groups may read each other's topics. Any of them may
 // have to assign the partitions.
-func (c *Caller) mayJoin(t *tenure, name string, keys, topics []string) error {
+func (c *Client) mayJoin(t *tenure, name string, keys, topics []string) error {
 	all := slices.Clone(topics)
 	for _, key := range keys {
 		all = slices.AppendSeq(all, t.Topics(key))
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	if err := c.engine.readsTopics(c.May, slices.Values(all)); err != nil {
-		own := c.engine.readsTopics(c.MayUnaudited, slices.Values(topics)) // the client may not know the other topics
+	if err := c.groups.readsTopics(c.May, slices.Values(all)); err != nil {
+		own := c.groups.readsTopics(c.MayUnaudited, slices.Values(topics)) // the client may not know the other topics
 		return env.Concerning(deniedGroup(name, err), env.AboutOf(own))
 	}
 	for _, key := range keys {
@@ -78,7 +79,7 @@ func (c *Caller) mayJoin(t *tenure, name string, keys, topics []string) error {
 			continue
 		}
 		for _, owner := range t.Owners(key) {
-			if c.engine.lacks(owner, added...) {
+			if c.groups.lacks(owner, added...) {
 				return c.groupTaken(name, "has a member that may not read all topics of this client")
 			}
 		}
@@ -87,38 +88,42 @@ func (c *Caller) mayJoin(t *tenure, name string, keys, topics []string) error {
 }
 
 // lacks reports whether another client may not read some of the topics.
-func (en *Engine) lacks(id auth.Identity, topics ...string) bool {
-	return errors.Is(en.readsTopics(en.As(id).MayUnaudited, slices.Values(topics)), auth.ErrDenied)
+func (gs *Groups) lacks(id auth.Identity, topics ...string) bool {
+	var known access.Answers
+	may := func(action auth.Action, resource string, subjects ...string) error {
+		return gs.guard.Decide(&known, &id, action, resource, subjects)
+	}
+	return errors.Is(gs.readsTopics(may, slices.Values(topics)), auth.ErrDenied)
 }
 
 // groupTaken refuses a client that would disturb the members of a group.
-func (c *Caller) groupTaken(name, reason string) error {
+func (c *Client) groupTaken(name, reason string) error {
 	err := &auth.DeniedError{Identity: c.id.String(), Action: auth.ChangeConsumer, Resource: name, Advice: "the group " + reason}
-	c.engine.guard.Audit.Refused(&c.id, auth.ChangeConsumer, name, err)
+	c.groups.guard.Audit.Refused(&c.id, auth.ChangeConsumer, name, err)
 	return groupError(kerr.GroupAuthorizationFailed, "The group %s %s. Choose another group.id.", name, reason)
 }
 
 // mayUseOffsets returns an error if another identity's group has offsets in one of the topics, and also in a topic that
 // the client may not read. A client that joins must also not lock that identity out.
-func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string, joins bool) error {
-	en := c.engine
+func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string, joins bool) error {
+	gs := c.groups
 	locksOut := false
 	check := func(may scope.Rights) error {
-		return en.coordinate(func(t *tenure, _ time.Time) error {
+		return gs.coordinate(func(t *tenure, _ time.Time) error {
 			r := t.records[name]
-			state := en.Catalog.State()
+			state := gs.Catalog.State()
 			theirs := r.readWith(state, topics, c.id.Name)
-			locksOut = joins && en.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
+			locksOut = joins && gs.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
 				id := auth.Identity{Name: owner, WithGroups: r.Principals[owner]}
-				return owner != c.id.Name && en.lacks(id, topics...) && !en.lacks(id, theirs...)
+				return owner != c.id.Name && gs.lacks(id, topics...) && !gs.lacks(id, theirs...)
 			})
-			return en.readsTopics(may, slices.Values(theirs))
+			return gs.readsTopics(may, slices.Values(theirs))
 		})
 	}
 	if err := check(c.MayUnaudited); !errors.Is(err, auth.ErrDenied) && !locksOut {
 		return err
 	}
-	en.reconcileGroups(ctx, name) // an operator may have removed the offsets
+	gs.reconcileGroups(ctx, name) // an operator may have removed the offsets
 	if err := check(c.May); err != nil || !locksOut {
 		return deniedGroup(name, err)
 	}
@@ -126,12 +131,12 @@ func (c *Caller) mayUseOffsets(ctx context.Context, name string, topics []string
 }
 
 // notePrincipal keeps the groups of an owner of offsets, so that mayUseOffsets knows its permissions while it is away.
-func (c *Caller) notePrincipal(t *tenure, name string) {
+func (c *Client) notePrincipal(t *tenure, name string) {
 	r := t.records[name]
 	if c.id.Method != auth.MethodOIDC || r == nil || !r.hasOwner(c.id.Name) {
 		return
 	}
-	if now := c.engine.guard.ToStore(c.id).WithGroups; r.Principals[c.id.Name] != now {
+	if now := c.groups.guard.ToStore(c.id).WithGroups; r.Principals[c.id.Name] != now {
 		t.changed(name)
 		if r.Principals == nil {
 			r.Principals = make(map[string]string)
@@ -142,8 +147,8 @@ func (c *Caller) notePrincipal(t *tenure, name string) {
 
 // MayShareGroup is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name
 // reads the stream, and also a topic that the client may not read.
-func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
-	state := c.engine.Catalog.State()
+func (c *Client) MayShareGroup(name string, st *catalog.Stream) error {
+	state := c.groups.Catalog.State()
 	data := state.KafkaGroups[name]
 	if data == nil || c.ReadsAll() {
 		return nil
@@ -162,7 +167,7 @@ func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
 			topics = append(topics, subscribed...)
 		}
 	}
-	if err := c.engine.readsTopics(c.May, slices.Values(topics)); !errors.Is(err, auth.ErrDenied) {
+	if err := c.groups.readsTopics(c.May, slices.Values(topics)); !errors.Is(err, auth.ErrDenied) {
 		return err
 	}
 	return &auth.DeniedError{Identity: c.id.String(), Action: scope.UseConsumer, Resource: name,
@@ -171,9 +176,9 @@ func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
 
 // mayOwn reports whether the client may read all streams in which a name has offsets without an owner, as after an upgrade.
 // Otherwise these offsets may belong to another team.
-func (c *Caller) mayOwn(r *groupRecord) bool {
+func (c *Client) mayOwn(r *groupRecord) bool {
 	for id, owner := range r.Streams {
-		if st := c.engine.Catalog.State().Streams[id]; owner == "" && st != nil && st.Deleted == 0 && !c.Could(auth.Read, "", st.AllSubjects()...) {
+		if st := c.groups.Catalog.State().Streams[id]; owner == "" && st != nil && st.Deleted == 0 && !c.Could(auth.Read, "", st.AllSubjects()...) {
 			return false
 		}
 	}

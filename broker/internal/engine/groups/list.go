@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"context"
@@ -20,13 +20,13 @@ import (
 
 // ListGroups returns the Kafka groups of which the client may know, by id: those with members, and the consumer groups
 // with offsets.
-func (c *Caller) ListGroups(ctx context.Context) (map[string]coordinator.Description, error) {
+func (c *Client) ListGroups(ctx context.Context) (map[string]coordinator.Description, error) {
 	stored, err := c.storedGroups(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	groups := make(map[string]coordinator.Description)
-	return groups, c.engine.coordinate(func(t *tenure, _ time.Time) error {
+	return groups, c.groups.coordinate(func(t *tenure, _ time.Time) error {
 		for _, name := range slices.AppendSeq(slices.Collect(t.Names()), maps.Keys(stored)) {
 			if about := c.describe(t, name); about.State != coordinator.Empty || stored[name] != nil {
 				groups[t.idOf(name)] = about
@@ -37,8 +37,8 @@ func (c *Caller) ListGroups(ctx context.Context) (map[string]coordinator.Descrip
 }
 
 // DescribeGroup describes the members of a Kafka group. It is Empty if it has none of which the client may know.
-func (c *Caller) DescribeGroup(id string) (about coordinator.Description, err error) {
-	err = c.engine.coordinate(func(t *tenure, _ time.Time) error {
+func (c *Client) DescribeGroup(id string) (about coordinator.Description, err error) {
+	err = c.groups.coordinate(func(t *tenure, _ time.Time) error {
 		about = c.describe(t, importnames.GroupName(id))
 		return nil
 	})
@@ -46,7 +46,7 @@ func (c *Caller) DescribeGroup(id string) (about coordinator.Description, err er
 }
 
 // describe describes the groups with a name as one.
-func (c *Caller) describe(t *tenure, name string) coordinator.Description {
+func (c *Client) describe(t *tenure, name string) coordinator.Description {
 	sum := coordinator.Description{State: coordinator.Empty}
 	for _, key := range t.Keys(name) {
 		if !c.sees(t, key) {
@@ -62,7 +62,7 @@ func (c *Caller) describe(t *tenure, name string) coordinator.Description {
 }
 
 // WithOffsets returns those of the ids whose groups have offsets that the client may fetch.
-func (c *Caller) WithOffsets(ctx context.Context, ids []string) (map[string]bool, error) {
+func (c *Client) WithOffsets(ctx context.Context, ids []string) (map[string]bool, error) {
 	name := ""
 	if len(ids) == 1 {
 		name = importnames.GroupName(ids[0])
@@ -77,8 +77,8 @@ func (c *Caller) WithOffsets(ctx context.Context, ids []string) (map[string]bool
 
 // storedGroups returns the streams in which the client may fetch the offsets of a consumer group, or of each group for "".
 // For a partition without a leader, it relies on the records in the catalog. If those may be incomplete, it returns a retriable error.
-func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[uint64]*catalog.Stream, error) {
-	en := c.engine
+func (c *Client) storedGroups(ctx context.Context, name string) (map[string]map[uint64]*catalog.Stream, error) {
+	gs := c.groups
 	if err := c.May(auth.Describe, ""); err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[
 		}
 		groups[name][st.ID] = st
 	}
-	found, silent := en.consumers.Groups(ctx, name)
+	found, silent := gs.consumers.Groups(ctx, name)
 	if ctx.Err() != nil { // the node stops, so no leader may have been asked
 		return nil, kerr.NotCoordinator
 	}
@@ -102,7 +102,7 @@ func (c *Caller) storedGroups(ctx context.Context, name string) (map[string]map[
 		}
 	}
 	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return !reads(p.Stream, nil) })
-	return groups, en.coordinate(func(t *tenure, _ time.Time) error {
+	return groups, gs.coordinate(func(t *tenure, _ time.Time) error {
 		unknown := make(map[uint64]*catalog.Stream)
 		for _, p := range silent {
 			if !t.swept(p.Stream.ID) {

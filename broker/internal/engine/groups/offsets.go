@@ -1,4 +1,4 @@
-package engine
+package groups
 
 import (
 	"cmp"
@@ -26,22 +26,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Applicant returns the client as package consume judges it.
-func (c *Caller) Applicant() consume.Applicant {
-	return consume.Applicant{ID: c.id, May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll(),
-		MayShare: c.MayShareGroup, Reserve: c.Reserve}
-}
-
 // FetchOffsets is kafkaoffsets.Store.Fetch for the client and a Kafka group.
-func (c *Caller) FetchOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) {
-	c.engine.Offsets.Fetch(ctx, importnames.GroupName(id), offsets, c.Applicant())
+func (c *Client) FetchOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) {
+	c.groups.offsets.Fetch(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
 
 // AllOffsets returns the offsets of a Kafka group that the client may fetch. It returns an error if a partition of the
 // group's streams does not answer.
-func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Offset, error) {
+func (c *Client) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Offset, error) {
 	name := importnames.GroupName(id)
-	if err := c.engine.confirmCoordinator(ctx); err != nil {
+	if err := c.groups.confirmCoordinator(ctx); err != nil {
 		return nil, err
 	}
 	stored, err := c.storedGroups(ctx, name)
@@ -49,12 +43,12 @@ func (c *Caller) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Off
 		return nil, err
 	}
 	all := offsetsIn(maps.Values(stored[name]))
-	c.engine.Offsets.Fetch(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
+	c.groups.offsets.Fetch(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
 	for _, o := range all {
 		if o.Err == nil {
 			continue
 		}
-		if code := c.engine.CodeOf(o.Err); code != wire.CodeDenied && code != wire.CodeConsumerExists && code != wire.CodeUnknownStream {
+		if code := c.groups.CodeOf(o.Err); code != wire.CodeDenied && code != wire.CodeConsumerExists && code != wire.CodeUnknownStream {
 			return nil, o.Err
 		}
 	}
@@ -73,7 +67,7 @@ func offsetsIn(streams iter.Seq[*catalog.Stream]) (all []*kafkaoffsets.Offset) {
 }
 
 // readable returns the topics of the offsets that the client may read. The leaders refuse the others.
-func (c *Caller) readable(offsets []*kafkaoffsets.Offset) (topics []string) {
+func (c *Client) readable(offsets []*kafkaoffsets.Offset) (topics []string) {
 	seen := make(map[uint64]bool)
 	for _, o := range offsets {
 		if !seen[o.Stream.ID] && c.Could(auth.Read, "", o.Stream.AllSubjects()...) {
@@ -85,40 +79,40 @@ func (c *Caller) readable(offsets []*kafkaoffsets.Offset) (topics []string) {
 }
 
 // confirmCoordinator returns nil if no other node had become the coordinator before the call.
-func (en *Engine) confirmCoordinator(ctx context.Context) error {
+func (gs *Groups) confirmCoordinator(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
-	if en.Coordinates() != nil || en.Catalog.Confirm(ctx) != nil {
+	if gs.Coordinates() != nil || gs.Catalog.Confirm(ctx) != nil {
 		return kerr.NotCoordinator
 	}
-	return en.Coordinates()
+	return gs.Coordinates()
 }
 
 // CommitOffsets stores the offsets of a Kafka group. If it returns nil, each offset is stored or has an Err. A new
 // consumer counts for the client's quotas.
-func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*kafkaoffsets.Offset) error {
-	en, name, topics := c.engine, importnames.GroupName(r.Group), c.readable(offsets)
+func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*kafkaoffsets.Offset) error {
+	gs, name, topics := c.groups, importnames.GroupName(r.Group), c.readable(offsets)
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
 	g := kafkaoffsets.Generation{Alone: r.Generation < 0}
 	who := c.Applicant()
-	if err := en.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
+	if err := gs.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
 		g.Number, who.NameIsFree = t.commits, t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
 		g.Fence, err = c.mayCommit(t, now, r, topics)
 		if err == nil && len(topics) > 0 {
-			en.noteUse(t, name)
+			gs.noteUse(t, name)
 		}
 		return err
 	}); err != nil {
 		return err
 	}
 	g.Confirm = func(ctx context.Context, fenced []*kafkaoffsets.Offset) error {
-		if err := en.confirmCoordinator(ctx); err != nil {
+		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}
-		return en.durably(ctx, name, func(t *tenure, now time.Time) error {
+		return gs.durably(ctx, name, func(t *tenure, now time.Time) error {
 			if fence, err := c.mayCommit(t, now, r, topics); fence != g.Fence {
 				return cmp.Or(err, error(kerr.CoordinatorLoadInProgress))
 			}
@@ -127,8 +121,8 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 		})
 	}
 	var made func()
-	en.Offsets.Commit(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
-		made, err = c.Reserve(ctx, auth.Consumers, name)
+	gs.offsets.Commit(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
+		made, err = who.Reserve(ctx, auth.Consumers, name)
 		return err
 	})
 	if made != nil {
@@ -148,7 +142,7 @@ func (c *Caller) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 }
 
 // mayCommit returns the fence of a client that may commit now. A client that is not a member may do so only while its group has none.
-func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics []string) (fence string, err error) {
+func (c *Client) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics []string) (fence string, err error) {
 	name := importnames.GroupName(r.Group)
 	if r.Generation < 0 && !slices.ContainsFunc(t.Related(name, c.id.Name, topics), t.HasMembers) {
 		return t.fence, nil
@@ -166,11 +160,11 @@ func (c *Caller) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics [
 }
 
 // noteStreams adds the streams of a commit to the record of its group.
-func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*kafkaoffsets.Offset) {
+func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*kafkaoffsets.Offset) {
 	name := importnames.GroupName(r.Group)
 	record := cmp.Or(t.records[name], new(groupRecord))
 	subscribed := slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
-	owner, claims := append(record.ownersOf(c.engine.Catalog.State(), subscribed), c.id.Name)[0], c.mayOwn(record)
+	owner, claims := append(record.ownersOf(c.groups.Catalog.State(), subscribed), c.id.Name)[0], c.mayOwn(record)
 	for _, o := range offsets {
 		if _, known := record.Streams[o.Stream.ID]; (!known || claims) && slices.Contains(subscribed, o.Stream.Name) {
 			t.noteStream(name, o.Stream.ID, owner)
@@ -184,7 +178,7 @@ func (c *Caller) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 }
 
 // DeleteGroup removes the offsets of a Kafka group without members, in the streams that the client may read.
-func (c *Caller) DeleteGroup(ctx context.Context, id string) error {
+func (c *Client) DeleteGroup(ctx context.Context, id string) error {
 	if about, err := c.DescribeGroup(id); about.State != coordinator.Empty {
 		return cmp.Or(err, error(kerr.NonEmptyGroup))
 	}
@@ -201,11 +195,11 @@ func (c *Caller) DeleteGroup(ctx context.Context, id string) error {
 
 // DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns nil,
 // each offset is removed or has an Err.
-func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) error {
+func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) error {
 	name := importnames.GroupName(id)
 	exists := false
 	var unused []*kafkaoffsets.Offset
-	if err := c.engine.coordinate(func(t *tenure, _ time.Time) error {
+	if err := c.groups.coordinate(func(t *tenure, _ time.Time) error {
 		exists = c.describe(t, name).State != coordinator.Empty
 		for _, o := range offsets {
 			if len(t.Subscribed(name, o.Stream.Name)) == 0 {
@@ -228,7 +222,7 @@ func (c *Caller) DeleteOffsets(ctx context.Context, id string, offsets []*kafkao
 
 // removeOffsets removes offsets. They get the error inUse if a member subscribes to any of their topics. The audit log
 // gets a line for each stream.
-func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, inUse error) error {
+func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, inUse error) error {
 	topics := c.readable(offsets)
 	if err := c.May(auth.ChangeConsumer, ""); err != nil {
 		return err
@@ -236,8 +230,8 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
-	inCatalog := c.engine.Catalog.State().Consumers.Named(name) != nil // then its change is the event
-	if err := c.engine.removeOffsetsIf(actor.With(ctx, c.user()), name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
+	inCatalog := c.groups.Catalog.State().Consumers.Named(name) != nil // then its change is the event
+	if err := c.groups.removeOffsetsIf(actor.With(ctx, c.user()), name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
 		if len(t.Subscribed(name, topics...)) > 0 {
 			return inUse
 		}
@@ -256,7 +250,7 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	for st, numbers := range partitions {
 		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partitions %v", name, numbers), failed[st])
 		if failed[st] == nil && !inCatalog {
-			c.engine.Timeline.Add(timeline.Event{Kind: timeline.ConsumerRemoved, User: c.user(), Name: name, Filters: st.AllSubjects(),
+			c.groups.Timeline.Add(timeline.Event{Kind: timeline.ConsumerRemoved, User: c.user(), Name: name, Filters: st.AllSubjects(),
 				Detail: "from " + prose.Plural(len(numbers), "partition") + " of stream " + st.Name})
 		}
 	}
@@ -264,15 +258,15 @@ func (c *Caller) removeOffsets(ctx context.Context, name string, offsets []*kafk
 }
 
 // removeOffsetsIf removes offsets if allowed returns nil. The removal has its own fence, so it cannot undo a later commit.
-func (en *Engine) removeOffsetsIf(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
-	if err := en.coordinate(allowed); err != nil {
+func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
+	if err := gs.coordinate(allowed); err != nil {
 		return err
 	}
-	en.Offsets.Remove(ctx, name, kafkaoffsets.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*kafkaoffsets.Offset) error {
-		if err := en.confirmCoordinator(ctx); err != nil {
+	gs.offsets.Remove(ctx, name, kafkaoffsets.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*kafkaoffsets.Offset) error {
+		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}
-		return en.durably(ctx, name, allowed)
+		return gs.durably(ctx, name, allowed)
 	}}, offsets, who)
 	return nil
 }
