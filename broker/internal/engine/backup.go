@@ -46,7 +46,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 				out.Withheld = true
 				continue
 			}
-			data, err := c.engine.Groups.WithGroup(st, one.Name, one.Data)
+			data, err := c.engine.Groups.AddToSaved(st, one.Name, one.Data)
 			if err != nil {
 				return out, err
 			}
@@ -95,7 +95,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if err := en.Saver.Restore(ctx, st, partition, one); err != nil {
 		return out, err
 	}
-	return RestoredConsumer{halted, startsOver(en.Catalog.State(), st, one)}, c.Groups().RestoreGroup(ctx, st, one)
+	return RestoredConsumer{halted, startsOver(en.Catalog.State(), st, one)}, c.Groups().Restore(ctx, st, one)
 }
 
 // admitSaved decodes a consumer, and decides whether the client may bring it into a stream. Without an error, the caller

@@ -101,7 +101,7 @@ func (c *Caller) Applicant() consume.Applicant {
 // Groups returns the Kafka groups as the client uses them.
 func (c *Caller) Groups() *groups.Client { return c.engine.Groups.For(c.id, c) }
 
-// MayShareGroup is groups.Client.MayShareGroup.
+// MayShareGroup is groups.Client.MayShare.
 func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
-	return c.Groups().MayShareGroup(name, st)
+	return c.Groups().MayShare(name, st)
 }

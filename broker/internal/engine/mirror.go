@@ -94,7 +94,7 @@ func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.
 	en := c.engine
 	defined := en.Catalog.State().Consumers.Reading(one.Name, st.ForConsumers())
 	if defined == nil || st.Standby() || one.Committed || one.Note != "" {
-		return c.Groups().RestoreGroup(ctx, st, one)
+		return c.Groups().Restore(ctx, st, one)
 	}
 	if now := en.Config().Clock().UnixMilli(); max(defined.PausedUntil, now) == max(one.PausedUntil, now) {
 		return nil

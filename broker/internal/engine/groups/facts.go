@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// GroupFacts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
-func (gs *Groups) GroupFacts() (all []diagnose.KafkaGroup) {
+// Facts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
+func (gs *Groups) Facts() (all []diagnose.KafkaGroup) {
 	var members [][]coordinator.Member
 	_ = gs.coordinate(func(t *tenure, now time.Time) error {
 		for name := range t.Names() {

@@ -36,8 +36,8 @@ type Groups struct {
 	mu      sync.Mutex // guards the fields below; its holder never waits
 	all     *coordinator.Coordinator
 	tenure  *tenure // nil while this node is not the coordinator
-	ticking bool    // a goroutine runs tickGroups
-	storing bool    // a goroutine runs storeGroups
+	ticking bool    // a goroutine runs tick
+	storing bool    // a goroutine runs store
 }
 
 // New returns the Groups of a node. It starts nothing.
@@ -62,19 +62,19 @@ type tenure struct {
 	next, writing *groupWrite
 	sweep         time.Time // when the next one is due
 
-	room *groupRoom // after loadGroups, only storeGroups uses it
+	room *groupRoom // after load, only store uses it
 }
 
-// GroupError is an error of Kafka's group protocol, with an explanation for the operator.
-type GroupError struct {
+// Error is an error of Kafka's group protocol, with an explanation for the operator.
+type Error struct {
 	Code    *kerr.Error
 	Message string
 }
 
-func (e *GroupError) Error() string { return e.Message }
+func (e *Error) Error() string { return e.Message }
 
-func groupError(code *kerr.Error, format string, args ...any) error {
-	return &GroupError{code, fmt.Sprintf(format, args...)}
+func refusal(code *kerr.Error, format string, args ...any) error {
+	return &Error{code, fmt.Sprintf(format, args...)}
 }
 
 // tickEvery is the precision of the coordinator's timeouts.
@@ -94,7 +94,7 @@ func (gs *Groups) newCoordinator() *coordinator.Coordinator {
 		}
 		end, err := meter.Open(auth.Subscriptions)
 		if err != nil { // clients retry this code, so they can wait for the session of a crashed member to end
-			return nil, groupError(kerr.CoordinatorNotAvailable, "%s", gs.WireError(err).Message)
+			return nil, refusal(kerr.CoordinatorNotAvailable, "%s", gs.WireError(err).Message)
 		}
 		return end, nil
 	}
@@ -118,14 +118,14 @@ func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
 	}
 	if gs.tenure == nil {
 		gs.tenure = &tenure{Coordinator: gs.all, term: term, leading: leading, began: now, fence: rand.Text()}
-		gs.loadGroups(gs.tenure)
+		gs.load(gs.tenure)
 	}
 	err := do(gs.tenure, now)
 	if !gs.ticking && !gs.all.Idle() {
-		gs.ticking = gs.Requests.Go(gs.tickGroups)
+		gs.ticking = gs.Requests.Go(gs.tick)
 	}
 	if !gs.storing && gs.tenure.next != nil {
-		gs.storing = gs.Requests.Go(gs.storeGroups)
+		gs.storing = gs.Requests.Go(gs.store)
 	}
 	return err
 }
@@ -144,8 +144,8 @@ func (gs *Groups) Coordinates() error {
 	return gs.coordinate(func(*tenure, time.Time) error { return nil })
 }
 
-// tickGroups gives the coordinator the time while it has members.
-func (gs *Groups) tickGroups() {
+// tick gives the coordinator the time while it has members.
+func (gs *Groups) tick() {
 	for range gs.Every(tickEvery) {
 		_ = gs.coordinate(func(t *tenure, now time.Time) error { t.Tick(now); return nil })
 		gs.mu.Lock()

@@ -18,9 +18,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ListGroups returns the Kafka groups of which the client may know, by id: those with members, and the consumer groups
+// List returns the Kafka groups of which the client may know, by id: those with members, and the consumer groups
 // with offsets.
-func (c *Client) ListGroups(ctx context.Context) (map[string]coordinator.Description, error) {
+func (c *Client) List(ctx context.Context) (map[string]coordinator.Description, error) {
 	stored, err := c.storedGroups(ctx, "")
 	if err != nil {
 		return nil, err
@@ -36,8 +36,8 @@ func (c *Client) ListGroups(ctx context.Context) (map[string]coordinator.Descrip
 	})
 }
 
-// DescribeGroup describes the members of a Kafka group. It is Empty if it has none of which the client may know.
-func (c *Client) DescribeGroup(id string) (about coordinator.Description, err error) {
+// Describe describes the members of a Kafka group. It is Empty if it has none of which the client may know.
+func (c *Client) Describe(id string) (about coordinator.Description, err error) {
 	err = c.groups.coordinate(func(t *tenure, _ time.Time) error {
 		about = c.describe(t, importnames.GroupName(id))
 		return nil

@@ -15,13 +15,13 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
-// In the requests of this file, Group is the id that the client has sent. The engine replaces it by a key of the coordinator.
+// In the requests of this file, Group is the id that the client has sent. The method replaces it by a key of the coordinator.
 
 // As in Kafka, the group with the empty id can have offsets, but no members.
-var errNoGroupID = groupError(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
+var errNoGroupID = refusal(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
 
-// JoinGroup returns when the client is in a generation of a Kafka group.
-func (c *Client) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
+// Join returns when the client is in a generation of a Kafka group.
+func (c *Client) Join(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
 	if r.Group == "" {
 		return coordinator.Joined{}, errNoGroupID
 	}
@@ -40,7 +40,7 @@ func (c *Client) JoinGroup(ctx context.Context, r coordinator.JoinRequest) (coor
 		}
 		r.Group, err = c.groupFor(t, now, name, member, r.Topics)
 		if err != nil {
-			if _, final := errors.AsType[*GroupError](err); final && t.HasOwner(member.Group, c.id.Name) {
+			if _, final := errors.AsType[*Error](err); final && t.HasOwner(member.Group, c.id.Name) {
 				_ = t.Leave(now, member) // if it is a member, the others would wait for it
 			}
 			return err
@@ -76,8 +76,8 @@ func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordina
 	return chosen, nil
 }
 
-// SyncGroup returns the assignment of a member.
-func (c *Client) SyncGroup(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
+// Sync returns the assignment of a member.
+func (c *Client) Sync(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
 	return await(ctx, c.groups, importnames.GroupName(r.Group), func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
 		r.Ref, err = c.member(t, now, r.Ref)
 		if err == nil {
@@ -97,8 +97,8 @@ func (c *Client) Heartbeat(r coordinator.Ref) error {
 	})
 }
 
-// LeaveGroup removes a member. If the client is not that member, the audit log gets a line.
-func (c *Client) LeaveGroup(r coordinator.Ref) error {
+// Leave removes a member. If the client is not that member, the audit log gets a line.
+func (c *Client) Leave(r coordinator.Ref) error {
 	name := importnames.GroupName(r.Group)
 	own := false
 	err := c.groups.coordinate(func(t *tenure, now time.Time) (err error) {
@@ -157,7 +157,7 @@ func (gs *Groups) sameStreams(t *tenure, now time.Time, name string, r coordinat
 	for topic, id := range t.Streams(r.Group, r.Member) {
 		if st := state.Stream(topic); st != nil && st.ID != id {
 			_ = t.Leave(now, r)
-			return groupError(kerr.UnknownMemberID, "The topic %s was deleted and recreated. The members of the group %s join again, and have no offsets there.", topic, name)
+			return refusal(kerr.UnknownMemberID, "The topic %s was deleted and recreated. The members of the group %s join again, and have no offsets there.", topic, name)
 		}
 	}
 	return nil

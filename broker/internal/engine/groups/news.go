@@ -34,8 +34,8 @@ func (gs *Groups) NoteSeek(ctx context.Context, name string) error {
 	return nil
 }
 
-// WithGroup adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.
-func (gs *Groups) WithGroup(st *catalog.Stream, name string, data []byte) ([]byte, error) {
+// AddToSaved adds the owner and the id of its Kafka group to a consumer in the encoding of package saved.
+func (gs *Groups) AddToSaved(st *catalog.Stream, name string, data []byte) ([]byte, error) {
 	stored := gs.Catalog.State().KafkaGroups[name]
 	if stored == nil {
 		return data, nil
@@ -44,14 +44,14 @@ func (gs *Groups) WithGroup(st *catalog.Stream, name string, data []byte) ([]byt
 	if err != nil || !one.Committed {
 		return data, err
 	}
-	r, err := decodeGroup(stored)
+	r, err := decodeRecord(stored)
 	one.Group = saved.Group{Owner: r.Streams[st.ID], ID: r.ID}
 	return one.Encode(), err
 }
 
-// RestoreGroup is the reverse of WithGroup. Anybody can write a backup, so only an administrator can restore an owner
+// Restore is the reverse of AddToSaved. Anybody can write a backup, so only an administrator can restore an owner
 // that may not read the stream.
-func (c *Client) RestoreGroup(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
+func (c *Client) Restore(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	news := groupNews{one.Name, st.ID, one.Group}
 	if !c.Could(auth.ChangeAccess, "") && c.groups.lacks(auth.Identity{Name: news.Owner}, st.Name) {
 		news.Owner = ""

@@ -177,9 +177,9 @@ func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 	t.records[name].pinned = now.Add(replica.ConfirmTime)
 }
 
-// DeleteGroup removes the offsets of a Kafka group without members, in the streams that the client may read.
-func (c *Client) DeleteGroup(ctx context.Context, id string) error {
-	if about, err := c.DescribeGroup(id); about.State != coordinator.Empty {
+// Delete removes the offsets of a Kafka group without members, in the streams that the client may read.
+func (c *Client) Delete(ctx context.Context, id string) error {
+	if about, err := c.Describe(id); about.State != coordinator.Empty {
 		return cmp.Or(err, error(kerr.NonEmptyGroup))
 	}
 	offsets, err := c.AllOffsets(ctx, id)

@@ -56,7 +56,7 @@ func deniedGroup(name string, err error) error {
 	if !errors.Is(err, auth.ErrDenied) {
 		return err
 	}
-	return groupError(kerr.GroupAuthorizationFailed, "To use the group %s, a client must be allowed to read all its topics, "+
+	return refusal(kerr.GroupAuthorizationFailed, "To use the group %s, a client must be allowed to read all its topics, "+
 		"or its name if it reads no topics, as in Kafka Connect: %v", name, err)
 }
 
@@ -100,7 +100,7 @@ func (gs *Groups) lacks(id auth.Identity, topics ...string) bool {
 func (c *Client) groupTaken(name, reason string) error {
 	err := &auth.DeniedError{Identity: c.id.String(), Action: auth.ChangeConsumer, Resource: name, Advice: "the group " + reason}
 	c.groups.guard.Audit.Refused(&c.id, auth.ChangeConsumer, name, err)
-	return groupError(kerr.GroupAuthorizationFailed, "The group %s %s. Choose another group.id.", name, reason)
+	return refusal(kerr.GroupAuthorizationFailed, "The group %s %s. Choose another group.id.", name, reason)
 }
 
 // mayUseOffsets returns an error if another identity's group has offsets in one of the topics, and also in a topic that
@@ -123,7 +123,7 @@ func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string
 	if err := check(c.MayUnaudited); !errors.Is(err, auth.ErrDenied) && !locksOut {
 		return err
 	}
-	gs.reconcileGroups(ctx, name) // an operator may have removed the offsets
+	gs.reconcile(ctx, name) // an operator may have removed the offsets
 	if err := check(c.May); err != nil || !locksOut {
 		return deniedGroup(name, err)
 	}
@@ -145,15 +145,15 @@ func (c *Client) notePrincipal(t *tenure, name string) {
 	}
 }
 
-// MayShareGroup is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name
+// MayShare is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name
 // reads the stream, and also a topic that the client may not read.
-func (c *Client) MayShareGroup(name string, st *catalog.Stream) error {
+func (c *Client) MayShare(name string, st *catalog.Stream) error {
 	state := c.groups.Catalog.State()
 	data := state.KafkaGroups[name]
 	if data == nil || c.ReadsAll() {
 		return nil
 	}
-	r, err := decodeGroup(data)
+	r, err := decodeRecord(data)
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (c *Client) MayShareGroup(name string, st *catalog.Stream) error {
 		Advice: "it is a Kafka group that also reads topics which this client may not read; choose another name"}
 }
 
-// mayOwn reports whether the client may read all streams in which a name has offsets without an owner, as after an upgrade.
+// mayOwn reports whether the client may read all streams in which a name has offsets without an owner, as in old data.
 // Otherwise these offsets may belong to another team.
 func (c *Client) mayOwn(r *groupRecord) bool {
 	for id, owner := range r.Streams {

@@ -118,8 +118,8 @@ func (r *groupRecord) encode() []byte {
 	return s2.EncodeBetter(nil, plain)
 }
 
-// decodeGroup never returns a nil record.
-func decodeGroup(data []byte) (*groupRecord, error) {
+// decodeRecord never returns a nil record.
+func decodeRecord(data []byte) (*groupRecord, error) {
 	r := &groupRecord{Streams: make(map[uint64]string)}
 	plain, err := s2.Decode(nil, data)
 	if err != nil {

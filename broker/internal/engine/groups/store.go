@@ -124,8 +124,8 @@ func (gs *Groups) durably(ctx context.Context, name string, do func(t *tenure, n
 	}
 }
 
-// storeGroups writes records until none has changed. After a failure, the coordinator begins again from the catalog.
-func (gs *Groups) storeGroups() {
+// store writes records until none has changed. After a failure, the coordinator begins again from the catalog.
+func (gs *Groups) store() {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for t := gs.tenure; t != nil && t.next != nil; t = gs.tenure {
@@ -134,7 +134,7 @@ func (gs *Groups) storeGroups() {
 		var err error
 		if t.used || gs.Config().KafkaGroupExpiry > 0 {
 			gs.mu.Unlock()
-			err = gs.writeGroups(t, records)
+			err = gs.writeRecords(t, records)
 			gs.mu.Lock()
 		}
 		if err != nil {
@@ -170,8 +170,8 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 	return copies
 }
 
-// writeGroups stores records, as far as they fit.
-func (gs *Groups) writeGroups(t *tenure, records map[string]*groupRecord) error {
+// writeRecords stores records, as far as they fit.
+func (gs *Groups) writeRecords(t *tenure, records map[string]*groupRecord) error {
 	state := gs.Catalog.State()
 	for _, r := range records {
 		r.trimMembers(gs.guard.ToStore)
@@ -203,13 +203,13 @@ func (gs *Groups) writeGroups(t *tenure, records map[string]*groupRecord) error 
 	return gs.Catalog.StoreKafkaGroups(ctx, t.term, entry)
 }
 
-// loadGroups fills a new tenure from the catalog.
-func (gs *Groups) loadGroups(t *tenure) {
+// load fills a new tenure from the catalog.
+func (gs *Groups) load(t *tenure) {
 	t.records = make(map[string]*groupRecord)
 	t.room = newGroupRoom()
 	t.used = len(gs.Catalog.State().KafkaGroups) > 0
 	for name, data := range gs.Catalog.State().KafkaGroups {
-		r, err := decodeGroup(data)
+		r, err := decodeRecord(data)
 		for i := range r.Groups {
 			err = errors.Join(err, t.Restore(t.began, name, &r.Groups[i]))
 		}

@@ -30,16 +30,16 @@ const (
 	expiriesAtOnce = 32
 )
 
-// groupExpiry is the identity of an expiry in the audit log.
-var groupExpiry = &auth.Identity{Name: "kafka.group-expiry", Method: "expiry"}
+// expiryIdentity is the identity of an expiry in the audit log.
+var expiryIdentity = &auth.Identity{Name: "kafka.group-expiry", Method: "expiry"}
 
 // sweepTime returns the time between two sweeps.
 func (gs *Groups) sweepTime() time.Duration {
 	return min(cmp.Or(gs.Config().KafkaGroupExpiry/sweepsPerExpiry, sweepEvery), sweepEvery)
 }
 
-// SweepGroups keeps the records of Kafka groups complete, and deletes expired groups, until the node stops.
-func (gs *Groups) SweepGroups() {
+// Sweep keeps the records of Kafka groups complete, and deletes expired groups, until the node stops.
+func (gs *Groups) Sweep() {
 	for range gs.Every(time.Second) {
 		due := false
 		_ = gs.coordinate(func(t *tenure, now time.Time) error {
@@ -53,7 +53,7 @@ func (gs *Groups) SweepGroups() {
 			return nil
 		})
 		if due {
-			gs.expireGroups(gs.reconcileGroups(gs.Ctx, ""))
+			gs.expire(gs.reconcile(gs.Ctx, ""))
 		}
 	}
 }
@@ -135,10 +135,10 @@ func byName(found []consume.State) map[string]storedName {
 	return names
 }
 
-// reconcileGroups makes the record of a name, or all for "", agree with the partitions. Offsets also come from older builds
+// reconcile makes the record of a name, or all for "", agree with the partitions. Offsets also come from old data
 // and backups, and operators remove them. It returns the streams of the groups that may expire: only Kafka clients use
 // them, and all their partitions have answered.
-func (gs *Groups) reconcileGroups(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
+func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
 	began := time.Now()
 	found, silent := gs.consumers.Groups(ctx, name)
 	names := byName(found)
@@ -200,8 +200,8 @@ func (gs *Groups) expired(t *tenure, now time.Time, name string) error {
 	return nil
 }
 
-// expireGroups deletes the offsets of those groups that have expired.
-func (gs *Groups) expireGroups(unused map[string]map[uint64]*catalog.Stream) {
+// expire deletes the offsets of those groups that have expired.
+func (gs *Groups) expire(unused map[string]map[uint64]*catalog.Stream) {
 	expiry := gs.Config().KafkaGroupExpiry
 	if expiry == 0 || len(unused) == 0 || !gs.disk.MayDelete() {
 		return
@@ -219,7 +219,7 @@ func (gs *Groups) expireGroups(unused map[string]map[uint64]*catalog.Stream) {
 			_ = gs.removeOffsetsIf(gs.Ctx, name, offsets, node, expired) // the next sweep tries again
 			if slices.ContainsFunc(offsets, func(o *kafkaoffsets.Offset) bool { return o.Found && o.Err == nil }) {
 				gs.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
-				gs.guard.Audit.Acted(groupExpiry, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
+				gs.guard.Audit.Acted(expiryIdentity, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
 			}
 			return nil
 		})

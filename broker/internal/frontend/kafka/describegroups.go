@@ -15,7 +15,7 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 	groups := distinct(req.Groups)
 	stored := sync.OnceValues(func() (map[string]bool, error) { return c.caller.Groups().WithOffsets(c.ctx, groups) })
 	for _, group := range groups {
-		about, err := c.caller.Groups().DescribeGroup(group)
+		about, err := c.caller.Groups().Describe(group)
 		if about.State == coordinator.Empty {
 			var has map[string]bool
 			if has, err = stored(); has[group] {

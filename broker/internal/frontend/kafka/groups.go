@@ -22,7 +22,7 @@ func (c *conn) groupCode(group string, err error, again *kerr.Error) int16 {
 	if _, is := errors.AsType[*refusal](err); is || err == nil {
 		return c.code(err)
 	}
-	if told, is := errors.AsType[*groups.GroupError](err); is {
+	if told, is := errors.AsType[*groups.Error](err); is {
 		return c.refuse(told.Code, told.Message, err)
 	}
 	if code, is := errors.AsType[*kerr.Error](err); is {

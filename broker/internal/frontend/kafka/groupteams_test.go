@@ -131,7 +131,7 @@ func TestGroupsOfTeams(t *testing.T) {
 		}
 		web := dialGroup(t, target, "pay:restored", certs["web"])
 		web.is(web.beginJoin("shared")().ErrorCode, kerr.GroupAuthorizationFailed)
-		if listed, err := target.Engine.As(auth.Identity{Name: "pay"}).Groups().ListGroups(t.Context()); listed[web.group].State == "" {
+		if listed, err := target.Engine.As(auth.Identity{Name: "pay"}).Groups().List(t.Context()); listed[web.group].State == "" {
 			t.Errorf("the groups are %v, %v", listed, err)
 		}
 

@@ -28,7 +28,7 @@ func (c *conn) joinGroup(req *kmsg.JoinGroupRequest, resp *kmsg.JoinGroupRespons
 		r.Topics = append(r.Topics, subscribed(req, p.Metadata)...)
 	}
 	r.Topics = slices.Clone(distinct(r.Topics))
-	joined, err := c.caller.Groups().JoinGroup(c.ctx, r)
+	joined, err := c.caller.Groups().Join(c.ctx, r)
 	resp.Generation = -1
 	resp.MemberID = cmp.Or(joined.Member, req.MemberID)
 	resp.ErrorCode = c.memberCode(req.Group, explainJoin(&r, err))

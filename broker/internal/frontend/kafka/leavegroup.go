@@ -9,7 +9,7 @@ import (
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	leave := func(member string, instance *string) int16 {
 		r := coordinator.Ref{Group: req.Group, Member: member, Instance: orEmpty(instance)}
-		return c.memberCode(req.Group, c.caller.Groups().LeaveGroup(r))
+		return c.memberCode(req.Group, c.caller.Groups().Leave(r))
 	}
 	if req.Version < 3 {
 		resp.ErrorCode = leave(req.MemberID, nil)

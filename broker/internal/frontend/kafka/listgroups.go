@@ -18,7 +18,7 @@ func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResp
 		}
 		return
 	}
-	groups, err := c.caller.Groups().ListGroups(c.ctx)
+	groups, err := c.caller.Groups().List(c.ctx)
 	if err == kerr.NotCoordinator { // clients do not expect that code here
 		err = kerr.CoordinatorNotAvailable
 	}

@@ -17,7 +17,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 	for _, a := range req.GroupAssignment {
 		r.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
 	}
-	synced, err := c.caller.Groups().SyncGroup(c.ctx, r)
+	synced, err := c.caller.Groups().Sync(c.ctx, r)
 	resp.ErrorCode = c.memberCode(req.Group, err)
 	if err == nil {
 		c.door.heardMember.Store(new(time.Now()))

@@ -152,7 +152,7 @@ func TestKafkaGroupWithoutOffsets(t *testing.T) {
 	member := connect(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
 	publish(40)
 	wantFinding(t, n, "consumer-stuck", "audit is stuck: its rebalance has waited 40s for member hung at 127.0.0.1")
-	if g := n.Engine.Groups.GroupFacts(); g[0].Silent != "hung at 127.0.0.1" || g[1].Silent != "" {
+	if g := n.Engine.Groups.Facts(); g[0].Silent != "hung at 127.0.0.1" || g[1].Silent != "" {
 		t.Errorf("only one member sends no heartbeats: %+v", g)
 	}
 	wantFinding(t, n, "consumer-uncommitted")

@@ -72,7 +72,7 @@ func (mg *Manager) addTroubles(s *placement.NodeStatus) {
 	s.Failures = append(mg.Failures.Recent(), mg.Clients.ShortLived.Recent()...)
 	s.HasAbout = true
 	s.Budgets = mg.keyBudgets()
-	s.KafkaGroups = mg.engine.Groups.GroupFacts()
+	s.KafkaGroups = mg.engine.Groups.Facts()
 	s.Restarts = mg.disk.Restarts.Recent()
 	s.NoInodes = mg.disk.NoInodes.Load()
 	s.Traffic, s.Publishers = mg.trafficFacts()
