@@ -103,7 +103,8 @@ func checkSizes(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 		return nil
 	}
 	var refusal *wire.Error
-	refused, it := make([]byte, (b.Count+7)/8), b.Iterate(raw)
+	refused := make([]byte, (b.Count+7)/8)
+	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
 		if e, large := errors.AsType[*wire.Error](st.RecordLimit.Check(st.Name, wire.Size{Record: rec.Size(), Batch: len(b.Bytes)})); large {
 			refusal = cmp.Or(refusal, e)

@@ -34,7 +34,9 @@ func (p *Producer) admitKeys(b *wire.Batch, raw []byte) error {
 		}
 		each = replica.IndexedKeyBytes + int64(len(rec.Subject))
 		if subjects := (m.SubjectCeiling() - m.Subjects() + each - 1) / each; subjects < room {
-			budget, limit, room = &m.Index, m.SubjectCeiling(), subjects
+			budget = &m.Index
+			limit = m.SubjectCeiling()
+			room = subjects
 		}
 		return room
 	})

@@ -81,7 +81,9 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, er
 			return
 		}
 		s := states[key]
-		s.Partition, s.Newest, s.End = p.Number, versionOf(p, rec), offsets[key][0]+1
+		s.Partition = p.Number
+		s.Newest = versionOf(p, rec)
+		s.End = offsets[key][0] + 1
 		if !erased.Match(storage.Offset(rec.Offset), rec.Record) {
 			s.HasValue = !latest.Deletes(rec.Record)
 			s.Value = rec.Offset

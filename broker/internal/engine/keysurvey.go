@@ -155,7 +155,9 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveye
 	began := time.Now()
 	if start > s.start+(s.next-s.start)/2 { // most of the counted records are deleted
 		clear(s.sample)
-		s.start, s.next, s.bits = start, start, 0
+		s.start = start
+		s.next = start
+		s.bits = 0
 	}
 	reader := p.Reader(max(s.next, start))
 	defer reader.Close()

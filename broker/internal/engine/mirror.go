@@ -107,7 +107,10 @@ func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.
 // It returns the names of the rest, as far as the client may see them.
 func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *saving.Mirrored, others []saving.Other, all bool) (left []string, err error) {
 	drop := &saving.Mirrored{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
-	drop.Compare, drop.Names, drop.Consumed = true, asked.Names, asked.Consumed // the records go that only they have kept
+	// The records go that only these consumers have kept.
+	drop.Compare = true
+	drop.Names = asked.Names
+	drop.Consumed = asked.Consumed
 	for _, o := range others {
 		switch {
 		case st.Standby() && (all || o.Expires) && scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) == nil:

@@ -42,7 +42,8 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 		if pub.Keys != nil && len(batches) > 1 { // the next Admit uses their memory
 			pub.Keys = &raft.Keys{Records: slices.Clone(pub.Keys.Records)}
 		}
-		pub.Owner, all[i] = pub, pub
+		pub.Owner = pub
+		all[i] = pub
 		unsent += len(encoded)
 		waits = waits || p.rate.waits
 	}

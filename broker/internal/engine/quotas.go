@@ -45,7 +45,8 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 		if r.Who != "" && r.Who != t.Who {
 			continue
 		}
-		report, terms := usageReport{Report: en.Usage.Report(t, time.Now())}, t.Terms()
+		report := usageReport{Report: en.Usage.Report(t, time.Now())}
+		terms := t.Terms()
 		if r.Names {
 			report.Making = t.Making.Load() // first: a consumer is in its partition before it leaves Making
 		}

@@ -189,7 +189,8 @@ func (c *Coordinator) Reset() {
 
 // open returns the group with a key. It adds an empty one if there is none.
 func (c *Coordinator) open(key string) *group {
-	g, name := c.groups[key], nameOf(key)
+	g := c.groups[key]
+	name := nameOf(key)
 	if g == nil {
 		g = newGroup(key)
 		c.groups[key] = g

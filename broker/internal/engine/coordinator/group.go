@@ -128,7 +128,10 @@ func (g *group) remove(now time.Time, m *member) {
 }
 
 // hear notes a request of the member.
-func (m *member) hear(now time.Time) { m.heard, m.missing = now, false }
+func (m *member) hear(now time.Time) {
+	m.heard = now
+	m.missing = false
+}
 
 // end releases what the member holds. If it waits, it gets err.
 func (m *member) end(err error) {

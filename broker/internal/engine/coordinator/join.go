@@ -156,7 +156,9 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 		delete(g.byID, formerID)
 		g.fence = ""
 	}
-	m.id, m.request, g.byID[id] = id, r, m
+	m.id = id
+	m.request = r
+	g.byID[id] = m
 	m.hear(now)
 	if r.Instance != "" {
 		g.static[r.Instance] = m
@@ -202,7 +204,9 @@ func (g *group) completeJoin(now time.Time) {
 	}
 	g.generation++
 	g.fence = ""
-	g.state, g.protocol, g.gather = CompletingRebalance, g.vote(), time.Time{}
+	g.state = CompletingRebalance
+	g.protocol = g.vote()
+	g.gather = time.Time{}
 	g.setDeadline(now)
 	for _, m := range g.members {
 		m.synced = false

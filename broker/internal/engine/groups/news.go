@@ -23,7 +23,8 @@ type groupNews struct {
 
 // NoteSeek postpones the expiry of the Kafka group with this name, if there is one.
 func (gs *Groups) NoteSeek(ctx context.Context, name string) error {
-	stored, expires := gs.Catalog.State().KafkaGroups, gs.Config().KafkaGroupExpiry > 0
+	stored := gs.Catalog.State().KafkaGroups
+	expires := gs.Config().KafkaGroupExpiry > 0
 	if stored[name] == nil && (!expires || stored[unsweptName] != nil) {
 		return nil
 	}

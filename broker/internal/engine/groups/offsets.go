@@ -91,7 +91,9 @@ func (gs *Groups) confirmCoordinator(ctx context.Context) error {
 // CommitOffsets stores the offsets of a Kafka group. If it returns nil, each offset is stored or has an Err. A new
 // consumer counts for the client's quotas.
 func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*kafkaoffsets.Offset) error {
-	gs, name, topics := c.groups, importnames.GroupName(r.Group), c.readable(offsets)
+	gs := c.groups
+	name := importnames.GroupName(r.Group)
+	topics := c.readable(offsets)
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
@@ -99,7 +101,8 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	who := c.Applicant()
 	if err := gs.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
-		g.Number, who.NameIsFree = t.commits, t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
+		g.Number = t.commits
+		who.NameIsFree = t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
 		g.Fence, err = c.mayCommit(t, now, r, topics)
 		if err == nil && len(topics) > 0 {
 			gs.noteUse(t, name)
@@ -164,7 +167,8 @@ func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 	name := importnames.GroupName(r.Group)
 	record := cmp.Or(t.records[name], new(groupRecord))
 	subscribed := slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
-	owner, claims := append(record.ownersOf(c.groups.Catalog.State(), subscribed), c.id.Name)[0], c.mayOwn(record)
+	owner := append(record.ownersOf(c.groups.Catalog.State(), subscribed), c.id.Name)[0]
+	claims := c.mayOwn(record)
 	for _, o := range offsets {
 		if _, known := record.Streams[o.Stream.ID]; (!known || claims) && slices.Contains(subscribed, o.Stream.Name) {
 			t.noteStream(name, o.Stream.ID, owner)

@@ -139,7 +139,8 @@ func (gs *Groups) store() {
 		}
 		if err != nil {
 			gs.Log.Debug("the catalog has not stored the Kafka groups", zap.Error(err))
-			if err = kerr.NotCoordinator; gs.tenure == t {
+			err = kerr.NotCoordinator
+			if gs.tenure == t {
 				gs.resignLocked()
 			}
 		}
@@ -153,7 +154,8 @@ func (gs *Groups) store() {
 func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]*groupRecord {
 	copies := make(map[string]*groupRecord, len(names))
 	for name := range names {
-		r, saved := t.records[name], t.Save(name)
+		r := t.records[name]
+		saved := t.Save(name)
 		switch {
 		case len(saved) > 0:
 			r.Until = 0

@@ -60,7 +60,9 @@ func (gs *Groups) Sweep() {
 
 // noteUse postpones the expiry of a group. It rounds the time up, so that most commits need no write to the catalog.
 func (gs *Groups) noteUse(t *tenure, name string) {
-	if r, clock := t.records[name], gs.Config().Clock(); r != nil && r.Until != 0 && r.Until < clock.UnixMilli() {
+	r := t.records[name]
+	clock := gs.Config().Clock()
+	if r != nil && r.Until != 0 && r.Until < clock.UnixMilli() {
 		t.changed(name).Until = clock.Add(gs.sweepTime()).UnixMilli()
 	}
 }
