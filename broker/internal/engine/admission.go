@@ -88,7 +88,8 @@ func (g *gate) pass(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byte
 			return nil, &RecordError{Index: first(b.Iterate(raw), removesAll), Err: err}
 		}
 	}
-	if g.caller != nil && st.KeepLatest > 0 && !g.keys && first(b.Iterate(raw), (*wire.Record).HasKey) >= 0 {
+	guardsKeys := g.caller != nil && st.KeepLatest > 0 && !g.keys
+	if guardsKeys && first(b.Iterate(raw), (*wire.Record).HasKey) >= 0 {
 		if err := g.caller.mayChangeKeys(st); err != nil {
 			return nil, &RecordError{Index: first(b.Iterate(raw), (*wire.Record).HasKey), Err: err}
 		}

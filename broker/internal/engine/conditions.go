@@ -25,11 +25,12 @@ const damageTime = 100 * time.Millisecond
 // result is valid until the next call.
 func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Conditions) (*raft.Keys, error) {
 	conditional := c != nil && c.Key != 0
+	compacted := p.part.Latest() != nil
 	switch {
-	case conditional && p.part.Latest() == nil:
+	case conditional && !compacted:
 		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest "+
 			"records of each key can compare them", p.part.Stream().Name)}
-	case !conditional && (p.part.Latest() == nil || !p.part.Raft.TracksKeys()):
+	case !compacted, !conditional && !p.part.Raft.TracksKeys():
 		return nil, nil
 	}
 	w.keys = raft.Keys{Records: w.keys.Records[:0], Scattered: conditional && p.part.Scattered()}

@@ -58,8 +58,9 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	if one.By == "" && c.id.Remote.IsValid() {
 		one.By = c.id.Remote.Addr().String()
 	}
+	validPlace := place != "" && len(place) <= longestPlace && !strings.ContainsFunc(place, unicode.IsControl)
 	switch {
-	case !slices.Contains(registeredKinds, kind) || place == "" || len(place) > longestPlace || strings.ContainsFunc(place, unicode.IsControl):
+	case !slices.Contains(registeredKinds, kind) || !validPlace:
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
 			"a copy needs one of the kinds %q, and a place of up to %d bytes without control characters", registeredKinds, longestPlace)}
 	case one.note().In(st.Notes) != "":

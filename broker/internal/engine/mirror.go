@@ -93,7 +93,8 @@ func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *s
 func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	en := c.engine
 	defined := en.Catalog.State().Consumers.Reading(one.Name, st.ForConsumers())
-	if defined == nil || st.Standby() || one.Committed || one.Note != "" {
+	ofKafkaOrNATS := one.Committed || one.Note != ""
+	if defined == nil || st.Standby() || ofKafkaOrNATS {
 		return c.Groups().Restore(ctx, st, one)
 	}
 	if now := en.Config().Clock().UnixMilli(); max(defined.PausedUntil, now) == max(one.PausedUntil, now) {
@@ -112,8 +113,9 @@ func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *savi
 	drop.Names = asked.Names
 	drop.Consumed = asked.Consumed
 	for _, o := range others {
+		unwanted := all || o.Expires
 		switch {
-		case st.Standby() && (all || o.Expires) && scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) == nil:
+		case st.Standby() && unwanted && scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) == nil:
 			drop.Remove = append(drop.Remove, o)
 		case scope.Authorize(c.MayUnaudited, o.Name, new(o.Scope.ToLook()), nil) == nil:
 			left = append(left, o.Name)

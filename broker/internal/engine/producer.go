@@ -55,7 +55,8 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, err
 	}
 	st := en.LatestOf(part)
-	if err := closedError(st); err != nil && (st.ReadOnly == nil || o.Producer == 0) { // it may repeat a batch that is stored
+	mayRepeat := st.ReadOnly != nil && o.Producer != 0 // a batch that is stored
+	if err := closedError(st); err != nil && !mayRepeat {
 		return nil, err
 	}
 	if v := st.MapVersion; o.MapVersion != v {

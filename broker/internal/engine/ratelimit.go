@@ -31,7 +31,8 @@ func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) erro
 	r := &p.rate
 	r.limit = p.engine.Catalog.State().RateLimit(st)
 	r.waits = false
-	if p.gate.caller == nil || b.Large() && r.prepaid > 0 {
+	prepaid := b.Large() && r.prepaid > 0
+	if p.gate.caller == nil || prepaid {
 		r.limit = 0
 	}
 	if r.limit == 0 {

@@ -132,7 +132,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 		return high, nil
 	}
 	defer en.holdCopy(r.Runs).Release()
-	if st.Mirror != nil && len(r.Runs) == 0 && r.End == 0 && r.Start == 0 {
+	empty := len(r.Runs) == 0 && r.End == 0 && r.Start == 0
+	if st.Mirror != nil && empty {
 		if err := en.jobs.StoreDropped(st); err != nil {
 			return 0, err
 		}

@@ -49,8 +49,9 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64, r
 	}
 	l := o.enterLocked(key)
 	defer o.leaveLocked(key, l)
+	mayAdvance := func() bool { return l.known || l.running > 0 }
 	for {
-		for l.end < after && (l.known || l.running > 0) {
+		for l.end < after && mayAdvance() {
 			changed := l.changed
 			if ctx.Err() != nil {
 				return l.end, nil

@@ -90,7 +90,8 @@ func endangeredKeys(p *replica.Partition, e *api.Erase, below uint64) (keys [][]
 	st := p.Stream()
 	spared := func(filter string) bool { return e.Subject != "" && !wire.Covers(e.Subject, filter) }
 	splitsHistory := st.KeepLatest > 1 && slices.ContainsFunc(st.AllSubjects(), spared)
-	if len(e.Key) > 0 && (splitsHistory || p.Scattered()) {
+	sparesOlder := splitsHistory || p.Scattered()
+	if len(e.Key) > 0 && sparesOlder {
 		return [][]byte{latest.Digest(e.Key)}, nil
 	}
 	if splitsHistory {

@@ -252,7 +252,9 @@ func (c *Coordinator) Has(group, member string) bool {
 func (c *Coordinator) Awaited(group string) (member *JoinRequest, began, deadline time.Time) {
 	if g := c.groups[group]; g != nil {
 		for _, m := range g.members {
-			if g.state == PreparingRebalance && m.joining == nil || g.state == CompletingRebalance && m == g.leader {
+			owesJoin := g.state == PreparingRebalance && m.joining == nil
+			owesAssignments := g.state == CompletingRebalance && m == g.leader
+			if owesJoin || owesAssignments {
 				return &m.request, g.began, g.deadline
 			}
 		}

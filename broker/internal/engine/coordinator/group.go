@@ -169,7 +169,10 @@ func (g *group) expire(now time.Time) (gone []*member) {
 				session = min(session, max(returnTime, session/4))
 			}
 		}
-		if m.joining == nil && m.syncing == nil && (now.Sub(m.heard) >= session || owes && !now.Before(g.deadline)) {
+		waiting := m.joining != nil || m.syncing != nil
+		silent := now.Sub(m.heard) >= session
+		overdue := owes && !now.Before(g.deadline)
+		if !waiting && (silent || overdue) {
 			gone = append(gone, m)
 		}
 	}

@@ -125,8 +125,10 @@ func (g *group) admit(r *JoinRequest) (m *member, err error) {
 		}
 		r.Instance = m.request.Instance
 	}
-	if r.ProtocolType == "" || len(r.Protocols) > MaxProtocols || len(g.members) > 0 && r.ProtocolType != g.protocolType ||
-		!slices.ContainsFunc(r.Protocols, func(p Protocol) bool { return g.allOffer(p.Name, m) }) {
+	malformed := r.ProtocolType == "" || len(r.Protocols) > MaxProtocols
+	otherType := len(g.members) > 0 && r.ProtocolType != g.protocolType
+	offeredByAll := func(p Protocol) bool { return g.allOffer(p.Name, m) }
+	if malformed || otherType || !slices.ContainsFunc(r.Protocols, offeredByAll) {
 		return nil, kerr.InconsistentGroupProtocol
 	}
 	return m, nil
@@ -168,10 +170,14 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	g.subscribe(before.Topics, -1)
 
 	same := slices.EqualFunc(before.Protocols, r.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
+	repeats := formerID == id && same
+	followsStable := g.state == Stable && m != g.leader
+	replacesStatic := formerID != id && formerID != ""
+	keepsAssignment := g.state == Stable && slices.Equal(before.Topics, r.Topics)
 	switch {
-	case formerID == id && same && (g.state == CompletingRebalance || g.state == Stable && m != g.leader): // it has missed its answer
+	case repeats && (g.state == CompletingRebalance || followsStable): // it has missed its answer
 		answer(g.joined(m), nil)
-	case formerID != id && formerID != "" && g.state == Stable && slices.Equal(before.Topics, r.Topics) && g.vote() == g.protocol:
+	case replacesStatic && keepsAssignment && g.vote() == g.protocol:
 		// A static member gets its assignment again. It must not take itself for the leader, because nobody would get the assignments that it computes.
 		j := g.joined(m)
 		j.Members = nil
@@ -191,8 +197,15 @@ func (g *group) completeJoin(now time.Time) {
 		return
 	}
 	late := !now.Before(g.deadline)
-	if !late && (len(g.invited) > 0 || now.Before(g.gather)) ||
-		slices.ContainsFunc(g.members, func(m *member) bool { return m.joining == nil && (!late || m.request.Instance == "") }) { // expire removes it
+	expectsMore := len(g.invited) > 0 || now.Before(g.gather)
+	if expectsMore && !late {
+		return
+	}
+	awaited := func(m *member) bool {
+		static := m.request.Instance != ""
+		return m.joining == nil && (!late || !static) // expire removes one that is late
+	}
+	if slices.ContainsFunc(g.members, awaited) {
 		return
 	}
 	first := slices.IndexFunc(g.members, func(m *member) bool { return m.joining != nil })

@@ -110,8 +110,11 @@ func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
 	term := catalog.Term()
 	leading := catalog.Leading()
 	leads := catalog.IsLeader() && !gs.Stalled.Load()
-	if t := gs.tenure; t != nil && (!leads || t.term != term || t.leading != leading) {
-		gs.resignLocked()
+	if t := gs.tenure; t != nil {
+		interrupted := t.term != term || t.leading != leading
+		if interrupted || !leads {
+			gs.resignLocked()
+		}
 	}
 	if !leads {
 		return kerr.NotCoordinator

@@ -25,7 +25,8 @@ type groupNews struct {
 func (gs *Groups) NoteSeek(ctx context.Context, name string) error {
 	stored := gs.Catalog.State().KafkaGroups
 	expires := gs.Config().KafkaGroupExpiry > 0
-	if stored[name] == nil && (!expires || stored[unsweptName] != nil) {
+	mayLackRecord := expires && stored[unsweptName] == nil // no sweep has completed the records
+	if stored[name] == nil && !mayLackRecord {
 		return nil
 	}
 	// An operator may turn the expiry on later. Until then, a seek also works without a coordinator.

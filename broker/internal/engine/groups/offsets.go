@@ -102,7 +102,8 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	if err := gs.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
 		g.Number = t.commits
-		who.NameIsFree = t.sweptAll() && (t.records[name] == nil || !t.records[name].Wide)
+		wide := t.records[name] != nil && t.records[name].Wide
+		who.NameIsFree = t.sweptAll() && !wide
 		g.Fence, err = c.mayCommit(t, now, r, topics)
 		if err == nil && len(topics) > 0 {
 			gs.noteUse(t, name)
@@ -170,7 +171,9 @@ func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 	owner := append(record.ownersOf(c.groups.Catalog.State(), subscribed), c.id.Name)[0]
 	claims := c.mayOwn(record)
 	for _, o := range offsets {
-		if _, known := record.Streams[o.Stream.ID]; (!known || claims) && slices.Contains(subscribed, o.Stream.Name) {
+		_, known := record.Streams[o.Stream.ID]
+		mayOwn := !known || claims
+		if mayOwn && slices.Contains(subscribed, o.Stream.Name) {
 			t.noteStream(name, o.Stream.ID, owner)
 		} else { // no join has checked that the owner may read this topic
 			t.noteStream(name, o.Stream.ID, "")
@@ -246,7 +249,8 @@ func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*kafk
 	partitions := make(map[*catalog.Stream][]uint32)
 	failed := make(map[*catalog.Stream]error)
 	for _, o := range offsets {
-		if o.Found || o.Err != nil && !errors.Is(o.Err, auth.ErrDenied) {
+		hasFailed := o.Err != nil && !errors.Is(o.Err, auth.ErrDenied)
+		if o.Found || hasFailed {
 			partitions[o.Stream] = append(partitions[o.Stream], o.Partition)
 			failed[o.Stream] = cmp.Or(failed[o.Stream], o.Err)
 		}

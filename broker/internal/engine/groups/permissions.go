@@ -178,7 +178,9 @@ func (c *Client) MayShare(name string, st *catalog.Stream) error {
 // Otherwise these offsets may belong to another team.
 func (c *Client) mayOwn(r *groupRecord) bool {
 	for id, owner := range r.Streams {
-		if st := c.groups.Catalog.State().Streams[id]; owner == "" && st != nil && st.Deleted == 0 && !c.Could(auth.Read, "", st.AllSubjects()...) {
+		st := c.groups.Catalog.State().Streams[id]
+		living := st != nil && st.Deleted == 0
+		if owner == "" && living && !c.Could(auth.Read, "", st.AllSubjects()...) {
 			return false
 		}
 	}
@@ -187,9 +189,16 @@ func (c *Client) mayOwn(r *groupRecord) bool {
 
 // ownersOf returns the owners of the offsets in topics; see groupRecord.Streams. r may be nil.
 func (r *groupRecord) ownersOf(state *catalog.State, topics []string) (owners []string) {
+	if r == nil {
+		return nil
+	}
 	for _, topic := range topics {
-		if st := state.Stream(topic); r != nil && st != nil && r.Streams[st.ID] != "" && !slices.Contains(owners, r.Streams[st.ID]) {
-			owners = append(owners, r.Streams[st.ID])
+		st := state.Stream(topic)
+		if st == nil {
+			continue
+		}
+		if owner := r.Streams[st.ID]; owner != "" && !slices.Contains(owners, owner) {
+			owners = append(owners, owner)
 		}
 	}
 	return owners
@@ -199,7 +208,9 @@ func (r *groupRecord) ownersOf(state *catalog.State, topics []string) (owners []
 func (r *groupRecord) readWith(state *catalog.State, topics []string, except string) (found []string) {
 	if owners := r.ownersOf(state, topics); len(owners) > 0 {
 		for id, owner := range r.Streams {
-			if st := state.Streams[id]; st != nil && st.Deleted == 0 && owner != except && slices.Contains(owners, owner) {
+			st := state.Streams[id]
+			living := st != nil && st.Deleted == 0
+			if living && owner != except && slices.Contains(owners, owner) {
 				found = append(found, st.Name)
 			}
 		}

@@ -87,7 +87,8 @@ func (t *tenure) noteClient(name, id string) {
 		}
 		t.used = true
 	}
-	if r := t.records[name]; id != name && (r == nil || r.ID == nil) {
+	hasID := t.records[name] != nil && t.records[name].ID != nil
+	if id != name && !hasID {
 		t.changed(name).ID = new([]byte(id))
 	}
 }
@@ -219,7 +220,9 @@ func (gs *Groups) load(t *tenure) {
 			gs.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
 		}
 		t.records[name] = r
-		if !t.room.take(name, r, data) || err != nil || r.Until == 0 && r.Groups == nil {
+		fits := t.room.take(name, r, data)
+		lostMembers := r.Until == 0 && r.Groups == nil // they did not fit
+		if !fits || err != nil || lostMembers {
 			t.changed(name)
 		}
 		r.Groups = nil

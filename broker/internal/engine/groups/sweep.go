@@ -70,7 +70,9 @@ func (gs *Groups) noteUse(t *tenure, name string) {
 // noteStream notes that a group has offsets in a stream. If that is new, the time until its expiry begins again.
 func (t *tenure) noteStream(name string, stream uint64, owner string) {
 	if r := t.records[name]; r != nil {
-		if has, known := r.Streams[stream]; known && (has != "" || owner == "") {
+		has, known := r.Streams[stream]
+		getsOwner := has == "" && owner != ""
+		if known && !getsOwner {
 			return
 		}
 	}
@@ -130,8 +132,10 @@ func byName(found []consume.State) map[string]storedName {
 		if s.Kafka {
 			n.kafka = append(n.kafka, s.Stream.ID)
 		}
-		n.used = n.used || !s.Kafka || s.Stream.Restoring || s.Stream.ReadOnly != nil
-		n.wide = n.wide || s.Definition == 0 && !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
+		closed := s.Stream.Restoring || s.Stream.ReadOnly != nil
+		n.used = n.used || !s.Kafka || closed
+		reachesBeyond := s.Definition == 0 && !env.CoversFilters(s.Stream.AllSubjects(), s.Config.Filters)
+		n.wide = n.wide || reachesBeyond
 		names[s.Name] = n
 	}
 	return names
@@ -174,8 +178,10 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 					delete(t.changed(name).Streams, id)
 				}
 			}
-			// The catalog lacks a record if there was no room.
-			if wide := n.wide || r.Wide && len(silent) > 0; wide != r.Wide || gs.Catalog.State().KafkaGroups[name] == nil {
+			mayStayWide := r.Wide && len(silent) > 0
+			wide := n.wide || mayStayWide
+			unstored := gs.Catalog.State().KafkaGroups[name] == nil // there was no room
+			if wide != r.Wide || unstored {
 				t.changed(name).Wide = wide
 			}
 			if n.used && len(r.Streams) > 0 {
@@ -195,8 +201,13 @@ func (gs *Groups) expired(t *tenure, now time.Time, name string) error {
 	r := t.records[name]
 	expiry := gs.Config().KafkaGroupExpiry
 	clock := gs.disk.Trusted.Load()
-	if r == nil || r.Until == 0 || len(t.Keys(name)) > 0 || expiry == 0 || clock == nil ||
-		clock.Sub(time.UnixMilli(r.Until)) < expiry || now.Sub(t.began) < min(expiry, sweepEvery) {
+	empty := r != nil && r.Until != 0 && len(t.Keys(name)) == 0
+	if !empty || expiry == 0 || clock == nil {
+		return kerr.NonEmptyGroup
+	}
+	usedLately := clock.Sub(time.UnixMilli(r.Until)) < expiry
+	beganLately := now.Sub(t.began) < min(expiry, sweepEvery)
+	if usedLately || beganLately {
 		return kerr.NonEmptyGroup
 	}
 	return nil
