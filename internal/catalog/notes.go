@@ -5,8 +5,27 @@ import (
 	"maps"
 )
 
-// Notes are texts that a gateway keeps with a stream, by their names. The cluster does not read them. They go with the stream, and come back with it.
-type Notes map[string]string
+// Notes are texts that front ends keep with a stream, by their names. They go with the stream, and come back with it.
+// Package streamnotes lists all notes, and reads and writes them for the rest of a node.
+type Notes map[NoteName]string
+
+// NoteName is the name of a note. It is no string, so that the compiler refuses an index such as notes["nats"]. In JSON
+// it is one.
+type NoteName struct{ name string }
+
+// NoteNamed returns the name of a note. Only package streamnotes should call it.
+func NoteNamed(name string) NoteName { return NoteName{name} }
+
+func (n NoteName) String() string { return n.name }
+
+// MarshalText implements encoding.TextMarshaler.
+func (n NoteName) MarshalText() ([]byte, error) { return []byte(n.name), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (n *NoteName) UnmarshalText(text []byte) error {
+	n.name = string(text)
+	return nil
+}
 
 // KafkaPolicyNote names the note that tells Kafka's policy "compact,delete" without limits from "compact", and an
 // explicit "delete" from the default.
@@ -23,7 +42,8 @@ func (n Notes) validate(stream string) error {
 	if len(n) > MaxNotes {
 		return &StreamError{stream, MaxNotes, fmt.Sprintf("%d notes are above the limit of %d", len(n), MaxNotes), ErrLimit}
 	}
-	for name, text := range n {
+	for note, text := range n {
+		name := note.name
 		if len(name)+len(text) > MaxNote {
 			return &StreamError{stream, MaxNote, fmt.Sprintf("the note %.32q has %d bytes, limit %d", name, len(name)+len(text), MaxNote), ErrLimit}
 		}

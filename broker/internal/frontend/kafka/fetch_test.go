@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
 )
@@ -94,7 +95,7 @@ func TestGapsAndBounds(t *testing.T) {
 		c.Clock = func() time.Time { return start.Add(time.Duration(ahead.Load()) * time.Second) }
 	})
 	c := dialRaw(t, n)
-	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "a", Notes: catalog.Notes{"kafka.message.timestamp.type": "LogAppendTime"}})
+	nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "a", Notes: streamnotes.Text("kafka.message.timestamp.type").Set(nil, "LogAppendTime")})
 	for i, key := range []string{"old", "gone", "gone", "kept", "gone", "gone"} {
 		ahead.Add(1)
 		c.stores("a", batchOf(kmsg.Record{Key: []byte(key), Value: fmt.Append(nil, i)}), int64(i))

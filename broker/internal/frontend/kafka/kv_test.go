@@ -160,7 +160,7 @@ func TestKeyOfBothProtocols(t *testing.T) {
 func TestKeyFromBeforeTheUpgrade(t *testing.T) {
 	b := newBucket(t, false)
 	b.produce(1, keyed("k", "old"))
-	_, err := b.n.Engine.Note(t.Context(), "users", catalog.Notes{"keys.scattered": ""})
+	_, err := b.n.Engine.Note(t.Context(), "users", streamnotes.Scattered.Clear(nil))
 	b.must(err)
 	nodetest.StopNode(t, b.n)
 	b.n = nodetest.StartNode(t, b.n.Disk.Data.Dir, withDoor)

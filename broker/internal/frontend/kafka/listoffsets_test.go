@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	"github.com/tidewire/tidewire/broker/internal/replica/timeindex"
 	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -183,17 +184,17 @@ func TestSeekStopsAtSkippedOffsets(t *testing.T) {
 }
 
 func TestLogAppendTimeNeedsNoIndex(t *testing.T) {
-	const note = "kafka.message.timestamp.type"
+	const note streamnotes.Text = "kafka.message.timestamp.type"
 	n := loneNode(t)
-	st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders", Notes: catalog.Notes{note: "LogAppendTime"}})
+	st := nodetest.CreateOn(t, n, catalog.StreamSpec{Name: "orders", Notes: note.Set(nil, "LogAppendTime")})
 	c, p := dialRaw(t, n), nodetest.ReplicaOn(t, n, st)
 	c.stores("orders", batchOf(keyed("k", "v")), 0)
 	if awaitIndex(t, n, st, 1); p.Times.Scanned.Load() > 0 {
 		t.Fatal("the node has indexed the topic")
 	}
-	if _, err := n.Engine.Note(t.Context(), "orders", catalog.Notes{note: "CreateTime"}); err != nil {
+	if _, err := n.Engine.Note(t.Context(), "orders", note.Set(nil, "CreateTime")); err != nil {
 		t.Fatal(err)
 	}
-	nodetest.Eventually(t, "the setting holds", func() bool { return p.Stream().Notes[note] == "CreateTime" })
+	nodetest.Eventually(t, "the setting holds", func() bool { return note.In(p.Stream().Notes) == "CreateTime" })
 	timeline{1000}.check(t, n, st)
 }

@@ -11,7 +11,7 @@ import (
 func Kafka(notes catalog.Notes) kafkatopic.Settings {
 	s := make(kafkatopic.Settings)
 	for i := 0; i < len(kafkatopic.Configs) && len(notes) > 0; i++ {
-		if value := notes[string(kafka)+kafkatopic.Configs[i].Name]; value != "" {
+		if value := kafka.Of(kafkatopic.Configs[i].Name).In(notes); value != "" {
 			s[kafkatopic.Configs[i].Name] = value
 		}
 	}
@@ -22,8 +22,8 @@ func Kafka(notes catalog.Notes) kafkatopic.Settings {
 func KafkaChanges(s kafkatopic.Settings, notes catalog.Notes) catalog.Notes {
 	changes := make(catalog.Notes)
 	for _, c := range kafkatopic.Configs {
-		if notes[string(kafka)+c.Name] != s[c.Name] {
-			changes[string(kafka)+c.Name] = s[c.Name]
+		if note := kafka.Of(c.Name); note.In(notes) != s[c.Name] {
+			note.Set(changes, s[c.Name])
 		}
 	}
 	return changes
@@ -32,7 +32,7 @@ func KafkaChanges(s kafkatopic.Settings, notes catalog.Notes) catalog.Notes {
 // DescribeKafka returns a phrase for each setting in a change of notes, for the audit log.
 func DescribeKafka(changes catalog.Notes) (phrases []string) {
 	for _, c := range kafkatopic.Configs {
-		if value, changed := changes[string(kafka)+c.Name]; changed {
+		if value, changed := changes[kafka.Of(c.Name).name()]; changed {
 			phrases = append(phrases, fmt.Sprintf("%s %q", c.Name, value))
 		}
 	}
@@ -42,5 +42,5 @@ func DescribeKafka(changes catalog.Notes) (phrases []string) {
 // UsesLogAppendTime reports whether Kafka clients get the log append time as the timestamp of a record, in a stream
 // with these notes. It does not allocate.
 func UsesLogAppendTime(notes catalog.Notes) bool {
-	return notes[string(kafka)+kafkatopic.TimestampType] == kafkatopic.LogAppendTime
+	return Text(kafka+kafkatopic.TimestampType).In(notes) == kafkatopic.LogAppendTime
 }

@@ -1,5 +1,5 @@
 // Package streamnotes lists the notes that nodes keep with a stream in the catalog. Only this package and the catalog
-// index cluster.Notes. It does no I/O.
+// index catalog.Notes. It does no I/O.
 //
 // A node ignores the notes that it does not know. So a new note needs a new data format only if all nodes must obey it.
 // In a change, an empty text removes its note.

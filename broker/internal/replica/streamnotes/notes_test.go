@@ -1,6 +1,7 @@
 package streamnotes
 
 import (
+	"encoding/json"
 	"maps"
 	"testing"
 
@@ -9,21 +10,29 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// stored has every note as catalogs hold it.
-var stored = catalog.Notes{
-	"nats": `{"name":"a"}`, "kafka.cleanup.policy": "compact,delete", "kafka.message.timestamp.type": "LogAppendTime",
-	"nats.consumer.billing": "{}", "copy.0f": `{"kind":"backup"}`, "restore.lineage": "first", "mirror.origin": "east",
-	"mirror.promoted": "1700000000123", "gaps": "copied", "keys.scattered": "yes", "mirror.oversize": "/saved",
+// storedJSON has every note as catalogs hold it.
+const storedJSON = `{"copy.0f":"{\"kind\":\"backup\"}","gaps":"copied","kafka.cleanup.policy":"compact,delete",` +
+	`"kafka.message.timestamp.type":"LogAppendTime","keys.scattered":"yes","mirror.origin":"east","mirror.oversize":"/saved",` +
+	`"mirror.promoted":"1700000000123","nats":"{\"name\":\"a\"}","nats.consumer.billing":"{}","restore.lineage":"first"}`
+
+func decode(t *testing.T, text string) (notes catalog.Notes) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &notes); err != nil {
+		t.Fatal(err)
+	}
+	return notes
 }
 
 func TestStoredForm(t *testing.T) {
+	stored := decode(t, storedJSON)
 	got := KafkaChanges(kafkatopic.Settings{kafkatopic.TimestampType: kafkatopic.LogAppendTime}, nil)
 	for note, text := range map[Text]string{NATS: `{"name":"a"}`, KafkaPolicy: "compact,delete", Lineage: "first", Origin: "east",
 		NATSConsumers.Of("billing"): "{}", Copies.Of("0f"): `{"kind":"backup"}`, Oversize: "/saved"} {
 		note.Set(got, text)
 	}
-	if Gaps.Set(Scattered.Set(Promoted.Set(got, 1700000000123))); !maps.Equal(got, stored) {
-		t.Errorf("got  %v\nwant %v", got, stored)
+	Gaps.Set(Scattered.Set(Promoted.Set(got, 1700000000123)))
+	if encoded, err := json.Marshal(got); err != nil || string(encoded) != storedJSON {
+		t.Errorf("got  %s, %v\nwant %s", encoded, err, storedJSON)
 	}
 	if got := maps.Collect(NATSConsumers.All(stored)); !maps.Equal(got, map[string]string{"billing": "{}"}) {
 		t.Errorf("the consumers are %v", got)
@@ -35,9 +44,9 @@ func TestStoredForm(t *testing.T) {
 
 func TestWhatCopiesKeep(t *testing.T) {
 	described := new(adminv1.Stream)
-	Export(&catalog.Stream{KeepLatest: 1, Notes: stored}, described)
+	Export(&catalog.Stream{KeepLatest: 1, Notes: decode(t, storedJSON)}, described)
 	got, err := Import(described, NATS.Set(nil, described.NatsSettings))
-	want := catalog.Notes{"nats": `{"name":"a"}`, "kafka.cleanup.policy": "compact,delete", "kafka.message.timestamp.type": "LogAppendTime"}
+	want := decode(t, `{"nats":"{\"name\":\"a\"}","kafka.cleanup.policy":"compact,delete","kafka.message.timestamp.type":"LogAppendTime"}`)
 	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v and %v, want %v", got, err, want)
 	}

@@ -11,15 +11,17 @@ import (
 // Text names a note with a text.
 type Text string
 
+func (n Text) name() catalog.NoteName { return catalog.NoteNamed(string(n)) }
+
 // In returns the text, or "".
-func (n Text) In(notes catalog.Notes) string { return notes[string(n)] }
+func (n Text) In(notes catalog.Notes) string { return notes[n.name()] }
 
 // Set adds the note to a change, which may be nil, and returns the change.
 func (n Text) Set(change catalog.Notes, text string) catalog.Notes {
 	if change == nil {
 		change = make(catalog.Notes)
 	}
-	change[string(n)] = text
+	change[n.name()] = text
 	return change
 }
 
@@ -56,7 +58,7 @@ func (f Family) Of(key string) Text { return Text(string(f) + key) }
 func (f Family) All(notes catalog.Notes) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for name, text := range notes {
-			if key, ok := strings.CutPrefix(name, string(f)); ok && !yield(key, text) {
+			if key, ok := strings.CutPrefix(name.String(), string(f)); ok && !yield(key, text) {
 				return
 			}
 		}

@@ -133,7 +133,7 @@ var usualSettings = map[string]settings{
 // open returns a Stream whose log has 1,000 records.
 func (c settings) open(t *testing.T) (*Stream, *memoryLog) {
 	l := &memoryLog{before: func(uint64) error { return nil }, stream: &catalog.Stream{Partitions: make([]catalog.Partition, 1),
-		Retention: c.limits, KeepLatest: c.per, Notes: catalog.Notes{string(streamnotes.NATS): "{" + c.note + "}"}}}
+		Retention: c.limits, KeepLatest: c.per, Notes: streamnotes.NATS.Set(nil, "{"+c.note+"}")}}
 	l.grow(rand.New(rand.NewPCG(1, 1)), 1000)
 	all := &Streams{Memory: &memory.New(1 << 30).Index}
 	t.Cleanup(func() {
