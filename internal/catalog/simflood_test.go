@@ -75,19 +75,24 @@ func (w *simWorld) observeTraffic(o *Observations) {
 	}
 }
 
+// oneByte is the forecast of one byte a second.
+var oneByte = forecast.Present([]float64{1})
+
 // presentForecast returns when the rates of the last step fill the disk of a node that has a share of each load, and
 // which stream grows most until then.
 func (w *simWorld) presentForecast(n *simNode, shares []float64) (after time.Duration, stream uint64) {
-	var logs []forecast.Growth
+	space := forecast.Space{Free: max(n.capacity-n.needs, 0), Within: forecast.Horizon * forecast.Slot}
 	for i, l := range w.loads {
 		rate := shares[i] * l.stored
-		logs = append(logs, forecast.Growth{Stream: w.streamOf(i).Name, Rate: rate, Most: rate*l.keeps.Seconds() - shares[i]*l.size(w.now)})
+		if most := rate*l.keeps.Seconds() - shares[i]*l.size(w.now); most > 0 {
+			space.Logs = append(space.Logs, forecast.Log{Name: w.streamOf(i).Name, In: oneByte, Share: forecast.Share{Usual: rate}, MaxBytes: most})
+		}
 	}
-	after, name := forecast.FullAtPresentRates(n.capacity-n.needs, logs)
-	if after == forecast.Never {
-		return after, 0
+	full := space.Full()
+	if full.Likely == forecast.Never {
+		return forecast.Never, 0
 	}
-	return after, w.Stream(name).ID
+	return full.Likely, w.Stream(full.Stream).ID
 }
 
 // warn returns what a node without a learned forecast reports. Like the judge, it waits a minute before it believes

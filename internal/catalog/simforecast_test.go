@@ -77,16 +77,25 @@ func (f *simForecaster) learnedAlarm(loads []*simLoad, now time.Duration, free f
 	for h := range in.Mean {
 		in.Mean[h] = f.learned.At(h + len(f.history) - f.since)
 	}
-	disk := forecast.Disk{Free: max(free, 0), In: &in, Stored: make([]forecast.Stored, len(loads))}
+	weights := make([]float64, len(loads))
 	for i, l := range loads {
-		s := &disk.Stored[i]
-		s.Share, s.Bytes, s.MaxAge = f.shares[i]*(l.written(now)-l.written(now-simDay)), f.shares[i]*l.size(now), l.keeps
-		for k := range l.keeps / forecast.Slot {
-			from := now - l.keeps + k*forecast.Slot
-			s.Leaves[k] = f.shares[i] * (l.written(from+forecast.Slot) - l.written(from))
-		}
+		weights[i] = f.shares[i] * (l.written(now) - l.written(now-simDay))
 	}
-	if after := disk.Full().Alarm; after < fullLater {
+	shares := forecast.Divide(&in, weights, make([]*forecast.Forecast, len(loads)))
+	space := forecast.Space{Free: max(free, 0)}
+	for i, l := range loads {
+		log := forecast.Log{In: &in, Share: shares[i], MaxAge: l.keeps}
+		rest := f.shares[i] * l.size(now)
+		for age := l.keeps; age >= forecast.Slot; age -= forecast.Slot {
+			if bytes := f.shares[i] * (l.written(now-age+forecast.Slot) - l.written(now-age)); bytes > 0 {
+				log.Held = append(log.Held, forecast.Aged{Age: age, Bytes: bytes})
+				rest -= bytes
+			}
+		}
+		log.Held = append(log.Held, forecast.Aged{Bytes: max(rest, 0)})
+		space.Logs = append(space.Logs, log)
+	}
+	if after := space.Full().Alarm; after < fullLater {
 		return now + after
 	}
 	return 0

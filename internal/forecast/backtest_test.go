@@ -241,12 +241,12 @@ func TestRealDisks(t *testing.T) {
 				for k := 0; k < Horizon && !e.truth; k++ {
 					e.truth, e.after = used[n+k] >= size, k+1
 				}
-				s := Stored{Share: 1, Bytes: used[n-1] * Slot.Seconds(), MaxAge: keeps * Slot}
+				l := Log{In: f, Share: Share{Usual: 1}, MaxAge: keeps * Slot}
 				for k, v := range y[n-keeps : n] {
-					s.Leaves[k] = v * Slot.Seconds()
+					l.Held = append(l.Held, Aged{l.MaxAge - time.Duration(k)*Slot, v * Slot.Seconds()})
 				}
-				d := Disk{Free: (size - used[n-1]) * Slot.Seconds(), In: f, Stored: []Stored{s}}
-				e.on = d.space().course(alarm).full() <= Horizon*Slot
+				s := Space{Free: (size - used[n-1]) * Slot.Seconds(), Logs: []Log{l}}
+				e.on = s.course(alarm).full() <= Horizon*Slot
 				a[i] = append(a[i], e)
 				e.on = predictLinear(used[:n], 12) >= size
 				b[i] = append(b[i], e)

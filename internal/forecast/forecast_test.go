@@ -102,30 +102,32 @@ func near(got, want time.Duration) bool { return got != Never && (got-want).Abs(
 // A disk is full when the streams without limits fill it. What retention deletes makes room.
 func TestDisk(t *testing.T) {
 	const hour = 3600.0
+	in := flat(1)
+	all, half := Share{Usual: 1}, Share{Usual: .5}
+	holds := func(bytes float64) []Aged { return []Aged{{Bytes: bytes}} }
 	for name, c := range map[string]struct {
 		free   float64
-		stored []Stored
+		logs   []Log
 		full   time.Duration
 		stream string
 	}{
-		"keeps all":                  {10 * hour, []Stored{{Name: "a", Share: .25}, {Name: "b", Share: .75}}, 10 * time.Hour, "b"},
-		"in three days":              {72 * hour, []Stored{{Name: "a", Share: 1}}, 72 * time.Hour, "a"},
-		"size limit":                 {10 * hour, []Stored{{Name: "a", Share: 1, Bytes: 5 * hour, MaxBytes: 6 * hour}}, Never, "a"},
-		"size limit above the space": {10 * hour, []Stored{{Name: "a", Share: 1, Bytes: 5 * hour, MaxBytes: 20 * hour}}, 10 * time.Hour, "a"},
-		"age limit":                  {10 * hour, []Stored{{Name: "a", Share: 1, MaxAge: 6 * time.Hour}}, Never, "a"},
-		"age limit above the space":  {10 * hour, []Stored{{Name: "a", Share: 1, MaxAge: 12 * time.Hour}}, 10 * time.Hour, "a"},
-		"one of two is limited":      {10 * hour, []Stored{{Name: "a", Share: .5, Bytes: 9 * hour, MaxBytes: 9 * hour}, {Name: "b", Share: .5}}, 20 * time.Hour, "b"},
+		"keeps all":                  {10 * hour, []Log{{Name: "a", Share: Share{Usual: .25}}, {Name: "b", Share: Share{Usual: .75}}}, 10 * time.Hour, "b"},
+		"in three days":              {72 * hour, []Log{{Name: "a", Share: all}}, 72 * time.Hour, "a"},
+		"size limit":                 {10 * hour, []Log{{Name: "a", Share: all, Held: holds(5 * hour), MaxBytes: 6 * hour}}, Never, "a"},
+		"size limit above the space": {10 * hour, []Log{{Name: "a", Share: all, Held: holds(5 * hour), MaxBytes: 20 * hour}}, 10 * time.Hour, "a"},
+		"age limit":                  {10 * hour, []Log{{Name: "a", Share: all, MaxAge: 6 * time.Hour}}, Never, "a"},
+		"age limit above the space":  {10 * hour, []Log{{Name: "a", Share: all, MaxAge: 12 * time.Hour}}, 10 * time.Hour, "a"},
+		"one of two is limited":      {10 * hour, []Log{{Name: "a", Share: half, Held: holds(9 * hour), MaxBytes: 9 * hour}, {Name: "b", Share: half}}, 20 * time.Hour, "b"},
+		"a segment expires":          {10 * hour, []Log{{Name: "a", Share: all, Held: []Aged{{43 * time.Hour, 20 * hour}}, MaxAge: 48 * time.Hour}}, 30 * time.Hour, "a"},
 		"no stream":                  {10, nil, Never, ""},
 	} {
-		d := Disk{Free: c.free, In: flat(1), Stored: c.stored}
-		if f := d.Full(); !(f.Likely == c.full || near(f.Likely, c.full)) || f.Stream != c.stream || f.Early > f.Likely || f.Latest < f.Likely {
+		for i := range c.logs {
+			c.logs[i].In = in
+		}
+		s := Space{Free: c.free, Logs: c.logs}
+		if f := s.Full(); !(f.Likely == c.full || near(f.Likely, c.full)) || f.Stream != c.stream || f.Early > f.Likely || f.Latest < f.Likely {
 			t.Errorf("%s: full in %v (%v to %v) because of %q, want %v, %q", name, f.Likely, f.Early, f.Latest, f.Stream, c.full, c.stream)
 		}
-	}
-	leaves := Stored{Name: "a", Share: 1, Bytes: 20 * hour, MaxAge: 48 * time.Hour}
-	leaves.Leaves[10] = 20 * hour // after 5 hours
-	if f := (&Disk{Free: 10 * hour, In: flat(1), Stored: []Stored{leaves}}).Full(); !near(f.Likely, 30*time.Hour) {
-		t.Errorf("with a segment that expires: full in %v", f.Likely)
 	}
 }
 

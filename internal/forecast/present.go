@@ -3,7 +3,6 @@ package forecast
 import (
 	"math"
 	"slices"
-	"time"
 )
 
 // PresentRate returns the present one of rates, which are those of each Step, oldest first. It is the mean of the last half hour, or of the
@@ -45,30 +44,3 @@ const (
 	firstDoubt = 3   // what it is higher with one rate
 	doubtSlots = 30  // sets how fast it rises in the first hours
 )
-
-// Growth is how one log grows at present.
-type Growth struct {
-	Stream string
-	Rate   float64 // bytes a second
-	Most   float64 // bytes by which it can grow before retention deletes as much as arrives; may be infinite, or below 0
-}
-
-// oneByte is the forecast of one byte a second.
-var oneByte = Present([]float64{1})
-
-// FullAtPresentRates says when logs have used up free bytes if their rates stay as they are, and which stream has grown most by then. It
-// returns Never if that takes more than a day. It needs no history, so it also serves a new node and a sudden flood.
-func FullAtPresentRates(free float64, logs []Growth) (after time.Duration, stream string) {
-	s := Space{Free: max(free, 0), Within: Horizon * Slot}
-	for _, g := range logs {
-		if g.Most > 0 {
-			s.Logs = append(s.Logs, Log{Name: g.Stream, In: oneByte, Share: Share{Usual: g.Rate}, MaxBytes: g.Most})
-		}
-	}
-	c := s.course(likely)
-	after = c.full()
-	if after == Never {
-		return Never, ""
-	}
-	return after, c.grownMost(after)
-}

@@ -10,24 +10,26 @@ import (
 )
 
 func TestFullAtPresentRates(t *testing.T) {
-	all := math.Inf(1)
+	const all = 0
+	grows := func(name string, rate, most float64) Log {
+		return Log{Name: name, In: oneByte, Share: Share{Usual: rate}, MaxBytes: most}
+	}
 	for name, x := range map[string]struct {
 		free   float64
-		logs   []Growth
+		logs   []Log
 		after  time.Duration
 		stream string
 	}{
-		"no traffic":                 {1000, nil, Never, ""},
-		"no traffic on a full disk":  {-5, nil, Never, ""},
-		"one stream":                 {1000, []Growth{{"a", 10, all}}, 101 * time.Second, "a"},
-		"more than a day":            {1e6, []Growth{{"a", 10, all}}, Never, ""},
-		"retention stops it":         {1000, []Growth{{"a", 500, 999}}, Never, ""},
-		"the slower one fills it":    {1000, []Growth{{"fast", 100, 200}, {"slow", 1, all}}, 801 * time.Second, "slow"},
-		"partitions count together":  {700, []Growth{{"a", 3, all}, {"b", 2, all}, {"b", 2, all}}, 101 * time.Second, "b"},
-		"above its limit frees none": {1000, []Growth{{"a", 10, all}, {"b", 10, -5000}}, 101 * time.Second, "a"},
+		"no traffic":                {1000, nil, Never, ""},
+		"one stream":                {1000, []Log{grows("a", 10, all)}, 101 * time.Second, "a"},
+		"more than a day":           {1e6, []Log{grows("a", 10, all)}, Never, ""},
+		"retention stops it":        {1000, []Log{grows("a", 500, 999)}, Never, ""},
+		"the slower one fills it":   {1000, []Log{grows("fast", 100, 200), grows("slow", 1, all)}, 801 * time.Second, "slow"},
+		"partitions count together": {700, []Log{grows("a", 3, all), grows("b", 2, all), grows("b", 2, all)}, 101 * time.Second, "b"},
 	} {
-		if after, stream := FullAtPresentRates(x.free, x.logs); after != x.after || stream != x.stream {
-			t.Errorf("%s: full after %v by %q, want %v by %q", name, after, stream, x.after, x.stream)
+		s := Space{Free: x.free, Logs: x.logs, Within: Horizon * Slot}
+		if f := s.Full(); f.Likely != x.after || x.after != Never && f.Stream != x.stream {
+			t.Errorf("%s: full after %v by %q, want %v by %q", name, f.Likely, f.Stream, x.after, x.stream)
 		}
 	}
 }

@@ -114,12 +114,6 @@ func (r *reading) nearness(t time.Duration) (part float64) {
 	return part
 }
 
-// Range returns when the reader begins to lose records in a fast and in a slow course. It is between them with a probability of 80%.
-func (r *Reader) Range() (early, latest time.Duration) {
-	expected := r.Outcome(likely).Loses
-	return min(r.Outcome(fast).Loses, expected), max(r.Outcome(slow).Loses, expected)
-}
-
 // passed returns where a reader is that has finished amount since at. Both are indexes into rates, which hold unit each.
 func passed(rates []float64, at, amount, unit float64) float64 {
 	for amount > 0 && at < float64(len(rates)) {

@@ -104,10 +104,9 @@ func Divide(in *Forecast, weights []float64, own []*Forecast) []Share {
 // Full says when a disk is full. Each time is Never if that does not happen.
 type Full struct {
 	Likely        time.Duration
-	Early, Latest time.Duration    // it happens between them with a probability of 80%
-	Alarm         time.Duration    // the time that warnings use: 70% of the courses are later
-	Stream        string           // grows most until then, or within a day; empty if none grows
-	Free          [Horizon]float64 // at the end of each slot; only Disk sets it
+	Early, Latest time.Duration // it happens between them with a probability of 80%
+	Alarm         time.Duration // the time that warnings use: 70% of the courses are later
+	Stream        string        // grows most until then, or within a day; empty if none grows
 }
 
 // Full simulates the disk.

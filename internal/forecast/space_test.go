@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// oneByte is the forecast of one byte a second.
+var oneByte = Present([]float64{1})
+
 // A log of one byte a second fills a disk to the second, unless retention makes room in time.
 func TestSpace(t *testing.T) {
 	const days = 24 * time.Hour
