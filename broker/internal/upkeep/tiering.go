@@ -114,7 +114,7 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if err := jb.replicas.CheckMounted(jb.Ctx); err != nil {
 		return err
 	}
-	chunk, data, err := tier.MakeAround(p.Raft.Log(), from, to, time.Now(), p.MayLeaveOut)
+	chunk, data, err := tier.Make(p.Raft.Log(), from, to, time.Now(), p.MayLeaveOut)
 	if err != nil {
 		p.NoteDamage(err)
 		return err

@@ -69,7 +69,7 @@ func TestTieringStops(t *testing.T) {
 		if err != nil || to <= p.Raft.LocalStart() {
 			t.Fatalf("step %d: nothing to move below %d: %v", step, to, err)
 		}
-		chunk, data, err := tier.Make(p.Raft.Log(), p.Raft.LocalStart(), to, time.Now())
+		chunk, data, err := tier.Make(p.Raft.Log(), p.Raft.LocalStart(), to, time.Now(), p.MayLeaveOut)
 		if err != nil {
 			t.Fatal(err)
 		}

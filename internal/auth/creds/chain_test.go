@@ -107,7 +107,7 @@ func TestTokensWithCompanyCAs(t *testing.T) {
 		if !errors.Is(err, x.want) {
 			t.Errorf("%s: %v, want %v", name, err, x.want)
 		}
-		if _, err, _ = handshake(t, token.CA.ClientConfig("a", creds.ProtocolClient), maker.ServerConfig(creds.ProtocolClient)); err != nil {
+		if _, err, _ = handshake(t, (creds.Token{CA: token.CA}).ClientConfig("a", creds.ProtocolClient), maker.ServerConfig(creds.ProtocolClient)); err != nil {
 			t.Errorf("%s: a client that knows only the first CA of the token: %v", name, err)
 		}
 	}

@@ -49,11 +49,6 @@ func (d *Dir) ClientConfig(host, protocol string) *tls.Config {
 	return c
 }
 
-// ClientConfig configures a connection to a node whose certificate is from this CA.
-func (f Fingerprint) ClientConfig(host, protocol string) *tls.Config {
-	return Token{CA: f}.ClientConfig(host, protocol)
-}
-
 // ClientConfig configures a connection to a node of the cluster that has made the token.
 func (t Token) ClientConfig(host, protocol string) *tls.Config {
 	cas := t.cas()

@@ -66,9 +66,9 @@ func TestHandshakes(t *testing.T) {
 	}{
 		"another node":          {node.ClientConfig("10.1.2.3", creds.ProtocolPeer), ""},
 		"client, any address":   {admin.ClientConfig("node.example.org", creds.ProtocolClient), ""},
-		"token":                 {token.ClientConfig("node.example.org", creds.ProtocolClient), ""},
+		"token":                 {creds.Token{CA: token}.ClientConfig("node.example.org", creds.ProtocolClient), ""},
 		"client of another CA":  {stranger.ClientConfig("node.example.org", creds.ProtocolClient), "the node's certificate"},
-		"token of another CA":   {other.ClientConfig("node.example.org", creds.ProtocolClient), "another CA than the token"},
+		"token of another CA":   {creds.Token{CA: other}.ClientConfig("node.example.org", creds.ProtocolClient), "another CA than the token"},
 		"without certificate":   {without, ""},
 		"shows one of its own":  {with(a, reader, time.Hour), ""},
 		"shows a foreign one":   {with(foreign, reader, time.Hour), "remote error: tls: "},
@@ -105,7 +105,7 @@ func TestNodeCertificates(t *testing.T) {
 		server := &tls.Config{Certificates: []tls.Certificate{*x.pair}}
 		for how, client := range map[string]*tls.Config{
 			"certificate": admin.ClientConfig("10.1.2.3", creds.ProtocolClient),
-			"token":       creds.FingerprintOf(a.Certificate()).ClientConfig("10.1.2.3", creds.ProtocolClient),
+			"token":       creds.Token{CA: creds.FingerprintOf(a.Certificate())}.ClientConfig("10.1.2.3", creds.ProtocolClient),
 		} {
 			if _, err, _ := handshake(t, client, server); (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
 				t.Errorf("%s, client with a %s: %v", name, how, err)

@@ -112,7 +112,7 @@ func TestHeldExpiredValueLosesItsPayload(t *testing.T) {
 	w.open()
 	runs, err := w.keeper.Get(r.Key, "", 1)
 	w.must(err)
-	if newest, _, _ := w.keeper.Newest(r.Key, nil); !newest.Deleted || w.values(runs)[0] != "" {
+	if newest, _, _, _ := w.keeper.Find(r.Key, nil); !newest.Deleted || w.values(runs)[0] != "" {
 		t.Fatalf("%+v, %q", newest, w.values(runs))
 	}
 }

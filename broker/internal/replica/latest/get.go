@@ -160,14 +160,9 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 	return runs, true
 }
 
-// Newest returns the newest committed record of a key. It takes all records below known into account. It never waits and reads no disk, so an
-// event loop may call it. ok is false if the caller must call Advance first, or try again, or if Find returns damage.
-func (k *Keeper) Newest(key, subject []byte) (newest raft.Newest, known storage.Offset, ok bool) {
-	newest, known, damage, ok := k.Find(key, subject)
-	return newest, known, ok && damage == nil
-}
-
-// Find does the same as Newest. If a newer record of the key may be among damaged ones, it returns these too.
+// Find returns the newest committed record of a key. It takes all records below known into account. If a newer record
+// of the key may be among damaged ones, it returns these too. It never waits and reads no disk, so an event loop may
+// call it. ok is false if the caller must call Advance first, or try again.
 func (k *Keeper) Find(key, subject []byte) (newest raft.Newest, known storage.Offset, damage *storage.CorruptError, ok bool) {
 	now := k.current.Load()
 	if now == nil || now.restored != k.part.Restored() {

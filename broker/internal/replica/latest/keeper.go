@@ -148,7 +148,7 @@ type Keeper struct {
 	charged  int64              // what Config.Memory knows of
 	contents map[uint64]content // of compacted segments, by ID
 
-	current   atomic.Pointer[progress] // for Newest
+	current   atomic.Pointer[progress] // for Find
 	allowance allowance
 	scans     scans
 	drops     drops

@@ -21,14 +21,10 @@ const chunkBytes = 32 << 20
 
 // Make encodes the records of the log from first on as a chunk, and returns it with the bytes of its object. The chunk ends at to, which is the
 // start of a segment, or before. All these records must be committed. first must be below to.
+// Make leaves out the corrupt records for which damaged returns nil.
 //
-// Errors: those of storage.Reader.Next, such as *storage.CorruptError.
-func Make(log *storage.Log, first, to storage.Offset, now time.Time) (Chunk, []byte, error) {
-	return MakeAround(log, first, to, now, func(c *storage.CorruptError) error { return c })
-}
-
-// MakeAround is Make, but leaves out the corrupt records for which damaged returns nil.
-func MakeAround(log *storage.Log, first, to storage.Offset, now time.Time, damaged func(*storage.CorruptError) error) (Chunk, []byte, error) {
+// Errors: those of damaged and of storage.Reader.Next.
+func Make(log *storage.Log, first, to storage.Offset, now time.Time, damaged func(*storage.CorruptError) error) (Chunk, []byte, error) {
 	var out bytes.Buffer
 	var w *archive.Writer
 	var last int64 // a chunk without records has an age too, so that retention does not delete it at once
