@@ -9,7 +9,7 @@ import (
 // Loss is the offsets [Start, End) of a partition whose records are lost, until an operator dismisses that.
 type Loss struct {
 	Start, End uint64
-	Cause      string // a cluster.LossCause
+	Cause      string // a catalog.LossCause
 	Partly     bool   // some of the records are good
 }
 

@@ -28,7 +28,7 @@ type Copy struct {
 }
 
 const (
-	mostCopies   = 64 // of one stream; concurrent calls can exceed it, but not cluster.MaxNotes
+	mostCopies   = 64 // of one stream; concurrent calls can exceed it, but not catalog.MaxNotes
 	longestPlace = 1 << 10
 )
 

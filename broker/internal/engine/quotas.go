@@ -98,7 +98,7 @@ func (en *Engine) streamsOf(terms *quota.Terms) (names []string) {
 // writable are the ids of the streams that the clients of a quota may publish to, as they were with these terms and streams.
 type writable struct {
 	terms   *quota.Terms
-	version uint64 // cluster.State.MapVersion
+	version uint64 // catalog.State.MapVersion
 	streams map[uint64]bool
 }
 

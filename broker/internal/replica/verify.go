@@ -28,7 +28,7 @@ const verifiedFor = 5 * time.Minute
 
 type verifyRequest struct {
 	Group uint64 `json:"group"`
-	Move  uint64 `json:"move"` // cluster.Partition.Since, or a number for the replicas of a recovery
+	Move  uint64 `json:"move"` // catalog.Partition.Since, or a number for the replicas of a recovery
 	// Recovery says that some replicas will never answer, and that the partition stands still meanwhile.
 	Recovery bool `json:"recovery,omitempty"`
 }

@@ -33,7 +33,7 @@ type Known struct {
 	Since     time.Time         `json:"since"` // when a node first read these keys
 	Endpoints Endpoints         `json:"endpoints"`
 	CA        string            `json:"ca"` // the certificates in Config.CA
-	// URLs are the values of iss that count if the settings have no url, the newest first. Older builds ignore them.
+	// URLs are the values of iss that count if the settings have no url, the newest first.
 	URLs []FollowedURL `json:"urls,omitempty"`
 }
 

@@ -207,7 +207,7 @@ func (c *StreamConfig) NativeRetention() wire.Retention {
 	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: Positive(c.MaxBytes), MaxRecords: Positive(c.MaxMsgs)}
 }
 
-// keepLatest returns cluster.Stream.KeepLatest for a stream that gets these settings; st is nil for a new one. Compaction is the cheapest
+// keepLatest returns catalog.Stream.KeepLatest for a stream that gets these settings; st is nil for a new one. Compaction is the cheapest
 // way to limit each subject, so a stream has it from its start for as long as the limit is low enough. Otherwise streamrules removes the
 // older messages.
 func (c *StreamConfig) keepLatest(st *catalog.Stream) uint32 {
