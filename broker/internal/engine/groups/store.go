@@ -30,7 +30,7 @@ type groupRecord struct {
 	Until int64 `json:",omitempty"`
 
 	// Wide says that a native consumer has the name, and filters that reach beyond its stream. Then a first commit must
-	// wait for all streams, because that consumer may hold the name; see consume/elsewhere.go.
+	// wait for the import of that consumer, because it may hold the name; see consume.Applicant.NameIsFree.
 	Wide bool `json:",omitempty"`
 
 	Groups []coordinator.Saved `json:",omitempty"` // only in the catalog
