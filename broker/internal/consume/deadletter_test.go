@@ -119,7 +119,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rec != nil {
-					left = append(left, letters.Place(slices.Collect(rec.Headers)))
+					left = append(left, letters.LetterPlace(slices.Collect(rec.Headers)))
 				}
 			}
 			if want := []string{"jobs/0/1/workers", "jobs/0/1/workers"}; !slices.Equal(left, want) {

@@ -198,7 +198,7 @@ func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	case !a.leads || !a.open || a.part.Gone.Load():
 		return a.part.NotLeader()
 	case !followed:
-		return refuse.Undecided("%v has not stored the last change of its consumers yet", a.part)
+		return refuse.ErrUndecided("%v has not stored the last change of its consumers yet", a.part)
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
 		err = a.part.NotLeader()
 	case !definitions.Subset(m.Filters, c.Config.Filters), c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
-		err = refuse.FilterChanged(c.Name)
+		err = refuse.ErrFilterChanged(c.Name)
 	default:
 		err = scope.Authorize(may, c.Name, StoredScope(a.part.Stream(), c), nil)
 	}

@@ -23,7 +23,7 @@ type Partition struct {
 
 	// A request claims a name to create, change, move or remove its consumer here. The state has a command only after Raft
 	// has applied it. So without a claim, two requests could both be authorized against the state from before either.
-	namelock.Names
+	namelock.NameLocks
 
 	caughtUp atomic.Int32 // queues that wait for later records
 	waking   atomic.Bool  // a goroutine is about to wake them

@@ -84,7 +84,7 @@ type pump struct {
 	filters []string // of the consumer
 	high    uint64   // later records may have to match newer filters
 	taken   []consumers.Delivery
-	deliver.Finder
+	deliver.RecordFinder
 
 	large  int                 // bytes of the entry that the next run may read
 	memory *memory.Reservation // for it
@@ -225,7 +225,7 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 			return
 		}
 		// Without the lock: loops wait for it.
-		to := deliver.Target{Corr: m.Corr, FrameLimit: m.FrameLimit}
+		to := deliver.FrameTarget{Corr: m.Corr, FrameLimit: m.FrameLimit}
 		frame, err := p.Build(memory.Frame(), to, &header, p.taken, chunk)
 		send := false
 		a.mu.Lock()
@@ -285,7 +285,7 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.Records, offset, func(r deliver.Found, at uint64) int { return cmp.Compare(r.Offset, at) })
+		_, found := slices.BinarySearchFunc(p.Records, offset, func(r deliver.FoundRecord, at uint64) int { return cmp.Compare(r.Offset, at) })
 		return found
 	}, &g.partition.commands)
 	now := nowMs()

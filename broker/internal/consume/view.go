@@ -86,7 +86,7 @@ func (cs *Consumers) Led(yield func(*Partition) bool) {
 
 // Consumable returns the partition of a CONSUME, if the consumer makes sense there.
 func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
-	if err := settings.Valid(q.Consumer, &q.Config); err != nil {
+	if err := settings.ValidSettings(q.Consumer, &q.Config); err != nil {
 		return nil, err
 	}
 	p, err := cs.replicas.Find(q.Stream, q.Partition)

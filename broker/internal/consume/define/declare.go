@@ -83,7 +83,7 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) && len(x.old[0].Without) == len(x.next.Without)
 	switch {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
-		return nil, refuse.WouldChange(x.q.Consumer, x.changes)
+		return nil, refuse.ErrWouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
 		return x.confirmRestored(), nil
 	}
@@ -177,9 +177,9 @@ func (x *declaration) merge() error {
 	for _, c := range x.old {
 		switch {
 		case c.Config.Kind != q.Config.Kind:
-			return refuse.OtherKind(c.Name, c.Config.Kind)
+			return refuse.ErrOtherKind(c.Name, c.Config.Kind)
 		case q.Join != wire.JoinDeclare && !definitions.SameFilters(c.Config.Filters, q.Config.Filters):
-			return refuse.OtherFilters(q, c.Config.Filters)
+			return refuse.ErrOtherFilters(q, c.Config.Filters)
 		case q.Join != wire.JoinDeclare:
 			*q = *settings.KeepingAll(q)
 		}
@@ -197,7 +197,7 @@ func (x *declaration) merge() error {
 		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, has.Filters) {
 			q.Config.Filters = has.Filters
 		}
-		x.next.Config = settings.Merged(q, has, x.who.Intent)
+		x.next.Config = settings.MergedSettings(q, has, x.who.Intent)
 		x.next.Differed = ""
 		x.next.Provisional = x.next.Provisional && x.isWaiting()
 		for _, c := range x.old[1:] {
@@ -207,7 +207,7 @@ func (x *declaration) merge() error {
 		}
 		slices.SortStableFunc(x.next.Moves, func(a, b definitions.Move) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
-	if err := settings.Valid(q.Consumer, &q.Config); err != nil {
+	if err := settings.ValidSettings(q.Consumer, &q.Config); err != nil {
 		return err
 	}
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
@@ -265,15 +265,15 @@ func (x *declaration) checkMembers(s *survey) error {
 		switch m := s.members[name]; {
 		case name == x.q.Member: // the client replaces it
 		case !definitions.Subset(m.Filters, filters), hasOthers && x.who.Intent == scope.ToJoin:
-			return refuse.InUse(x.q, name, m.Filters)
+			return refuse.ErrInUse(x.q, name, m.Filters)
 		case m.Denied:
-			return refuse.Exists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
+			return refuse.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
 				"give it that permission, or stop it first", name, x.q.Consumer, filters)
 		}
 	}
 	for _, r := range s.reports {
 		if r.Kafka && x.who.Intent == scope.ToUpdate {
-			return refuse.Kafka(x.q.Consumer)
+			return refuse.ErrOfKafka(x.q.Consumer)
 		}
 	}
 	return nil
@@ -288,7 +288,7 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 	}
 	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
 	if fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters); mayHideGroup && !fitsGroup {
-		return refuse.Undecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
+		return refuse.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
 			"`tidewire why` shows an administrator which", name, st.Name)
 	}
 	for _, r := range s.in(st) {
@@ -304,15 +304,15 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 		case x.who.Intent == scope.ToUpdate:
 			return definitions.ErrCollision(name, st.Name)
 		case v.Config.Kind != x.next.Config.Kind:
-			return refuse.OtherKind(name, v.Config.Kind)
+			return refuse.ErrOtherKind(name, v.Config.Kind)
 		case changes != "" && x.who.Intent == scope.ToCreate:
-			return refuse.WouldChange(name, changes)
+			return refuse.ErrWouldChange(name, changes)
 		case v.OfDoor:
-			return refuse.OfNATS(name, cmp.Or(changes, "its streams"))
+			return refuse.ErrOfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
-			return refuse.OtherFilters(x.q, v.Config.Filters)
+			return refuse.ErrOtherFilters(x.q, v.Config.Filters)
 		case definitions.Widens(x.q.Config.Filters, v.Config.Filters, st.ForConsumers()): // it would skip the other records
-			return refuse.OtherFilters(x.q, v.Config.Filters)
+			return refuse.ErrOtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)
 		}

@@ -28,7 +28,7 @@ type Definer struct {
 	peers     *peer.Peers
 	consumers *consume.Consumers
 
-	names     namelock.Names // a member of an older client declares its consumer in all partitions at once
+	names     namelock.NameLocks // a member of an older client declares its consumer in all partitions at once
 	importing sync.Mutex
 	sweeping  sync.Mutex // guards used
 	used      map[uint64]lastUse
@@ -102,5 +102,5 @@ func authorize(who consume.Applicant, c *definitions.Consumer) error {
 
 // errChanged tells the client of the admin API to find its consumer again.
 func errChanged(name string) error {
-	return refuse.Undecided("consumer %q was removed at the same time: repeat the call", name)
+	return refuse.ErrUndecided("consumer %q was removed at the same time: repeat the call", name)
 }

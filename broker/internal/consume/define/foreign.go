@@ -63,7 +63,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 		return definitions.ErrCapture(found[i].Name, st.Name)
 	}
 	if !complete && (mayHideGroup || state.Consumers.Unsurveyed[st.ID]) {
-		return refuse.MayMerge(st)
+		return refuse.ErrMayMerge(st)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream)
 			}
 		}
 		if len(next.Config.Filters) > wire.MaxStreamSubjects {
-			return nil, refuse.Exists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
+			return nil, refuse.ErrExists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
 		}
 		changed = settings.Differences(&old.Config, &next.Config)
 		if changed == "" {

@@ -23,7 +23,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	own := x.q.Config.Filters
 	all := x.filtersAfterJoin()
 	if len(all) > wire.MaxStreamSubjects {
-		return refuse.TooManyFilters(x.q.Consumer, len(all))
+		return refuse.ErrTooManyFilters(x.q.Consumer, len(all))
 	}
 	x.next.Config.Filters = all
 	x.next.Without = x.stillWithout()
@@ -55,7 +55,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 			waiting = append(waiting, f)
 		}
 	}
-	return refuse.LeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
+	return refuse.ErrLeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
 }
 
 // filtersAfterJoin returns the filters of the member and of the consumers that it joins. A new filter replaces those

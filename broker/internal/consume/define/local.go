@@ -70,15 +70,15 @@ func mayUseLocal(st *catalog.Stream, v *consume.View, q *wire.Consume, who consu
 
 // checkNATS returns an error if q would change the NATS consumer v. Its front end would continue with the settings in its note.
 func checkNATS(v *consume.View, q *wire.Consume, who consume.Applicant) error {
-	next := settings.Merged(q, &v.Config, who.Intent)
+	next := settings.MergedSettings(q, &v.Config, who.Intent)
 	changes := settings.Differences(&v.Config, &next)
 	switch {
 	case v.Config.Kind != q.Config.Kind:
-		return refuse.OtherKind(q.Consumer, v.Config.Kind)
+		return refuse.ErrOtherKind(q.Consumer, v.Config.Kind)
 	case q.Join != wire.JoinDeclare && !slices.Equal(v.Config.Filters, q.Config.Filters):
-		return refuse.OtherFilters(q, v.Config.Filters)
+		return refuse.ErrOtherFilters(q, v.Config.Filters)
 	case changes != "":
-		return refuse.OfNATS(q.Consumer, changes)
+		return refuse.ErrOfNATS(q.Consumer, changes)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q 
 	case v.OfDoor:
 		return checkNATS(v, q, who)
 	case v.Kafka:
-		return refuse.Kafka(q.Consumer)
+		return refuse.ErrOfKafka(q.Consumer)
 	}
 	creator := who
 	creator.Intent = scope.ToCreate
@@ -127,5 +127,5 @@ func (d *Definer) findLocal(ctx context.Context, streams []*catalog.Stream, name
 			}
 		}
 	}
-	return nil, nil, refuse.Undecided("consumer %q has just changed, or its partitions do not answer: repeat the call", name)
+	return nil, nil, refuse.ErrUndecided("consumer %q has just changed, or its partitions do not answer: repeat the call", name)
 }

@@ -58,7 +58,7 @@ func (w *waiting) addTo(idle map[uint64]time.Duration, state *catalog.State) {
 // DeclareWaiting implements consume.Definer.
 func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consume.Applicant) (_ wire.Stored, changed string, err error) {
 	none := wire.Stored{Config: q.Config}
-	if err := settings.Valid(q.Consumer, &q.Config); err != nil {
+	if err := settings.ValidSettings(q.Consumer, &q.Config); err != nil {
 		return none, "", err
 	}
 	confirming, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
@@ -71,7 +71,7 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	table := d.Catalog.State().Consumers
 	c := table.Owner(q.Consumer, q.ID)
 	if wasRemoved(table, q) {
-		return none, "", refuse.Removed(q.Consumer)
+		return none, "", refuse.ErrRemoved(q.Consumer)
 	} else if c == nil {
 		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
 		changed, err = d.declare(ctx, q, who)

@@ -6,27 +6,27 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Finder finds the records of a chunk that a queue wants.
-type Finder struct {
-	Builder
+// RecordFinder finds the records of a chunk that a queue wants.
+type RecordFinder struct {
+	FrameBuilder
 	Skew int64 // how far the time of queues is ahead of that of records, in ms
 
 	// Look sets these.
-	Records []Found
+	Records []FoundRecord
 	Bytes   int   // of their keys and values
 	Delays  bool  // some of them have a delay
 	TooOld  error // they are in a large batch: the error for a worker that cannot read that
 }
 
-// Found is a record that a queue wants.
-type Found struct {
+// FoundRecord is a record that a queue wants.
+type FoundRecord struct {
 	Offset, Key uint64
 	Stored      uint64 // the time of its run
 	Due, Delay  int64  // see consumers.Queue.Delay; 0: it has no delay
 }
 
 // Look finds the records from offset from on that match the filters.
-func (f *Finder) Look(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
+func (f *RecordFinder) Look(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
 	f.Records = f.Records[:0]
 	f.Bytes = 0
 	f.Delays = false
@@ -54,7 +54,7 @@ func (f *Finder) Look(part *replica.Partition, filters []string, chunk replica.C
 	return nil
 }
 
-func (f *Finder) lookInto(part *replica.Partition, filters []string, b *wire.Batch, baseOffset, from, stored uint64) error {
+func (f *RecordFinder) lookInto(part *replica.Partition, filters []string, b *wire.Batch, baseOffset, from, stored uint64) error {
 	raw, err := f.Open(b)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func (f *Finder) lookInto(part *replica.Partition, filters []string, b *wire.Bat
 		if offset < from || b.Mixed() && !env.Matches(filters, rec.Subject) {
 			continue
 		}
-		one := Found{Offset: offset, Key: wire.KeyHash(rec.Key), Stored: stored, Delay: rec.Delay()}
+		one := FoundRecord{Offset: offset, Key: wire.KeyHash(rec.Key), Stored: stored, Delay: rec.Delay()}
 		if one.Delay > 0 {
 			one.Due = part.StoredAt(offset, int64(stored)) + one.Delay + f.Skew
 			f.Delays = true

@@ -7,17 +7,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Target is the conversation that gets the frames.
-type Target struct {
+// FrameTarget is the conversation that gets the frames.
+type FrameTarget struct {
 	Corr       uint32
 	FrameLimit int
 }
 
-// Builder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
-type Builder struct{ raw, part []byte }
+// FrameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
+type FrameBuilder struct{ raw, part []byte }
 
 // Open returns the records of a batch.
-func (f *Builder) Open(b *wire.Batch) ([]byte, error) {
+func (f *FrameBuilder) Open(b *wire.Batch) ([]byte, error) {
 	raw, err := b.Raw(f.raw)
 	if err == nil && b.Compressed() {
 		f.raw = raw[:0]
@@ -27,7 +27,7 @@ func (f *Builder) Open(b *wire.Batch) ([]byte, error) {
 
 // Build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
 // batch of which the member gets all records travels as it is stored.
-func (f *Builder) Build(out []byte, m Target, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
+func (f *FrameBuilder) Build(out []byte, m FrameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1
 		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
@@ -39,7 +39,7 @@ func (f *Builder) Build(out []byte, m Target, h *wire.RecordsHeader, taken []con
 	return out, err
 }
 
-func (f *Builder) append(out []byte, m Target, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
+func (f *FrameBuilder) append(out []byte, m FrameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
 	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
 	d.Records.First, d.Records.Next = taken[0].Offset, taken[len(taken)-1].Offset+1
 	const runHead = 4 * 10 // the largest size of a run without its batches
@@ -112,7 +112,7 @@ func (f *Builder) append(out []byte, m Target, h *wire.RecordsHeader, taken []co
 }
 
 // cut makes a batch of the wanted records of b, in f.part.
-func (f *Builder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
+func (f *FrameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
 	raw, err := f.Open(b)
 	if err != nil {
 		return err

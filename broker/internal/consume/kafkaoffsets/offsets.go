@@ -181,7 +181,7 @@ func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *
 		}
 	}
 	o.judged = a.Has
-	o.Err = refuse.FilterChanged(r.Name)
+	o.Err = refuse.ErrFilterChanged(r.Name)
 	return false
 }
 

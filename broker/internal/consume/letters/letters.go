@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Headers are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
-var Headers = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
+// LetterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
+var LetterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
 	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, PartHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
@@ -28,25 +28,25 @@ const (
 	SecondPart  = "2/2"
 )
 
-// Header returns a header of a record.
-func Header(name, value string) wire.Header {
+// TextHeader returns a header of a record.
+func TextHeader(name, value string) wire.Header {
 	return wire.Header{Name: []byte(name), Value: []byte(value)}
 }
 
-// Origin returns the headers that say where a dead letter comes from, and why.
-func Origin(rec *wire.Record, stream string, partition uint32, consumer string, d consumers.Dead) []wire.Header {
-	number := func(name string, n uint64) wire.Header { return Header(name, strconv.FormatUint(n, 10)) }
-	return []wire.Header{Header("Tidewire-Subject", string(rec.Subject)), Header("Tidewire-Stream", stream),
-		number("Tidewire-Partition", uint64(partition)), number("Tidewire-Offset", d.Offset), Header("Tidewire-Consumer", consumer),
-		number("Tidewire-Deliveries", uint64(d.Deliveries)), Header("Tidewire-Reason", d.Reason)}
+// OriginHeaders returns the headers that say where a dead letter comes from, and why.
+func OriginHeaders(rec *wire.Record, stream string, partition uint32, consumer string, d consumers.Dead) []wire.Header {
+	number := func(name string, n uint64) wire.Header { return TextHeader(name, strconv.FormatUint(n, 10)) }
+	return []wire.Header{TextHeader("Tidewire-Subject", string(rec.Subject)), TextHeader("Tidewire-Stream", stream),
+		number("Tidewire-Partition", uint64(partition)), number("Tidewire-Offset", d.Offset), TextHeader("Tidewire-Consumer", consumer),
+		number("Tidewire-Deliveries", uint64(d.Deliveries)), TextHeader("Tidewire-Reason", d.Reason)}
 }
 
-// Batches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
-func Batches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
+// LetterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
+func LetterBatches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
 		// A record has Headers if it was a dead letter before, and was published again. Its times are over with the letter.
-		if name := string(h.Name); !Headers[name] && name != wire.TTLHeader && name != wire.DelayHeader {
+		if name := string(h.Name); !LetterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
 			own = append(own, h)
 		}
 	}
@@ -61,9 +61,9 @@ func Batches(subject string, rec *wire.Record, origin []wire.Header, to *catalog
 	ownKeys := longKey || to != nil && to.KeepLatest != 0
 	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
 		key := rec.Key
-		headers := slices.Concat(own, origin, []wire.Header{Header(PartHeader, which)})
+		headers := slices.Concat(own, origin, []wire.Header{TextHeader(PartHeader, which)})
 		if ownKeys && which != firstPart {
-			key = []byte(Place(origin) + " " + which)
+			key = []byte(LetterPlace(origin) + " " + which)
 			if !longKey {
 				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
 			}
@@ -87,8 +87,8 @@ func Batches(subject string, rec *wire.Record, origin []wire.Header, to *catalog
 	return [][]byte{first, second}, err
 }
 
-// Place returns a text that says where a dead letter with these headers comes from.
-func Place(headers []wire.Header) string {
+// LetterPlace returns a text that says where a dead letter with these headers comes from.
+func LetterPlace(headers []wire.Header) string {
 	var place []string
 	for _, h := range headers {
 		switch string(h.Name) {
@@ -99,9 +99,9 @@ func Place(headers []wire.Header) string {
 	return strings.Join(place, "/")
 }
 
-// Original returns a batch with the record of a dead letter. part is the letter's PartHeader. Error: *wire.TooLargeError
+// OriginalBatch returns a batch with the record of a dead letter. part is the letter's PartHeader. Error: *wire.TooLargeError
 // for parts that no queue has made.
-func Original(part, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+func OriginalBatch(part, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	return batchOf(part == "" || part == FirstPacked, subject, key, value, headers, time)
 }
 

@@ -243,7 +243,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 			consumer = string(h.Value)
 		case name == letters.PartHeader:
 			part = string(h.Value)
-		case !letters.Headers[name]:
+		case !letters.LetterHeaders[name]:
 			headers = append(headers, h)
 		}
 	}
@@ -273,14 +273,14 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := letters.Original(part, l.subject, key, value, headers, rec.Time)
+	batch, err := letters.OriginalBatch(part, l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }
 
 // secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
 func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
-	place := letters.Place(slices.Collect(first.Headers))
+	place := letters.LetterPlace(slices.Collect(first.Headers))
 	reader := p.Reader(offset + 1)
 	defer reader.Close()
 	for high := p.High(); value == nil && reader.Position() < high; {
@@ -298,7 +298,7 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
 				return string(h.Name) == letters.PartHeader && string(h.Value) == letters.SecondPart
 			})
-			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && letters.Place(headers) == place {
+			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && letters.LetterPlace(headers) == place {
 				value = append([]byte{}, rec.Value...)
 			}
 		})

@@ -62,7 +62,7 @@ func validRestored(c *saved.Consumer) error {
 	if !valid {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
-	return settings.Valid(c.Name, &c.Config)
+	return settings.ValidSettings(c.Name, &c.Config)
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.

@@ -21,7 +21,7 @@ type Scanner struct {
 	Bytes   uint64   // size of the records that were counted
 
 	closed  bool // the partition is, so it tries no further range
-	builder deliver.Builder
+	builder deliver.FrameBuilder
 }
 
 func (c *Scanner) matches(subject []byte) bool {

@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Valid returns an error if the name or a subject of a consumer is not valid.
-func Valid(name string, c *wire.ConsumerConfig) error {
+// ValidSettings returns an error if the name or a subject of a consumer is not valid.
+func ValidSettings(name string, c *wire.ConsumerConfig) error {
 	if err := wire.ValidConsumerName(name); err != nil {
 		return err
 	}
@@ -32,8 +32,8 @@ func Valid(name string, c *wire.ConsumerConfig) error {
 	return checkLetterLoop(c)
 }
 
-// Kept returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
-func Kept(q *wire.Consume, intent scope.Intent) wire.SettingBits {
+// KeptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
+func KeptSettings(q *wire.Consume, intent scope.Intent) wire.SettingBits {
 	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && intent == scope.ToJoin {
 		return all
 	}
@@ -47,9 +47,9 @@ func KeepingAll(q *wire.Consume) *wire.Consume {
 	return q
 }
 
-// Merged returns the settings that an existing consumer has after a CONSUME.
-func Merged(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
-	c, keep := q.Config, Kept(q, intent)
+// MergedSettings returns the settings that an existing consumer has after a CONSUME.
+func MergedSettings(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
+	c, keep := q.Config, KeptSettings(q, intent)
 	if keep&wire.SettingAckWait != 0 {
 		c.AckWait = has.AckWait
 	}
@@ -103,7 +103,7 @@ func CheckDeadLetters(state *catalog.State, q *wire.Consume, byRules bool, has, 
 	switch {
 	case next.DeadLetter != dead && byRules && !env.CoversFilters(has.Filters, next.Filters):
 		// The client that chose the subject may be able to read the letters, but needed the permission only for the old filters.
-		return refuse.Exists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
+		return refuse.ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
 			"give the settings of the queue, or choose another name", q.Consumer)
 	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
 	case dead != "" && q.Join == wire.JoinDeclare && state.StreamOf(dead) == nil:

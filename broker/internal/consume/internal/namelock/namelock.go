@@ -3,14 +3,14 @@ package namelock
 
 import "sync"
 
-// Names lets one request at a time work on a name. The zero value is ready.
-type Names struct {
+// NameLocks lets one request at a time work on a name. The zero value is ready.
+type NameLocks struct {
 	mu   sync.Mutex
 	held map[string]chan struct{} // each is closed when its claim ends
 }
 
 // Claim waits until no other request has the name, and keeps others from it until release. It must not be called on a loop.
-func (n *Names) Claim(name string) (release func()) {
+func (n *NameLocks) Claim(name string) (release func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for other := n.held[name]; other != nil; other = n.held[name] {
