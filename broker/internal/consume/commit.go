@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -208,7 +207,7 @@ func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Con
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
 		a.commands.Configure(name, q.Offset, &config)
 		if c != nil {
-			changed = settings.Differences(&c.Config, &config)
+			changed = Differences(&c.Config, &config)
 		}
 	}
 	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {

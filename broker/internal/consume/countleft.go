@@ -6,7 +6,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
@@ -49,7 +48,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	settled := p.GapsBelow()
 	for i := range all {
 		s := &all[i]
-		c := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: forOldest}
+		c := Scanner{Part: p, Filters: s.Config.Filters, Budget: forOldest}
 		delay := int64(0)
 		if s.delays && len(all) <= mostAged {
 			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
@@ -120,7 +119,7 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 	if except != nil && !definitions.Widens(except, filters, p.Stream().ForConsumers()) {
 		return 0, false
 	}
-	c := scan.Scanner{Part: p, Filters: filters, Except: except, Budget: budget}
+	c := Scanner{Part: p, Filters: filters, Except: except, Budget: budget}
 	wantsAll := wantsEachOffset(p, filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
 	settled := p.GapsBelow()
 	for _, r := range ranges {
@@ -137,7 +136,7 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 
 // recount returns the number of matching records in r. It begins with an earlier count if that saves work. If the budget is used up, the result
 // ends before r does.
-func recount(c *scan.Scanner, now counted, r consumers.Range) counted {
+func recount(c *Scanner, now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
 	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start || !slices.Equal(now.filters, c.Filters) {
 		now = counted{Start: r.Start, End: r.Start}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -39,7 +38,7 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 			t.vague = false
 		}
 		t.vague = t.vague || max(t.to, s.Floor) < uint64(from) // another node has deleted some
-		c := scan.Scanner{Part: p, Filters: s.Config.Filters, Budget: &budget}
+		c := Scanner{Part: p, Filters: s.Config.Filters, Budget: &budget}
 		for _, r := range s.left {
 			r.Start, r.End = max(r.Start, uint64(from), t.to), min(r.End, uint64(to))
 			if r.Start >= r.End {

@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/network/link"
@@ -139,8 +138,8 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 		return err
 	}
 	st := a.part.Stream()
-	origin := letters.OriginHeaders(rec, st.Name, a.part.Number, c.Name, d)
-	batches, err := letters.LetterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
+	origin := OriginHeaders(rec, st.Name, a.part.Number, c.Name, d)
+	batches, err := LetterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
 	ctx, cancel := context.WithTimeout(copying, link.AllowRecord(len(rec.Value), env.RequestTimeout))
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {

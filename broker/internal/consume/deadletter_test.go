@@ -10,7 +10,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -58,9 +57,9 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 					t.Fatalf("the origin is %q, %v", origin, err)
 				}
 				if !bytes.Equal(rec.Key, m.Key) {
-					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h[letters.PartHeader], rec.Key)
+					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h[consume.PartHeader], rec.Key)
 				}
-				if string(h[letters.PartHeader]) == letters.SecondPart {
+				if string(h[consume.PartHeader]) == consume.SecondPart {
 					break
 				}
 			}
@@ -119,7 +118,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rec != nil {
-					left = append(left, letters.LetterPlace(slices.Collect(rec.Headers)))
+					left = append(left, consume.LetterPlace(slices.Collect(rec.Headers)))
 				}
 			}
 			if want := []string{"jobs/0/1/workers", "jobs/0/1/workers"}; !slices.Equal(left, want) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/record/offsets"
@@ -68,7 +67,7 @@ func (s *State) addDelays(d consumers.Delays) {
 
 // passDelayed reads the records that a queue has left up to the first one that is due, as far as the budget goes, and adds those before it as
 // delayed. The queue itself has not read them if it has no worker with room. It returns the delay of that record.
-func (s *State) passDelayed(c *scan.Scanner, now, skew int64) (delay int64) {
+func (s *State) passDelayed(c *Scanner, now, skew int64) (delay int64) {
 	var d consumers.Delays
 	var keys map[string]bool // of the delayed records
 	end := uint64(0)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
@@ -198,7 +197,7 @@ func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	case !a.leads || !a.open || a.part.Gone.Load():
 		return a.part.NotLeader()
 	case !followed:
-		return refuse.ErrUndecided("%v has not stored the last change of its consumers yet", a.part)
+		return ErrUndecided("%v has not stored the last change of its consumers yet", a.part)
 	}
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -32,7 +31,7 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		left := granted
 		together := make(map[any]int)
 		seen := 0
-		c := scan.Scanner{Part: a.part, Filters: s.Config.Filters, Budget: &left}
+		c := Scanner{Part: a.part, Filters: s.Config.Filters, Budget: &left}
 		c.Each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			seen++

@@ -11,7 +11,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume/prefetch"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -104,7 +103,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
 		err = a.part.NotLeader()
 	case !definitions.Subset(m.Filters, c.Config.Filters), c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
-		err = refuse.ErrFilterChanged(c.Name)
+		err = ErrFilterChanged(c.Name)
 	default:
 		err = scope.Authorize(may, c.Name, StoredScope(a.part.Stream(), c), nil)
 	}

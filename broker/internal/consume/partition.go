@@ -7,7 +7,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
-	"github.com/tidewire/tidewire/broker/internal/consume/internal/namelock"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/raft"
@@ -23,7 +22,7 @@ type Partition struct {
 
 	// A request claims a name to create, change, move or remove its consumer here. The state has a command only after Raft
 	// has applied it. So without a claim, two requests could both be authorized against the state from before either.
-	namelock.NameLocks
+	NameLocks
 
 	caughtUp atomic.Int32 // queues that wait for later records
 	waking   atomic.Bool  // a goroutine is about to wake them

@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/consume/deliver"
 	"github.com/tidewire/tidewire/broker/internal/consume/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -84,7 +83,7 @@ type pump struct {
 	filters []string // of the consumer
 	high    uint64   // later records may have to match newer filters
 	taken   []consumers.Delivery
-	deliver.RecordFinder
+	RecordFinder
 
 	large  int                 // bytes of the entry that the next run may read
 	memory *memory.Reservation // for it
@@ -225,7 +224,7 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 			return
 		}
 		// Without the lock: loops wait for it.
-		to := deliver.FrameTarget{Corr: m.Corr, FrameLimit: m.FrameLimit}
+		to := FrameTarget{Corr: m.Corr, FrameLimit: m.FrameLimit}
 		frame, err := p.Build(memory.Frame(), to, &header, p.taken, chunk)
 		send := false
 		a.mu.Lock()
@@ -285,7 +284,7 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.Records, offset, func(r deliver.FoundRecord, at uint64) int { return cmp.Compare(r.Offset, at) })
+		_, found := slices.BinarySearchFunc(p.Records, offset, func(r FoundRecord, at uint64) int { return cmp.Compare(r.Offset, at) })
 		return found
 	}, &g.partition.commands)
 	now := nowMs()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -19,16 +18,16 @@ const previewBytes = 512 << 20
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
 // none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
-	if err := cmp.Or(refuse.CheckUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
+	if err := cmp.Or(CheckUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
 		return nil, err
 	}
 	refused := func() bool { return !c.Check && !c.IsLocal() && a.InCatalog(c.Name) }
 	if refused() {
-		return nil, refuse.ErrImported(c.Name)
+		return nil, ErrImported(c.Name)
 	}
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
-		return nil, refuse.ErrImported(c.Name)
+		return nil, ErrImported(c.Name)
 	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
 			return changed, a.pauseExternal(c.Name, *c.PauseUntil)

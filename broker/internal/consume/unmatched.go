@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/consume/scan"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
@@ -23,7 +22,7 @@ func (a *Partition) sampleMatch(all []State, budget *int64) {
 	if last := a.pace.sampled.Swap(high); last >= high || high == all[0].Start {
 		return
 	}
-	c := scan.Scanner{Part: a.part, Filters: st.AllSubjects(), Budget: budget}
+	c := Scanner{Part: a.part, Filters: st.AllSubjects(), Budget: budget}
 	c.Each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
 		f := diagnose.Failure{Kind: diagnose.Matched, Stream: st.ID}
 		if !slices.ContainsFunc(all, func(s State) bool { return env.Matches(s.Config.Filters, []byte(subject)) }) {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -86,7 +85,7 @@ func (cs *Consumers) Led(yield func(*Partition) bool) {
 
 // Consumable returns the partition of a CONSUME, if the consumer makes sense there.
 func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
-	if err := settings.ValidSettings(q.Consumer, &q.Config); err != nil {
+	if err := ValidSettings(q.Consumer, &q.Config); err != nil {
 		return nil, err
 	}
 	p, err := cs.replicas.Find(q.Stream, q.Partition)

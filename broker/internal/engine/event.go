@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/letters"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -14,7 +14,7 @@ func (en *Engine) StoreEvent(ctx context.Context, subject string, data []byte, i
 	if en.Catalog.State().StreamOf(subject) == nil {
 		return false, nil
 	}
-	batch, err := letters.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
+	batch, err := consume.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
 	if err == nil {
 		err = en.Forward(ctx, subject, nil, batch, id[:])
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -234,7 +233,7 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 		if definitions.SameFilters(from.Filters, to.Filters) {
 			from.Filters = to.Filters
 		}
-		if changes := settings.Differences(&from, to); changes != "" || from.Kind != to.Kind {
+		if changes := consume.Differences(&from, to); changes != "" || from.Kind != to.Kind {
 			c.Differed = "its partitions had different settings, and some have changed " + cmp.Or(changes, "the kind")
 		}
 	}

@@ -10,8 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/timeline"
@@ -78,12 +76,12 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	var has *wire.ConsumerConfig
 	if len(x.old) > 0 {
 		has = &x.old[0].Config
-		x.changes = settings.Differences(has, &x.next.Config)
+		x.changes = consume.Differences(has, &x.next.Config)
 	}
 	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) && len(x.old[0].Without) == len(x.next.Without)
 	switch {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
-		return nil, refuse.ErrWouldChange(x.q.Consumer, x.changes)
+		return nil, ErrWouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
 		return x.confirmRestored(), nil
 	}
@@ -104,7 +102,7 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	if x.isWaiting() { // the application may create the stream of the dead letters later too
 		x.q.Join = wire.JoinAdded
 	}
-	if err := settings.CheckDeadLetters(x.Catalog.State(), x.q, x.who.ByRules, has, &x.next.Config); err != nil {
+	if err := consume.CheckDeadLetters(x.Catalog.State(), x.q, x.who.ByRules, has, &x.next.Config); err != nil {
 		return nil, err
 	}
 	if has == nil && x.who.Intent == scope.ToJoin { // the member waits for each partition that it joins
@@ -177,11 +175,11 @@ func (x *declaration) merge() error {
 	for _, c := range x.old {
 		switch {
 		case c.Config.Kind != q.Config.Kind:
-			return refuse.ErrOtherKind(c.Name, c.Config.Kind)
+			return ErrOtherKind(c.Name, c.Config.Kind)
 		case q.Join != wire.JoinDeclare && !definitions.SameFilters(c.Config.Filters, q.Config.Filters):
-			return refuse.ErrOtherFilters(q, c.Config.Filters)
+			return ErrOtherFilters(q, c.Config.Filters)
 		case q.Join != wire.JoinDeclare:
-			*q = *settings.KeepingAll(q)
+			*q = *KeepingAll(q)
 		}
 	}
 	if q.Join == wire.JoinAgain || q.Join == wire.JoinAdded && q.ID != 0 { // its start would skip what came while it was away
@@ -197,7 +195,7 @@ func (x *declaration) merge() error {
 		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, has.Filters) {
 			q.Config.Filters = has.Filters
 		}
-		x.next.Config = settings.MergedSettings(q, has, x.who.Intent)
+		x.next.Config = MergedSettings(q, has, x.who.Intent)
 		x.next.Differed = ""
 		x.next.Provisional = x.next.Provisional && x.isWaiting()
 		for _, c := range x.old[1:] {
@@ -207,7 +205,7 @@ func (x *declaration) merge() error {
 		}
 		slices.SortStableFunc(x.next.Moves, func(a, b definitions.Move) int { return cmp.Compare(a.Revision, b.Revision) })
 	}
-	if err := settings.ValidSettings(q.Consumer, &q.Config); err != nil {
+	if err := consume.ValidSettings(q.Consumer, &q.Config); err != nil {
 		return err
 	}
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
@@ -265,15 +263,15 @@ func (x *declaration) checkMembers(s *survey) error {
 		switch m := s.members[name]; {
 		case name == x.q.Member: // the client replaces it
 		case !definitions.Subset(m.Filters, filters), hasOthers && x.who.Intent == scope.ToJoin:
-			return refuse.ErrInUse(x.q, name, m.Filters)
+			return ErrInUse(x.q, name, m.Filters)
 		case m.Denied:
-			return refuse.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
+			return consume.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
 				"give it that permission, or stop it first", name, x.q.Consumer, filters)
 		}
 	}
 	for _, r := range s.reports {
 		if r.Kafka && x.who.Intent == scope.ToUpdate {
-			return refuse.ErrOfKafka(x.q.Consumer)
+			return ErrOfKafka(x.q.Consumer)
 		}
 	}
 	return nil
@@ -288,7 +286,7 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 	}
 	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
 	if fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters); mayHideGroup && !fitsGroup {
-		return refuse.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
+		return consume.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
 			"`tidewire why` shows an administrator which", name, st.Name)
 	}
 	for _, r := range s.in(st) {
@@ -299,20 +297,20 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 		if err := scope.Authorize(x.who.May, name, &v.Scope, nil); err != nil {
 			return err
 		}
-		switch changes := settings.Differences(&v.Config, &x.next.Config); {
+		switch changes := consume.Differences(&v.Config, &x.next.Config); {
 		case v.Dormant:
 		case x.who.Intent == scope.ToUpdate:
 			return definitions.ErrCollision(name, st.Name)
 		case v.Config.Kind != x.next.Config.Kind:
-			return refuse.ErrOtherKind(name, v.Config.Kind)
+			return ErrOtherKind(name, v.Config.Kind)
 		case changes != "" && x.who.Intent == scope.ToCreate:
-			return refuse.ErrWouldChange(name, changes)
+			return ErrWouldChange(name, changes)
 		case v.OfDoor:
-			return refuse.ErrOfNATS(name, cmp.Or(changes, "its streams"))
+			return ErrOfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
-			return refuse.ErrOtherFilters(x.q, v.Config.Filters)
+			return ErrOtherFilters(x.q, v.Config.Filters)
 		case definitions.Widens(x.q.Config.Filters, v.Config.Filters, st.ForConsumers()): // it would skip the other records
-			return refuse.ErrOtherFilters(x.q, v.Config.Filters)
+			return ErrOtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)
 		}

@@ -15,8 +15,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/internal/namelock"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
@@ -28,7 +26,7 @@ type Definer struct {
 	peers     *peer.Peers
 	consumers *consume.Consumers
 
-	names     namelock.NameLocks // a member of an older client declares its consumer in all partitions at once
+	names     consume.NameLocks // a member of an older client declares its consumer in all partitions at once
 	importing sync.Mutex
 	sweeping  sync.Mutex // guards used
 	used      map[uint64]lastUse
@@ -102,5 +100,5 @@ func authorize(who consume.Applicant, c *definitions.Consumer) error {
 
 // errChanged tells the client of the admin API to find its consumer again.
 func errChanged(name string) error {
-	return refuse.ErrUndecided("consumer %q was removed at the same time: repeat the call", name)
+	return consume.ErrUndecided("consumer %q was removed at the same time: repeat the call", name)
 }

@@ -7,8 +7,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
@@ -63,7 +61,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 		return definitions.ErrCapture(found[i].Name, st.Name)
 	}
 	if !complete && (mayHideGroup || state.Consumers.Unsurveyed[st.ID]) {
-		return refuse.ErrMayMerge(st)
+		return ErrMayMerge(st)
 	}
 	return nil
 }
@@ -96,9 +94,9 @@ func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream)
 			}
 		}
 		if len(next.Config.Filters) > wire.MaxStreamSubjects {
-			return nil, refuse.ErrExists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
+			return nil, consume.ErrExists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
 		}
-		changed = settings.Differences(&old.Config, &next.Config)
+		changed = consume.Differences(&old.Config, &next.Config)
 		if changed == "" {
 			return nil, nil
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -72,7 +71,7 @@ func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.
 	}
 	for _, st := range unsurveyed(state) {
 		if limited := who.ByRules && !who.ReadsAll; limited || slices.Contains(reached, st) {
-			return refuse.ErrMayExist(q.Consumer, reached[0])
+			return ErrMayExist(q.Consumer, reached[0])
 		}
 	}
 	return nil

@@ -8,8 +8,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -109,7 +107,7 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 			return c, err
 		}
 	}
-	return nil, refuse.ErrUndecided("consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
+	return nil, consume.ErrUndecided("consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
 		"`tidewire why` shows an administrator the cause", q.Consumer)
 }
 
@@ -121,7 +119,7 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 	running := q.Join == wire.JoinAgain || q.ID != 0
 	switch {
 	case wasRemoved(table, q), c == nil && running && q.ID == 0 && q.Config.Expire == 0:
-		return nil, refuse.ErrRemoved(q.Consumer)
+		return nil, ErrRemoved(q.Consumer)
 	case c == nil:
 		return nil, nil
 	}
@@ -132,19 +130,19 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 	fits := same || running && definitions.Subset(q.Config.Filters, c.Config.Filters)
 	switch {
 	case c.Config.Kind != q.Config.Kind:
-		return nil, refuse.ErrOtherKind(c.Name, c.Config.Kind)
+		return nil, ErrOtherKind(c.Name, c.Config.Kind)
 	case q.Join != wire.JoinDeclare && !fits:
-		return nil, refuse.ErrOtherFilters(q, c.Config.Filters)
+		return nil, ErrOtherFilters(q, c.Config.Filters)
 	case reading == nil:
-		return nil, refuse.ErrRemoved(c.Name)
+		return nil, ErrRemoved(c.Name)
 	case reading != c:
 		return nil, definitions.ErrCollision(c.Name, st.Name)
 	case running:
 		return c, nil
 	}
-	next := settings.MergedSettings(q, &c.Config, who.Intent)
+	next := MergedSettings(q, &c.Config, who.Intent)
 	next.Filters = c.Config.Filters
-	changes := q.Join == wire.JoinDeclare && settings.Differences(&c.Config, &next) != ""
+	changes := q.Join == wire.JoinDeclare && consume.Differences(&c.Config, &next) != ""
 	if !same || changes || len(c.Without) > 0 || c.Restored {
 		return nil, nil
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -23,7 +22,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	own := x.q.Config.Filters
 	all := x.filtersAfterJoin()
 	if len(all) > wire.MaxStreamSubjects {
-		return refuse.ErrTooManyFilters(x.q.Consumer, len(all))
+		return ErrTooManyFilters(x.q.Consumer, len(all))
 	}
 	x.next.Config.Filters = all
 	x.next.Without = x.stillWithout()
@@ -55,7 +54,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 			waiting = append(waiting, f)
 		}
 	}
-	return refuse.ErrLeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
+	return ErrLeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
 }
 
 // filtersAfterJoin returns the filters of the member and of the consumers that it joins. A new filter replaces those

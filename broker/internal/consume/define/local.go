@@ -6,8 +6,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -27,7 +25,7 @@ func natsConsumer(a *consume.Partition, name string) *consume.View {
 func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
 	q.ID = 0
 	if q.Join != wire.JoinDeclare {
-		q = settings.KeepingAll(q)
+		q = KeepingAll(q)
 	}
 	if err := a.Replica().CheckLeads(); err != nil {
 		return false, err
@@ -54,7 +52,7 @@ func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, w
 	if ready, err := prepareNATS(a, v, q, who); ready || err != nil {
 		return err
 	}
-	return checkNATS(v, settings.KeepingAll(q), who)
+	return checkNATS(v, KeepingAll(q), who)
 }
 
 // mayUseLocal returns an error unless the client may use the local consumer v of a stream, and have the settings of q.
@@ -70,15 +68,15 @@ func mayUseLocal(st *catalog.Stream, v *consume.View, q *wire.Consume, who consu
 
 // checkNATS returns an error if q would change the NATS consumer v. Its front end would continue with the settings in its note.
 func checkNATS(v *consume.View, q *wire.Consume, who consume.Applicant) error {
-	next := settings.MergedSettings(q, &v.Config, who.Intent)
-	changes := settings.Differences(&v.Config, &next)
+	next := MergedSettings(q, &v.Config, who.Intent)
+	changes := consume.Differences(&v.Config, &next)
 	switch {
 	case v.Config.Kind != q.Config.Kind:
-		return refuse.ErrOtherKind(q.Consumer, v.Config.Kind)
+		return ErrOtherKind(q.Consumer, v.Config.Kind)
 	case q.Join != wire.JoinDeclare && !slices.Equal(v.Config.Filters, q.Config.Filters):
-		return refuse.ErrOtherFilters(q, v.Config.Filters)
+		return ErrOtherFilters(q, v.Config.Filters)
 	case changes != "":
-		return refuse.ErrOfNATS(q.Consumer, changes)
+		return ErrOfNATS(q.Consumer, changes)
 	}
 	return nil
 }
@@ -97,7 +95,7 @@ func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q 
 	case v.OfDoor:
 		return checkNATS(v, q, who)
 	case v.Kafka:
-		return refuse.ErrOfKafka(q.Consumer)
+		return ErrOfKafka(q.Consumer)
 	}
 	creator := who
 	creator.Intent = scope.ToCreate
@@ -127,5 +125,5 @@ func (d *Definer) findLocal(ctx context.Context, streams []*catalog.Stream, name
 			}
 		}
 	}
-	return nil, nil, refuse.ErrUndecided("consumer %q has just changed, or its partitions do not answer: repeat the call", name)
+	return nil, nil, consume.ErrUndecided("consumer %q has just changed, or its partitions do not answer: repeat the call", name)
 }

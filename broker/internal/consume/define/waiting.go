@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
@@ -58,7 +56,7 @@ func (w *waiting) addTo(idle map[uint64]time.Duration, state *catalog.State) {
 // DeclareWaiting implements consume.Definer.
 func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consume.Applicant) (_ wire.Stored, changed string, err error) {
 	none := wire.Stored{Config: q.Config}
-	if err := settings.ValidSettings(q.Consumer, &q.Config); err != nil {
+	if err := consume.ValidSettings(q.Consumer, &q.Config); err != nil {
 		return none, "", err
 	}
 	confirming, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
@@ -71,7 +69,7 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	table := d.Catalog.State().Consumers
 	c := table.Owner(q.Consumer, q.ID)
 	if wasRemoved(table, q) {
-		return none, "", refuse.ErrRemoved(q.Consumer)
+		return none, "", ErrRemoved(q.Consumer)
 	} else if c == nil {
 		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
 		changed, err = d.declare(ctx, q, who)

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -181,7 +180,7 @@ func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *
 		}
 	}
 	o.judged = a.Has
-	o.Err = refuse.ErrFilterChanged(r.Name)
+	o.Err = consume.ErrFilterChanged(r.Name)
 	return false
 }
 

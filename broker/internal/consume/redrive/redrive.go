@@ -16,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/letters"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -241,13 +240,13 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 			l.reason = string(h.Value)
 		case name == "Tidewire-Consumer":
 			consumer = string(h.Value)
-		case name == letters.PartHeader:
+		case name == consume.PartHeader:
 			part = string(h.Value)
-		case !letters.LetterHeaders[name]:
+		case !consume.LetterHeaders[name]:
 			headers = append(headers, h)
 		}
 	}
-	if consumer != r.Consumer || part == letters.SecondPart {
+	if consumer != r.Consumer || part == consume.SecondPart {
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
@@ -265,7 +264,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		value = slices.Concat(value, rest)
 	}
-	if part == letters.FirstPacked {
+	if part == consume.FirstPacked {
 		packed := replica.FirstRecord(value)
 		l.wanted = packed != nil
 		if !l.wanted {
@@ -273,14 +272,14 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := letters.OriginalBatch(part, l.subject, key, value, headers, rec.Time)
+	batch, err := consume.OriginalBatch(part, l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }
 
 // secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
 func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
-	place := letters.LetterPlace(slices.Collect(first.Headers))
+	place := consume.LetterPlace(slices.Collect(first.Headers))
 	reader := p.Reader(offset + 1)
 	defer reader.Close()
 	for high := p.High(); value == nil && reader.Position() < high; {
@@ -296,9 +295,9 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 		err = chunk.Records(func(rec *replica.Record) {
 			headers := slices.Collect(rec.Headers)
 			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
-				return string(h.Name) == letters.PartHeader && string(h.Value) == letters.SecondPart
+				return string(h.Name) == consume.PartHeader && string(h.Value) == consume.SecondPart
 			})
-			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && letters.LetterPlace(headers) == place {
+			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && consume.LetterPlace(headers) == place {
 				value = append([]byte{}, rec.Value...)
 			}
 		})

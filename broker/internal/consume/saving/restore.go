@@ -7,7 +7,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
-	"github.com/tidewire/tidewire/broker/internal/consume/settings"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -62,7 +61,7 @@ func validRestored(c *saved.Consumer) error {
 	if !valid {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
-	return settings.ValidSettings(c.Name, &c.Config)
+	return consume.ValidSettings(c.Name, &c.Config)
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
@@ -144,7 +143,7 @@ const mostUnacked = 1 << 26
 func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	sum := *c
 	if has != nil {
-		if has.Config.Kind != c.Config.Kind || settings.Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
+		if has.Config.Kind != c.Config.Kind || consume.Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("consumer %q exists, and differs from the backup", c.Name)}
 		}
 		sum.Done = append(has.Done, c.Done...)

@@ -1,11 +1,9 @@
-// Package scan reads the records of a partition that match the filters of a consumer, within a budget.
-package scan
+package consume
 
 import (
 	"errors"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/consume/deliver"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -21,7 +19,7 @@ type Scanner struct {
 	Bytes   uint64   // size of the records that were counted
 
 	closed  bool // the partition is, so it tries no further range
-	builder deliver.FrameBuilder
+	builder FrameBuilder
 }
 
 func (c *Scanner) matches(subject []byte) bool {

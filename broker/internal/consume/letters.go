@@ -1,5 +1,4 @@
-// Package letters has the format of dead letters.
-package letters
+package consume
 
 import (
 	"errors"

@@ -1,5 +1,4 @@
-// Package deliver makes the DELIVER frames of a queue.
-package deliver
+package consume
 
 import (
 	"github.com/tidewire/tidewire/broker/internal/replica"

@@ -1,5 +1,4 @@
-// Package namelock orders the requests that create or change consumers with the same name.
-package namelock
+package consume
 
 import "sync"
 

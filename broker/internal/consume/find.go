@@ -1,4 +1,4 @@
-package deliver
+package consume
 
 import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"

@@ -1,5 +1,4 @@
-// Package settings has the rules about the settings of consumers.
-package settings
+package consume
 
 import (
 	"fmt"
@@ -7,8 +6,6 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/refuse"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -30,42 +27,6 @@ func ValidSettings(name string, c *wire.ConsumerConfig) error {
 		return err
 	}
 	return checkLetterLoop(c)
-}
-
-// KeptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
-func KeptSettings(q *wire.Consume, intent scope.Intent) wire.SettingBits {
-	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && intent == scope.ToJoin {
-		return all
-	}
-	return q.Keep
-}
-
-// KeepingAll returns a copy of q that keeps all settings of its consumer.
-func KeepingAll(q *wire.Consume) *wire.Consume {
-	q = new(*q)
-	q.Config = wire.ConsumerConfig{Kind: q.Config.Kind, Filters: q.Config.Filters}
-	return q
-}
-
-// MergedSettings returns the settings that an existing consumer has after a CONSUME.
-func MergedSettings(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
-	c, keep := q.Config, KeptSettings(q, intent)
-	if keep&wire.SettingAckWait != 0 {
-		c.AckWait = has.AckWait
-	}
-	if keep&wire.SettingMaxDeliveries != 0 {
-		c.MaxDeliveries = has.MaxDeliveries
-	}
-	if keep&wire.SettingBackoff != 0 {
-		c.Backoff = has.Backoff
-	}
-	if keep&wire.SettingDeadLetter != 0 {
-		c.DeadLetter = has.DeadLetter
-	}
-	if keep&wire.SettingExpire != 0 {
-		c.Expire = has.Expire
-	}
-	return c
 }
 
 // checkLetterLoop returns an error if a queue would get its own dead letters.
@@ -103,7 +64,7 @@ func CheckDeadLetters(state *catalog.State, q *wire.Consume, byRules bool, has, 
 	switch {
 	case next.DeadLetter != dead && byRules && !env.CoversFilters(has.Filters, next.Filters):
 		// The client that chose the subject may be able to read the letters, but needed the permission only for the old filters.
-		return refuse.ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
+		return ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
 			"give the settings of the queue, or choose another name", q.Consumer)
 	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
 	case dead != "" && q.Join == wire.JoinDeclare && state.StreamOf(dead) == nil:

@@ -1,0 +1,38 @@
+package consume
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ErrExists refuses a request that does not fit the consumer with this name.
+func ErrExists(name, format string, args ...any) error {
+	return &wire.Error{Code: wire.CodeConsumerExists, Consumer: name, Message: fmt.Sprintf(format, args...)}
+}
+
+// ErrUndecided asks the client to repeat a request shortly.
+func ErrUndecided(format string, args ...any) error {
+	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(format, args...)}
+}
+
+// ErrImported refuses a change of a partition's copy that the catalog imports. Its repetition goes to the catalog.
+func ErrImported(name string) error {
+	return ErrUndecided("consumer %q is moving into the catalog: repeat the call", name)
+}
+
+// CheckUsedHere refuses to move or pause a consumer whose clients use another cluster. The next copy would undo that.
+func CheckUsedHere(st *catalog.Stream, c *api.ConsumerChange) error {
+	if c.Remove || st.FromBackup() {
+		return nil
+	}
+	return st.RefusesConsumers()
+}
+
+// ErrFilterChanged has a client join again.
+func ErrFilterChanged(consumer string) error {
+	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q has got another filter: consume again", consumer)}
+}
