@@ -16,7 +16,7 @@ import (
 func commitAs(t *testing.T, n *node.Node, st *catalog.Stream, name, fence string, offset uint64, confirm func() error) error {
 	o := &kafkaoffsets.Offset{Stream: st, Next: offset}
 	g := kafkaoffsets.Generation{Fence: fence, Number: offset, Confirm: func(context.Context, []*kafkaoffsets.Offset) error { return confirm() }}
-	n.Engine.Offsets.Commit(t.Context(), name, g, []*kafkaoffsets.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
+	n.Engine.Offsets.CommitOffsets(t.Context(), name, g, []*kafkaoffsets.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
 	return o.Err
 }
 

@@ -34,7 +34,7 @@ type Engine struct {
 	adoptNATS AdoptNATS
 
 	Groups   *groups.Groups
-	Offsets  *kafkaoffsets.Store
+	Offsets  *kafkaoffsets.OffsetStore
 	Saver    *saving.Saver
 	Redriver *redrive.Redriver
 
@@ -54,9 +54,9 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	jb *upkeep.Jobs, pl *placement.Placer, adopt AdoptNATS) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl,
 		adoptNATS: adopt}
-	en.Saver = saving.New(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
-	en.Offsets = kafkaoffsets.New(cs, ps, rs)
-	en.Redriver = redrive.New(cs, ps, rs)
+	en.Saver = saving.NewSaver(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
+	en.Offsets = kafkaoffsets.NewOffsetStore(cs, ps, rs)
+	en.Redriver = redrive.NewRedriver(cs, ps, rs)
 	en.Groups = groups.New(nodeEnv, dk, gd, ps, cs, en.Offsets)
 	peer.Handle(ps, peer.AskClients, en.answerClients)
 	peer.Handle(ps, peer.AskUsage, en.usageHere)

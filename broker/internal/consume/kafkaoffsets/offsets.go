@@ -21,17 +21,17 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Store asks the leaders.
-type Store struct {
+// OffsetStore asks the leaders.
+type OffsetStore struct {
 	*env.Env
 	peers     *peer.Peers
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
 }
 
-// New returns the Store of a node.
-func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Store {
-	return &Store{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
+// NewOffsetStore returns the Store of a node.
+func NewOffsetStore(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *OffsetStore {
+	return &OffsetStore{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
 }
 
 // Offset is the position of a consumer in one partition.
@@ -46,14 +46,14 @@ type Offset struct {
 	Err     error  // a *wire.Error with CodeConsumerExists says that other clients use the consumer
 }
 
-// Fetch fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
-func (s *Store) Fetch(ctx context.Context, name string, offsets []*Offset, who consume.Applicant) {
+// FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
+func (s *OffsetStore) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who consume.Applicant) {
 	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.FetchOffset}, Generation{}, offsets, who, nil)
 }
 
-// Remove removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
+// RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
 // again at the first record in single partitions.
-func (s *Store) Remove(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant) {
+func (s *OffsetStore) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant) {
 	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.RemoveOffset}, g, offsets, who, nil)
 	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
 	for _, o := range offsets {
@@ -70,9 +70,9 @@ func (s *Store) Remove(ctx context.Context, name string, g Generation, offsets [
 	}
 }
 
-// Commit stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
+// CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
 // any partition, it calls reserve, once.
-func (s *Store) Commit(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant, reserve func(context.Context) error) {
+func (s *OffsetStore) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
 	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
@@ -92,7 +92,7 @@ func (s *Store) Commit(ctx context.Context, name string, g Generation, offsets [
 }
 
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
-func (s *Store) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who consume.Applicant) error {
+func (s *OffsetStore) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who consume.Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
 	found, err := s.consumers.Definer.Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
@@ -112,7 +112,7 @@ type openOffset struct {
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (s *Store) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) {
+func (s *OffsetStore) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence = g.Fence
@@ -185,7 +185,7 @@ func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *
 }
 
 // askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
-func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open []*openOffset) map[*openOffset]*consume.OffsetAnswer {
+func (s *OffsetStore) askLeaders(ctx context.Context, r consume.OffsetsRequest, open []*openOffset) map[*openOffset]*consume.OffsetAnswer {
 	led := s.byLeader(ctx, open)
 	answers := make(map[*openOffset]*consume.OffsetAnswer, len(open))
 	for got := range peer.AskEach(ctx, s.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []consume.OffsetAnswer, err error) {
@@ -215,7 +215,7 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
-			a := &consume.OffsetAnswer{Err: NoLeader(o.Stream, o.Partition)}
+			a := &consume.OffsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
 			if st := s.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
 				a.Err = s.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))
 			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].LacksPartition() {
@@ -228,7 +228,7 @@ func (s *Store) askLeaders(ctx context.Context, r consume.OffsetsRequest, open [
 }
 
 // byLeader groups offsets by the leaders of their partitions. "" has those without a known leader.
-func (s *Store) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
+func (s *OffsetStore) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
 	keys := keysOf(open)
 	leaders := s.replicas.Leaders(ctx, keys...)
 	led := make(map[raft.ServerID][]*openOffset)
@@ -246,8 +246,8 @@ func keysOf(open []*openOffset) []replica.Key {
 	return keys
 }
 
-// NoLeader returns the retriable error for a partition whose offsets are not known.
-func NoLeader(st *catalog.Stream, partition uint32) *wire.Error {
+// ErrNoLeader returns the retriable error for a partition whose offsets are not known.
+func ErrNoLeader(st *catalog.Stream, partition uint32) *wire.Error {
 	about := wire.About{Stream: st.Name, Partition: partition, HasPartition: true, Detail: wire.DetailNoLeader}
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, About: about, Message: fmt.Sprintf(
 		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause", st.Name, partition)}

@@ -47,8 +47,8 @@ type Redriver struct {
 	running   sync.Map // the partitions in which a redrive runs
 }
 
-// New returns the Redriver of a node.
-func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver {
+// NewRedriver returns the Redriver of a node.
+func NewRedriver(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver {
 	s := &Redriver{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
 	peer.Handle(ps, peer.AskRedrive, func(ctx context.Context, r api.Redrive) (redriveAnswer, error) { return s.redriveHere(ctx, &r), nil })
 	return s

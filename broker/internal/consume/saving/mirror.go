@@ -25,8 +25,8 @@ import (
 // A mirror gets the consumers of its source again and again. No client uses those of a standby stream, so each replaces
 // the last one. Clients may use those of another mirror, so they only get more acks.
 
-// Mirrored asks the leader of a partition to take consumers of its source.
-type Mirrored struct {
+// MirrorRequest asks the leader of a partition to take consumers of its source.
+type MirrorRequest struct {
 	Stream    uint64
 	Partition uint32
 	Revision  *uint64  `json:",omitempty"` // that the stream must have
@@ -34,24 +34,24 @@ type Mirrored struct {
 
 	Compare  bool        `json:",omitempty"` // Names are all that the source has
 	Names    []string    `json:",omitempty"`
-	Consumed offsets.Set `json:",omitempty"` // only with Compare; see Page
-	// Remove has consumers from Outcome.Others that the client may remove. The leader spares those with another scope by now.
-	Remove []Other `json:",omitempty"`
-	// Replace has consumers from Outcome.InTheWay that the client may change.
-	Replace []Other `json:",omitempty"`
+	Consumed offsets.Set `json:",omitempty"` // only with Compare; see SavedPage
+	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader spares those with another scope by now.
+	Remove []OtherConsumer `json:",omitempty"`
+	// Replace has consumers from MirrorOutcome.InTheWay that the client may change.
+	Replace []OtherConsumer `json:",omitempty"`
 }
 
-// Outcome answers Mirrored.
-type Outcome struct {
+// MirrorOutcome answers MirrorRequest.
+type MirrorOutcome struct {
 	Refused  map[string]string `json:",omitempty"` // by name
 	Ahead    []string          `json:",omitempty"`
-	Others   []Other           `json:",omitempty"`
-	InTheWay []Other           `json:",omitempty"` // they have another scope than their copies, and stay as they are
+	Others   []OtherConsumer   `json:",omitempty"`
+	InTheWay []OtherConsumer   `json:",omitempty"` // they have another scope than their copies, and stay as they are
 	Err      *wire.Error       `json:",omitempty"`
 }
 
-// Other is a consumer that the source lacks.
-type Other struct {
+// OtherConsumer is a consumer that the source lacks.
+type OtherConsumer struct {
 	Name    string
 	Scope   scope.Consumer
 	Expires bool `json:",omitempty"`
@@ -61,7 +61,7 @@ type Other struct {
 const mirrorAtOnce = 64
 
 // Mirror gives a partition of a mirror consumers of its source.
-func (s *Saver) Mirror(ctx context.Context, st *catalog.Stream, r *Mirrored) (out Outcome, err error) {
+func (s *Saver) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRequest) (out MirrorOutcome, err error) {
 	if err = s.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out); err == nil && out.Err != nil {
 		err = out.Err
 	}
@@ -71,25 +71,25 @@ func (s *Saver) Mirror(ctx context.Context, st *catalog.Stream, r *Mirrored) (ou
 // mirroring is one request at the leader.
 type mirroring struct {
 	*Saver
-	*Mirrored
+	*MirrorRequest
 	part *replica.Partition
 
 	mu  sync.Mutex // guards out
-	out Outcome
+	out MirrorOutcome
 }
 
 // mirrorHere answers peer.AskMirrorConsumers.
-func (s *Saver) mirrorHere(ctx context.Context, r Mirrored) (Outcome, error) {
+func (s *Saver) mirrorHere(ctx context.Context, r MirrorRequest) (MirrorOutcome, error) {
 	p, err := s.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
-		return Outcome{}, err
+		return MirrorOutcome{}, err
 	}
-	m := &mirroring{Saver: s, Mirrored: &r, part: p, out: Outcome{Refused: make(map[string]string)}}
+	m := &mirroring{Saver: s, MirrorRequest: &r, part: p, out: MirrorOutcome{Refused: make(map[string]string)}}
 	if m.outdated() != nil && s.replicas.CatchUp(ctx, r.Stream) != nil {
-		return Outcome{}, p.NotLeader()
+		return MirrorOutcome{}, p.NotLeader()
 	}
 	if p.Confirm(ctx) != nil { // the high watermark must cover all copied records
-		return Outcome{}, p.NotLeader()
+		return MirrorOutcome{}, p.NotLeader()
 	}
 	if err := m.run(); err != nil {
 		m.out.Err = s.WireError(err)
@@ -103,13 +103,13 @@ func (m *mirroring) outdated() error {
 	case st.Mirror == nil:
 		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q is no mirror", st.Name)}
 	case m.Revision != nil && *m.Revision != st.Revision:
-		return ErrChanged(st)
+		return ErrMirrorChanged(st)
 	}
 	return nil
 }
 
-// ErrChanged refuses consumers that were saved before the last change of their mirror.
-func ErrChanged(st *catalog.Stream) error {
+// ErrMirrorChanged refuses consumers that were saved before the last change of their mirror.
+func ErrMirrorChanged(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable,
 		Message: fmt.Sprintf("stream %q has changed since its consumers were saved: save them again", st.Name)}
 }
@@ -137,7 +137,7 @@ func (m *mirroring) run() error {
 			continue
 		}
 		if c, uses := a.Saved(name); c != nil {
-			m.out.Others = append(m.out.Others, Other{name, *uses, c.Config.Expire != 0})
+			m.out.Others = append(m.out.Others, OtherConsumer{name, *uses, c.Config.Expire != 0})
 		}
 	}
 	if err != nil || len(m.Consumed) == 0 || !streamrules.RulesOf(m.part.Stream()).Follows() {
@@ -147,7 +147,7 @@ func (m *mirroring) run() error {
 	return m.rulesOf(m.part).Follow(m.Consumed.Without(beyond).Without(m.part.Erasures.Consumed()), m.Names)
 }
 
-func (m *mirroring) remove(other Other) error {
+func (m *mirroring) remove(other OtherConsumer) error {
 	a := consume.Of(m.part)
 	defer a.Claim(other.Name)()
 	if c, uses := a.Saved(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
@@ -216,13 +216,13 @@ func (m *mirroring) take(data []byte) error {
 // mayReplace reports whether the client may change the consumer with the name of c, which has the scope uses. If that is not
 // known, the outcome says so.
 func (m *mirroring) mayReplace(uses scope.Consumer, c *saved.Consumer) bool {
-	authorized := func(o Other) bool { return o.Name == c.Name && o.Scope.Equal(uses) }
-	if uses.Equal(*scopeOf(m.part.Stream(), c)) || slices.ContainsFunc(m.Replace, authorized) {
+	authorized := func(o OtherConsumer) bool { return o.Name == c.Name && o.Scope.Equal(uses) }
+	if uses.Equal(*savedScope(m.part.Stream(), c)) || slices.ContainsFunc(m.Replace, authorized) {
 		return true
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.out.InTheWay = append(m.out.InTheWay, Other{Name: c.Name, Scope: uses})
+	m.out.InTheWay = append(m.out.InTheWay, OtherConsumer{Name: c.Name, Scope: uses})
 	return false
 }
 

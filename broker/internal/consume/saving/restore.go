@@ -31,7 +31,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Con
 	if err := validRestored(c); err != nil {
 		return err
 	}
-	if err := scope.Authorize(who.May, c.Name, nil, scopeOf(st, c)); err != nil || c.Note != "" {
+	if err := scope.Authorize(who.May, c.Name, nil, savedScope(st, c)); err != nil || c.Note != "" {
 		return err
 	}
 	state := s.Catalog.State()
@@ -50,7 +50,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Con
 	return err
 }
 
-func scopeOf(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
+func savedScope(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
 	return consume.StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 }
 

@@ -22,8 +22,8 @@ type Saver struct {
 	rulesOf   func(*replica.Partition) *streamrules.Stream
 }
 
-// New returns the Saver of a node.
-func New(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas, rulesOf func(*replica.Partition) *streamrules.Stream) *Saver {
+// NewSaver returns the Saver of a node.
+func NewSaver(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas, rulesOf func(*replica.Partition) *streamrules.Stream) *Saver {
 	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs, rulesOf: rulesOf}
 	peer.Handle(ps, peer.AskSave, s.saveHere)
 	peer.Handle(ps, peer.AskRestoreConsumer, s.restoreHere)
@@ -42,30 +42,30 @@ type saveRequest struct {
 	Stamp     consume.Stamp `json:",omitzero"`
 }
 
-// Page has consumers of one partition, for a backup.
-type Page struct {
-	Consumers []Consumer
+// SavedPage has consumers of one partition, for a backup.
+type SavedPage struct {
+	Consumers []SavedConsumer
 	More      bool
 	Removals  uint64      // see erase.State.Revision
 	Deletions uint64      `json:",omitempty"`
 	Consumed  offsets.Set `json:",omitempty"` // see erase.State.Consumed; read before the consumers
 }
 
-// Consumer is a consumer in the encoding of package saved.
-type Consumer struct {
+// SavedConsumer is a consumer in the encoding of package saved.
+type SavedConsumer struct {
 	Name  string
 	Scope scope.Consumer
 	Data  []byte
 }
 
 // Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
-func (s *Saver) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page Page, err error) {
+func (s *Saver) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page SavedPage, err error) {
 	err = s.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, consume.StampOf(s.Catalog.State())}, &page)
 	return page, err
 }
 
 // saveHere answers peer.AskSave.
-func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page Page, err error) {
+func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page SavedPage, err error) {
 	p, err := s.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return page, err
@@ -88,7 +88,7 @@ func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page Page, err err
 		}
 		if c, uses := a.Saved(name); c != nil {
 			data := c.Encode()
-			page.Consumers = append(page.Consumers, Consumer{name, *uses, data})
+			page.Consumers = append(page.Consumers, SavedConsumer{name, *uses, data})
 			size += len(data)
 		}
 	}

@@ -31,7 +31,7 @@ type Groups struct {
 	guard     *access.Guard
 	peers     *peer.Peers
 	consumers *consume.Consumers
-	offsets   *kafkaoffsets.Store
+	offsets   *kafkaoffsets.OffsetStore
 
 	mu      sync.Mutex // guards the fields below; its holder never waits
 	all     *coordinator.Coordinator
@@ -41,7 +41,7 @@ type Groups struct {
 }
 
 // New returns the Groups of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers, offsets *kafkaoffsets.Store) *Groups {
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers, offsets *kafkaoffsets.OffsetStore) *Groups {
 	gs := &Groups{Env: nodeEnv, disk: dk, guard: gd, peers: ps, consumers: cs, offsets: offsets}
 	gs.all = gs.newCoordinator()
 	peer.Handle(ps, peer.AskGroupNews, gs.answerNews)

@@ -106,7 +106,7 @@ func (c *Client) storedGroups(ctx context.Context, name string) (map[string]map[
 		unknown := make(map[uint64]*catalog.Stream)
 		for _, p := range silent {
 			if !t.swept(p.Stream.ID) {
-				return kafkaoffsets.NoLeader(p.Stream, p.Partition)
+				return kafkaoffsets.ErrNoLeader(p.Stream, p.Partition)
 			}
 			unknown[p.Stream.ID] = p.Stream
 		}

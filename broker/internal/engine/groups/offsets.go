@@ -28,7 +28,7 @@ import (
 
 // FetchOffsets is kafkaoffsets.Store.Fetch for the client and a Kafka group.
 func (c *Client) FetchOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) {
-	c.groups.offsets.Fetch(ctx, importnames.GroupName(id), offsets, c.Applicant())
+	c.groups.offsets.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
 
 // AllOffsets returns the offsets of a Kafka group that the client may fetch. It returns an error if a partition of the
@@ -43,7 +43,7 @@ func (c *Client) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Off
 		return nil, err
 	}
 	all := offsetsIn(maps.Values(stored[name]))
-	c.groups.offsets.Fetch(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
+	c.groups.offsets.FetchOffsets(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
 	for _, o := range all {
 		if o.Err == nil {
 			continue
@@ -125,7 +125,7 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 		})
 	}
 	var made func()
-	gs.offsets.Commit(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
+	gs.offsets.CommitOffsets(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
 		made, err = who.Reserve(ctx, auth.Consumers, name)
 		return err
 	})
@@ -270,7 +270,7 @@ func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*k
 	if err := gs.coordinate(allowed); err != nil {
 		return err
 	}
-	gs.offsets.Remove(ctx, name, kafkaoffsets.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*kafkaoffsets.Offset) error {
+	gs.offsets.RemoveOffsets(ctx, name, kafkaoffsets.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*kafkaoffsets.Offset) error {
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}

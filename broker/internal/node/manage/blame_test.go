@@ -86,7 +86,7 @@ func TestTextsThatReleasesRead(t *testing.T) {
 		{p.BeyondError(9, 5), `"pay" partition 0: offset 9 is above the high watermark`,
 			wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailBeyondEnd}},
 		{neverDue, ` before it is due: its delay is `, wire.About{Detail: wire.DetailNeverDue}},
-		{kafkaoffsets.NoLeader(st, 0), `no leader of`, wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailNoLeader}},
+		{kafkaoffsets.ErrNoLeader(st, 0), `no leader of`, wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailNoLeader}},
 		{syscall.EMFILE, `limit of open files`, wire.About{Detail: wire.DetailOutOfFiles}},
 	} {
 		if told := env.ToWire(tc.err); !strings.Contains(told.Message, tc.text) || told.About != tc.about {
