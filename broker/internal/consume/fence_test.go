@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -14,9 +13,9 @@ import (
 
 // commitAs commits an offset in partition 0. confirm stands for the coordinator, which has accepted lower offsets first.
 func commitAs(t *testing.T, n *node.Node, st *catalog.Stream, name, fence string, offset uint64, confirm func() error) error {
-	o := &kafkaoffsets.Offset{Stream: st, Next: offset}
-	g := kafkaoffsets.Generation{Fence: fence, Number: offset, Confirm: func(context.Context, []*kafkaoffsets.Offset) error { return confirm() }}
-	n.Engine.Offsets.CommitOffsets(t.Context(), name, g, []*kafkaoffsets.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
+	o := &consume.Offset{Stream: st, Next: offset}
+	g := consume.Generation{Fence: fence, Number: offset, Confirm: func(context.Context, []*consume.Offset) error { return confirm() }}
+	n.Engine.Offsets.CommitOffsets(t.Context(), name, g, []*consume.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
 	return o.Err
 }
 

@@ -8,9 +8,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
-	"github.com/tidewire/tidewire/broker/internal/consume/redrive"
-	"github.com/tidewire/tidewire/broker/internal/consume/saving"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine/groups"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -34,9 +31,9 @@ type Engine struct {
 	adoptNATS AdoptNATS
 
 	Groups   *groups.Groups
-	Offsets  *kafkaoffsets.OffsetStore
-	Saver    *saving.Saver
-	Redriver *redrive.Redriver
+	Offsets  *consume.OffsetStore
+	Saver    *consume.Saver
+	Redriver *consume.Redriver
 
 	roomMu  sync.Mutex // guards pending
 	pending int        // replicas of streams that are being created or undeleted
@@ -54,9 +51,9 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	jb *upkeep.Jobs, pl *placement.Placer, adopt AdoptNATS) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl,
 		adoptNATS: adopt}
-	en.Saver = saving.NewSaver(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
-	en.Offsets = kafkaoffsets.NewOffsetStore(cs, ps, rs)
-	en.Redriver = redrive.NewRedriver(cs, ps, rs)
+	en.Saver = consume.NewSaver(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
+	en.Offsets = consume.NewOffsetStore(cs, ps, rs)
+	en.Redriver = consume.NewRedriver(cs, ps, rs)
 	en.Groups = groups.New(nodeEnv, dk, gd, ps, cs, en.Offsets)
 	peer.Handle(ps, peer.AskClients, en.answerClients)
 	peer.Handle(ps, peer.AskUsage, en.usageHere)

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/saving"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -24,7 +24,7 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 	if err != nil {
 		return nil, err
 	}
-	ask := &saving.MirrorRequest{Stream: st.ID, Partition: r.Partition, Compare: r.Compare, Names: r.SourceNames}
+	ask := &consume.MirrorRequest{Stream: st.ID, Partition: r.Partition, Compare: r.Compare, Names: r.SourceNames}
 	if err := ask.Consumed.UnmarshalText(r.Consumed); err != nil {
 		return nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumed is not valid: %v", err)}
 	}
@@ -33,7 +33,7 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 			st = cmp.Or(en.Catalog.State().Streams[st.ID], st)
 		}
 		if r.Etag != st.ETag() {
-			return nil, saving.ErrMirrorChanged(st)
+			return nil, consume.ErrMirrorChanged(st)
 		}
 		ask.Revision = &st.Revision
 	}
@@ -77,8 +77,8 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 }
 
 // replaceMirrored repeats a request, and lets the leader replace those consumers that the client may use.
-func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *saving.MirrorRequest, inTheWay []saving.OtherConsumer) (saving.MirrorOutcome, error) {
-	ask.Replace = slices.DeleteFunc(inTheWay, func(o saving.OtherConsumer) bool {
+func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *consume.MirrorRequest, inTheWay []consume.OtherConsumer) (consume.MirrorOutcome, error) {
+	ask.Replace = slices.DeleteFunc(inTheWay, func(o consume.OtherConsumer) bool {
 		return scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) != nil
 	})
 	got, err := c.engine.Saver.Mirror(ctx, st, ask)
@@ -108,8 +108,8 @@ func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.
 
 // dropOthers removes consumers that the source lacks from a standby stream: all, or only those that have expired there.
 // It returns the names of the rest, as far as the client may see them.
-func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *saving.MirrorRequest, others []saving.OtherConsumer, all bool) (left []string, err error) {
-	drop := &saving.MirrorRequest{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
+func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *consume.MirrorRequest, others []consume.OtherConsumer, all bool) (left []string, err error) {
+	drop := &consume.MirrorRequest{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
 	// The records go that only these consumers have kept.
 	drop.Compare = true
 	drop.Names = asked.Names
@@ -127,7 +127,7 @@ func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *savi
 		return left, nil
 	}
 	_, err = c.engine.Saver.Mirror(ctx, st, drop)
-	for _, o := range slices.DeleteFunc(drop.Remove, func(o saving.OtherConsumer) bool { return o.Expires }) {
+	for _, o := range slices.DeleteFunc(drop.Remove, func(o consume.OtherConsumer) bool { return o.Expires }) {
 		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partition %d, as at the source", o.Name, asked.Partition), err)
 	}
 	return left, err

@@ -14,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/failures"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -31,7 +30,7 @@ type Groups struct {
 	guard     *access.Guard
 	peers     *peer.Peers
 	consumers *consume.Consumers
-	offsets   *kafkaoffsets.OffsetStore
+	offsets   *consume.OffsetStore
 
 	mu      sync.Mutex // guards the fields below; its holder never waits
 	all     *coordinator.Coordinator
@@ -41,7 +40,7 @@ type Groups struct {
 }
 
 // New returns the Groups of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers, offsets *kafkaoffsets.OffsetStore) *Groups {
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers, offsets *consume.OffsetStore) *Groups {
 	gs := &Groups{Env: nodeEnv, disk: dk, guard: gd, peers: ps, consumers: cs, offsets: offsets}
 	gs.all = gs.newCoordinator()
 	peer.Handle(ps, peer.AskGroupNews, gs.answerNews)

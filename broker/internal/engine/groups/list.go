@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -106,7 +106,7 @@ func (c *Client) storedGroups(ctx context.Context, name string) (map[string]map[
 		unknown := make(map[uint64]*catalog.Stream)
 		for _, p := range silent {
 			if !t.swept(p.Stream.ID) {
-				return kafkaoffsets.ErrNoLeader(p.Stream, p.Partition)
+				return consume.ErrNoLeader(p.Stream, p.Partition)
 			}
 			unknown[p.Stream.ID] = p.Stream
 		}

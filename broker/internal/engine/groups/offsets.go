@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/auth"
@@ -26,14 +25,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// FetchOffsets is kafkaoffsets.Store.Fetch for the client and a Kafka group.
-func (c *Client) FetchOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) {
+// FetchOffsets is consume.Store.Fetch for the client and a Kafka group.
+func (c *Client) FetchOffsets(ctx context.Context, id string, offsets []*consume.Offset) {
 	c.groups.offsets.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
 
 // AllOffsets returns the offsets of a Kafka group that the client may fetch. It returns an error if a partition of the
 // group's streams does not answer.
-func (c *Client) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Offset, error) {
+func (c *Client) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, error) {
 	name := importnames.GroupName(id)
 	if err := c.groups.confirmCoordinator(ctx); err != nil {
 		return nil, err
@@ -52,22 +51,22 @@ func (c *Client) AllOffsets(ctx context.Context, id string) ([]*kafkaoffsets.Off
 			return nil, o.Err
 		}
 	}
-	return slices.DeleteFunc(all, func(o *kafkaoffsets.Offset) bool { return !o.Found || o.Err != nil }), nil
+	return slices.DeleteFunc(all, func(o *consume.Offset) bool { return !o.Found || o.Err != nil }), nil
 }
 
 // offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams that
 // refuse consumers.
-func offsetsIn(streams iter.Seq[*catalog.Stream]) (all []*kafkaoffsets.Offset) {
+func offsetsIn(streams iter.Seq[*catalog.Stream]) (all []*consume.Offset) {
 	for _, st := range slices.SortedFunc(streams, func(a, b *catalog.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
 		for i := 0; i < len(st.Partitions) && st.RefusesConsumers() == nil; i++ {
-			all = append(all, &kafkaoffsets.Offset{Stream: st, Partition: uint32(i)})
+			all = append(all, &consume.Offset{Stream: st, Partition: uint32(i)})
 		}
 	}
 	return all
 }
 
 // readable returns the topics of the offsets that the client may read. The leaders refuse the others.
-func (c *Client) readable(offsets []*kafkaoffsets.Offset) (topics []string) {
+func (c *Client) readable(offsets []*consume.Offset) (topics []string) {
 	seen := make(map[uint64]bool)
 	for _, o := range offsets {
 		if !seen[o.Stream.ID] && c.Could(auth.Read, "", o.Stream.AllSubjects()...) {
@@ -90,14 +89,14 @@ func (gs *Groups) confirmCoordinator(ctx context.Context) error {
 
 // CommitOffsets stores the offsets of a Kafka group. If it returns nil, each offset is stored or has an Err. A new
 // consumer counts for the client's quotas.
-func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*kafkaoffsets.Offset) error {
+func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*consume.Offset) error {
 	gs := c.groups
 	name := importnames.GroupName(r.Group)
 	topics := c.readable(offsets)
 	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
 		return err
 	}
-	g := kafkaoffsets.Generation{Alone: r.Generation < 0}
+	g := consume.Generation{Alone: r.Generation < 0}
 	who := c.Applicant()
 	if err := gs.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
@@ -112,7 +111,7 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	}); err != nil {
 		return err
 	}
-	g.Confirm = func(ctx context.Context, fenced []*kafkaoffsets.Offset) error {
+	g.Confirm = func(ctx context.Context, fenced []*consume.Offset) error {
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}
@@ -164,7 +163,7 @@ func (c *Client) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics [
 }
 
 // noteStreams adds the streams of a commit to the record of its group.
-func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*kafkaoffsets.Offset) {
+func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*consume.Offset) {
 	name := importnames.GroupName(r.Group)
 	record := cmp.Or(t.records[name], new(groupRecord))
 	subscribed := slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
@@ -202,10 +201,10 @@ func (c *Client) Delete(ctx context.Context, id string) error {
 
 // DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns nil,
 // each offset is removed or has an Err.
-func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*kafkaoffsets.Offset) error {
+func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*consume.Offset) error {
 	name := importnames.GroupName(id)
 	exists := false
-	var unused []*kafkaoffsets.Offset
+	var unused []*consume.Offset
 	if err := c.groups.coordinate(func(t *tenure, _ time.Time) error {
 		exists = c.describe(t, name).State != coordinator.Empty
 		for _, o := range offsets {
@@ -229,7 +228,7 @@ func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*kafkao
 
 // removeOffsets removes offsets. They get the error inUse if a member subscribes to any of their topics. The audit log
 // gets a line for each stream.
-func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, inUse error) error {
+func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*consume.Offset, inUse error) error {
 	topics := c.readable(offsets)
 	if err := c.May(auth.ChangeConsumer, ""); err != nil {
 		return err
@@ -266,11 +265,11 @@ func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*kafk
 }
 
 // removeOffsetsIf removes offsets if allowed returns nil. The removal has its own fence, so it cannot undo a later commit.
-func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*kafkaoffsets.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
+func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*consume.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
 	if err := gs.coordinate(allowed); err != nil {
 		return err
 	}
-	gs.offsets.RemoveOffsets(ctx, name, kafkaoffsets.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*kafkaoffsets.Offset) error {
+	gs.offsets.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*consume.Offset) error {
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
 )
@@ -230,7 +229,7 @@ func (gs *Groups) expire(unused map[string]map[uint64]*catalog.Stream) {
 		all.Go(func() error {
 			offsets := offsetsIn(maps.Values(streams))
 			_ = gs.removeOffsetsIf(gs.Ctx, name, offsets, node, expired) // the next sweep tries again
-			if slices.ContainsFunc(offsets, func(o *kafkaoffsets.Offset) bool { return o.Found && o.Err == nil }) {
+			if slices.ContainsFunc(offsets, func(o *consume.Offset) bool { return o.Found && o.Err == nil }) {
 				gs.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
 				gs.guard.Audit.Acted(expiryIdentity, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
 			}

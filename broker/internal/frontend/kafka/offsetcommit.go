@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 )
 
@@ -15,7 +15,7 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 	refusal := c.door.engine.Groups.Coordinates()
 	named := c.namedOffsets()
 	if refusal == nil {
-		given := make(map[*kafkaoffsets.Offset]bool)
+		given := make(map[*consume.Offset]bool)
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
 				if o, _ := named.of(t.Topic, p.Partition); p.Offset >= 0 {
@@ -26,7 +26,7 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			}
 		}
 		// Not c.ctx: a client may commit, and close its connection without waiting for the answer.
-		refusal = c.caller.Groups().CommitOffsets(c.door.open, r, slices.DeleteFunc(named.open(), func(o *kafkaoffsets.Offset) bool { return !given[o] }))
+		refusal = c.caller.Groups().CommitOffsets(c.door.open, r, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
 	}
 	for _, t := range req.Topics {
 		told := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}

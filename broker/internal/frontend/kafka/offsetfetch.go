@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 )
 
 // offsetFetch says that a partition has no offset only if its leader confirms that. The client may then skip to the end of the partition.
@@ -17,11 +17,11 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 		return
 	}
 	named := c.namedOffsets()
-	asked := make([][]*kafkaoffsets.Offset, len(req.Topics))
+	asked := make([][]*consume.Offset, len(req.Topics))
 	for i, t := range req.Topics {
 		for _, partition := range t.Partitions {
 			if refusal != nil {
-				asked[i] = append(asked[i], &kafkaoffsets.Offset{Partition: uint32(partition)})
+				asked[i] = append(asked[i], &consume.Offset{Partition: uint32(partition)})
 			} else if o, repeated := named.of(t.Topic, partition); !repeated {
 				asked[i] = append(asked[i], o)
 			}
@@ -49,14 +49,14 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 	}
 	for _, t := range resp.Topics { // version 1 has no code for the group
 		for i, p := range t.Partitions {
-			t.Partitions[i] = fetchedOffset(&kafkaoffsets.Offset{Partition: uint32(p.Partition)})
+			t.Partitions[i] = fetchedOffset(&consume.Offset{Partition: uint32(p.Partition)})
 			t.Partitions[i].ErrorCode = resp.ErrorCode
 		}
 	}
 }
 
 func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchResponse) {
-	var offsets []*kafkaoffsets.Offset
+	var offsets []*consume.Offset
 	if err == nil {
 		offsets, err = c.caller.Groups().AllOffsets(c.ctx, group)
 	}
@@ -70,7 +70,7 @@ func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchRe
 	}
 }
 
-func fetchedOffset(o *kafkaoffsets.Offset) kmsg.OffsetFetchResponseTopicPartition {
+func fetchedOffset(o *consume.Offset) kmsg.OffsetFetchResponseTopicPartition {
 	p := kmsg.OffsetFetchResponseTopicPartition{Partition: int32(o.Partition), Offset: -1, LeaderEpoch: noEpoch, Metadata: new("")}
 	if o.Found && o.Err == nil {
 		p.Offset = int64(o.Next)

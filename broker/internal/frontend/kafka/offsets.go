@@ -3,7 +3,7 @@ package kafka
 import (
 	"fmt"
 
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -11,7 +11,7 @@ import (
 // namedOffsets has the offsets that one request names, each once.
 type namedOffsets struct {
 	find   finder
-	byName map[topicPartition]*kafkaoffsets.Offset
+	byName map[topicPartition]*consume.Offset
 }
 
 type topicPartition struct {
@@ -20,16 +20,16 @@ type topicPartition struct {
 }
 
 func (c *conn) namedOffsets() *namedOffsets {
-	return &namedOffsets{finder{conn: c}, make(map[topicPartition]*kafkaoffsets.Offset)}
+	return &namedOffsets{finder{conn: c}, make(map[topicPartition]*consume.Offset)}
 }
 
 // of returns the offset in a partition, and whether the request has named it before. It has an Err if the client cannot find the partition.
-func (n *namedOffsets) of(topic string, partition int32) (o *kafkaoffsets.Offset, repeated bool) {
+func (n *namedOffsets) of(topic string, partition int32) (o *consume.Offset, repeated bool) {
 	key := topicPartition{topic, partition}
 	if o := n.byName[key]; o != nil {
 		return o, true
 	}
-	o = &kafkaoffsets.Offset{Partition: uint32(partition)}
+	o = &consume.Offset{Partition: uint32(partition)}
 	n.byName[key] = o
 	var st *catalog.Stream
 	o.Err = n.find.surely(func() (err error) {
@@ -43,7 +43,7 @@ func (n *namedOffsets) of(topic string, partition int32) (o *kafkaoffsets.Offset
 }
 
 // open returns the offsets without an Err.
-func (n *namedOffsets) open() (all []*kafkaoffsets.Offset) {
+func (n *namedOffsets) open() (all []*consume.Offset) {
 	for _, o := range n.byName {
 		if o.Err == nil {
 			all = append(all, o)

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/consume/kafkaoffsets"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/frontend/admin"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -86,7 +86,7 @@ func TestTextsThatReleasesRead(t *testing.T) {
 		{p.BeyondError(9, 5), `"pay" partition 0: offset 9 is above the high watermark`,
 			wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailBeyondEnd}},
 		{neverDue, ` before it is due: its delay is `, wire.About{Detail: wire.DetailNeverDue}},
-		{kafkaoffsets.ErrNoLeader(st, 0), `no leader of`, wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailNoLeader}},
+		{consume.ErrNoLeader(st, 0), `no leader of`, wire.About{Stream: "pay", HasPartition: true, Detail: wire.DetailNoLeader}},
 		{syscall.EMFILE, `limit of open files`, wire.About{Detail: wire.DetailOutOfFiles}},
 	} {
 		if told := env.ToWire(tc.err); !strings.Contains(told.Message, tc.text) || told.About != tc.about {

@@ -1,5 +1,4 @@
-// Package redrive publishes dead letters again.
-package redrive
+package consume
 
 import (
 	"bytes"
@@ -15,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -43,12 +41,12 @@ type Redriver struct {
 	*env.Env
 	peers     *peer.Peers
 	replicas  *replica.Replicas
-	consumers *consume.Consumers
+	consumers *Consumers
 	running   sync.Map // the partitions in which a redrive runs
 }
 
 // NewRedriver returns the Redriver of a node.
-func NewRedriver(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver {
+func NewRedriver(cs *Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver {
 	s := &Redriver{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
 	peer.Handle(ps, peer.AskRedrive, func(ctx context.Context, r api.Redrive) (redriveAnswer, error) { return s.redriveHere(ctx, &r), nil })
 	return s
@@ -117,7 +115,7 @@ func (s *Redriver) redriveHere(ctx context.Context, r *api.Redrive) (out redrive
 		}
 		out.Partitions = append(out.Partitions, p.Number)
 		left.Count = r.Count - out.Published
-		if err := s.redrive(ctx, consume.Of(p), &left, &out); err != nil {
+		if err := s.redrive(ctx, Of(p), &left, &out); err != nil {
 			out.Error = err.Error()
 			out.Code = wire.CodeInternal
 			if we := env.ToWire(err); we != nil {
@@ -138,7 +136,7 @@ func (s *Redriver) redriveHere(ctx context.Context, r *api.Redrive) (out redrive
 }
 
 // redrive publishes dead letters of this partition, and adds what it did to out.
-func (s *Redriver) redrive(ctx context.Context, a *consume.Partition, r *api.Redrive, out *redriveAnswer) error {
+func (s *Redriver) redrive(ctx context.Context, a *Partition, r *api.Redrive, out *redriveAnswer) error {
 	if _, busy := s.running.LoadOrStore(a, true); busy {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
@@ -240,13 +238,13 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 			l.reason = string(h.Value)
 		case name == "Tidewire-Consumer":
 			consumer = string(h.Value)
-		case name == consume.PartHeader:
+		case name == PartHeader:
 			part = string(h.Value)
-		case !consume.LetterHeaders[name]:
+		case !LetterHeaders[name]:
 			headers = append(headers, h)
 		}
 	}
-	if consumer != r.Consumer || part == consume.SecondPart {
+	if consumer != r.Consumer || part == SecondPart {
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
@@ -264,7 +262,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		value = slices.Concat(value, rest)
 	}
-	if part == consume.FirstPacked {
+	if part == FirstPacked {
 		packed := replica.FirstRecord(value)
 		l.wanted = packed != nil
 		if !l.wanted {
@@ -272,14 +270,14 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := consume.OriginalBatch(part, l.subject, key, value, headers, rec.Time)
+	batch, err := OriginalBatch(part, l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }
 
 // secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
 func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
-	place := consume.LetterPlace(slices.Collect(first.Headers))
+	place := LetterPlace(slices.Collect(first.Headers))
 	reader := p.Reader(offset + 1)
 	defer reader.Close()
 	for high := p.High(); value == nil && reader.Position() < high; {
@@ -295,9 +293,9 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 		err = chunk.Records(func(rec *replica.Record) {
 			headers := slices.Collect(rec.Headers)
 			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
-				return string(h.Name) == consume.PartHeader && string(h.Value) == consume.SecondPart
+				return string(h.Name) == PartHeader && string(h.Value) == SecondPart
 			})
-			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && consume.LetterPlace(headers) == place {
+			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && LetterPlace(headers) == place {
 				value = append([]byte{}, rec.Value...)
 			}
 		})
@@ -309,7 +307,7 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 }
 
 // publishAgain publishes a letter, unless that was done before.
-func (s *Redriver) publishAgain(ctx context.Context, a *consume.Partition, l *letter) error {
+func (s *Redriver) publishAgain(ctx context.Context, a *Partition, l *letter) error {
 	// After a restore from a backup, another letter can have the offset, but not the time.
 	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.Replica().Stream().ID, a.Replica().Number, l.offset, l.stored))
 	return s.consumers.Forward(ctx, l.subject, l.key, l.batch, id[:])
@@ -317,15 +315,15 @@ func (s *Redriver) publishAgain(ctx context.Context, a *consume.Partition, l *le
 
 // redriveNote notes which letters were published again.
 type redriveNote struct {
-	*consume.Partition
+	*Partition
 	name  string // of the queue that remembers them
 	check bool   // note nothing
 	from  uint64 // the records from here on are not noted yet
 }
 
 // noteName returns the name of the queue that remembers the letters of r.
-func noteName(a *consume.Partition, r *api.Redrive) string {
-	ours := func(c *consume.View) bool {
+func noteName(a *Partition, r *api.Redrive) string {
+	ours := func(c *View) bool {
 		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	}
 	plain := r.Consumer + redriveSuffix

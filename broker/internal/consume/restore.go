@@ -1,11 +1,10 @@
-package saving
+package consume
 
 import (
 	"context"
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/backup/saved"
@@ -27,7 +26,7 @@ type restoreRequest struct {
 }
 
 // MayRestore returns an error unless the client could have created this consumer in the stream.
-func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Consumer, who consume.Applicant) error {
+func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Consumer, who Applicant) error {
 	if err := validRestored(c); err != nil {
 		return err
 	}
@@ -45,23 +44,23 @@ func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Con
 	}
 	others, err := s.consumers.Definer.Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
-		err = scope.Authorize(who.May, c.Name, consume.ScopeOf(&others[i]), nil)
+		err = scope.Authorize(who.May, c.Name, ScopeOf(&others[i]), nil)
 	}
 	return err
 }
 
 func savedScope(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
-	return consume.StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
+	return StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 }
 
 func validRestored(c *saved.Consumer) error {
 	known := c.Config.Kind == wire.KindPositions || c.Config.Kind == wire.KindQueue
 	valid := known && len(c.Config.Filters) > 0 && len(c.Config.Backoff) <= wire.MaxBackoff &&
-		len(c.Metadata) <= consume.MaxMetadataBytes
+		len(c.Metadata) <= MaxMetadataBytes
 	if !valid {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
-	return consume.ValidSettings(c.Name, &c.Config)
+	return ValidSettings(c.Name, &c.Config)
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
@@ -91,7 +90,7 @@ func (s *Saver) restoreHere(ctx context.Context, r restoreRequest) (refused *wir
 	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
 		return nil, p.NotLeader()
 	}
-	switch a := consume.Of(p); {
+	switch a := Of(p); {
 	case !p.Stream().FromBackup():
 		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
 			"stream %q is not being restored: consumers can be restored only into a new stream", p.Stream().Name)}
@@ -119,7 +118,7 @@ func decodeBelow(data []byte, end uint64) (*saved.Consumer, error) {
 	return c, nil
 }
 
-func restore(a *consume.Partition, data []byte) error {
+func restore(a *Partition, data []byte) error {
 	c, err := decodeBelow(data, a.Replica().High())
 	if err != nil {
 		return err
@@ -143,7 +142,7 @@ const mostUnacked = 1 << 26
 func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	sum := *c
 	if has != nil {
-		if has.Config.Kind != c.Config.Kind || consume.Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
+		if has.Config.Kind != c.Config.Kind || Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("consumer %q exists, and differs from the backup", c.Name)}
 		}
 		sum.Done = append(has.Done, c.Done...)

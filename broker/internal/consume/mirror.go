@@ -1,4 +1,4 @@
-package saving
+package consume
 
 import (
 	"cmp"
@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
@@ -129,7 +128,7 @@ func (m *mirroring) run() error {
 	if err := all.Wait(); err != nil || !m.Compare {
 		return err
 	}
-	a := consume.Of(m.part)
+	a := Of(m.part)
 	names, err := a.NamesAfter("")
 	slices.Sort(m.Names)
 	for _, name := range names {
@@ -148,7 +147,7 @@ func (m *mirroring) run() error {
 }
 
 func (m *mirroring) remove(other OtherConsumer) error {
-	a := consume.Of(m.part)
+	a := Of(m.part)
 	defer a.Claim(other.Name)()
 	if c, uses := a.Saved(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
 		return nil
@@ -159,7 +158,7 @@ func (m *mirroring) remove(other OtherConsumer) error {
 // edit changes a consumer, unless a promotion has come first.
 func (m *mirroring) edit(name string, add func(*consumers.Consumer, *consumers.Commands)) error {
 	var outdated error
-	err := consume.Of(m.part).Edit(name, func(now *consumers.Consumer, out *consumers.Commands) {
+	err := Of(m.part).Edit(name, func(now *consumers.Consumer, out *consumers.Commands) {
 		if outdated = m.outdated(); outdated == nil {
 			add(now, out)
 		}
@@ -176,7 +175,7 @@ func (m *mirroring) take(data []byte) error {
 		m.refuse(c.Name, m.WireError(err).Message)
 		return nil
 	}
-	a := consume.Of(m.part)
+	a := Of(m.part)
 	standby := m.part.Stream().Standby()
 	if standby && streamrules.RulesOf(m.part.Stream()).Follows() { // its segments end elsewhere than the source's, which is no loss
 		c.Floor = max(c.Floor, m.part.Start())
@@ -228,7 +227,7 @@ func (m *mirroring) mayReplace(uses scope.Consumer, c *saved.Consumer) bool {
 
 // merge adds the progress of c to a consumer that clients may use.
 func (m *mirroring) merge(c, has *saved.Consumer) error {
-	a := consume.Of(m.part)
+	a := Of(m.part)
 	switch {
 	case has.Config.Kind != c.Config.Kind || (has.Note == "") != (c.Note == ""):
 		m.refuse(c.Name, "another kind of consumer has its name here")

@@ -1,10 +1,6 @@
-package kafkaoffsets
+package consume
 
-import (
-	"context"
-
-	"github.com/tidewire/tidewire/broker/internal/consume"
-)
+import "context"
 
 // Generation is the generation of a Kafka group for which a coordinator changes offsets. See consume/fence.go.
 type Generation struct {
@@ -17,7 +13,7 @@ type Generation struct {
 }
 
 // confirm confirms the generation if a leader has given it a ticket. It returns the offsets that stay open.
-func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*consume.OffsetAnswer) []*openOffset {
+func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*OffsetAnswer) []*openOffset {
 	var fenced []*Offset
 	for _, o := range open {
 		o.ticket = answers[o].Ticket

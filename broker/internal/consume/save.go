@@ -1,12 +1,10 @@
-// Package saving copies the consumers of a partition into a backup or a mirror, and back. The catalog imports them afterwards.
-package saving
+package consume
 
 import (
 	"context"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
@@ -18,12 +16,12 @@ import (
 type Saver struct {
 	*env.Env
 	replicas  *replica.Replicas
-	consumers *consume.Consumers
+	consumers *Consumers
 	rulesOf   func(*replica.Partition) *streamrules.Stream
 }
 
 // NewSaver returns the Saver of a node.
-func NewSaver(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas, rulesOf func(*replica.Partition) *streamrules.Stream) *Saver {
+func NewSaver(cs *Consumers, ps *peer.Peers, rs *replica.Replicas, rulesOf func(*replica.Partition) *streamrules.Stream) *Saver {
 	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs, rulesOf: rulesOf}
 	peer.Handle(ps, peer.AskSave, s.saveHere)
 	peer.Handle(ps, peer.AskRestoreConsumer, s.restoreHere)
@@ -39,7 +37,7 @@ type saveRequest struct {
 	Stream    uint64
 	Partition uint32
 	After     string
-	Stamp     consume.Stamp `json:",omitzero"`
+	Stamp     Stamp `json:",omitzero"`
 }
 
 // SavedPage has consumers of one partition, for a backup.
@@ -60,7 +58,7 @@ type SavedConsumer struct {
 
 // Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
 func (s *Saver) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page SavedPage, err error) {
-	err = s.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, consume.StampOf(s.Catalog.State())}, &page)
+	err = s.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, StampOf(s.Catalog.State())}, &page)
 	return page, err
 }
 
@@ -70,7 +68,7 @@ func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page SavedPage, er
 	if err != nil {
 		return page, err
 	}
-	if p.Confirm(ctx) != nil || s.consumers.CatchUp(ctx, r.Stamp) != nil || consume.Of(p).AwaitCatalog(ctx, "") != nil {
+	if p.Confirm(ctx) != nil || s.consumers.CatchUp(ctx, r.Stamp) != nil || Of(p).AwaitCatalog(ctx, "") != nil {
 		return page, p.NotLeader()
 	}
 	page.Removals, page.Deletions = p.Erasures.Revision()
@@ -78,7 +76,7 @@ func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page SavedPage, er
 	if p.Erasures.Unfinished() {
 		s.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
 	}
-	a := consume.Of(p)
+	a := Of(p)
 	names, err := a.NamesAfter(r.After)
 	size := 0
 	for _, name := range names {

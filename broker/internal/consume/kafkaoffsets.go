@@ -1,8 +1,4 @@
-// Package kafkaoffsets stores the offsets of Kafka groups.
-//
-// Kafka's clients read partitions by themselves, and are no members there. Any node fetches, commits and removes their offsets for them, at the leaders.
-// An offset is the floor of a consumer with positions that reads the whole stream.
-package kafkaoffsets
+package consume
 
 import (
 	"context"
@@ -12,7 +8,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -26,11 +21,11 @@ type OffsetStore struct {
 	*env.Env
 	peers     *peer.Peers
 	replicas  *replica.Replicas
-	consumers *consume.Consumers
+	consumers *Consumers
 }
 
 // NewOffsetStore returns the Store of a node.
-func NewOffsetStore(cs *consume.Consumers, ps *peer.Peers, rs *replica.Replicas) *OffsetStore {
+func NewOffsetStore(cs *Consumers, ps *peer.Peers, rs *replica.Replicas) *OffsetStore {
 	return &OffsetStore{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
 }
 
@@ -47,14 +42,14 @@ type Offset struct {
 }
 
 // FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
-func (s *OffsetStore) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who consume.Applicant) {
-	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.FetchOffset}, Generation{}, offsets, who, nil)
+func (s *OffsetStore) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
+	s.atLeaders(ctx, OffsetsRequest{Name: name, Action: FetchOffset}, Generation{}, offsets, who, nil)
 }
 
 // RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
 // again at the first record in single partitions.
-func (s *OffsetStore) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant) {
-	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.RemoveOffset}, g, offsets, who, nil)
+func (s *OffsetStore) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
+	s.atLeaders(ctx, OffsetsRequest{Name: name, Action: RemoveOffset}, g, offsets, who, nil)
 	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
 	for _, o := range offsets {
 		if o.Err != nil || !o.Found {
@@ -72,10 +67,10 @@ func (s *OffsetStore) RemoveOffsets(ctx context.Context, name string, g Generati
 
 // CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
 // any partition, it calls reserve, once.
-func (s *OffsetStore) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who consume.Applicant, reserve func(context.Context) error) {
+func (s *OffsetStore) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
-	s.atLeaders(ctx, consume.OffsetsRequest{Name: name, Action: consume.CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
+	s.atLeaders(ctx, OffsetsRequest{Name: name, Action: CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
 			err = s.mayCommitNew(ctx, name, st, who)
@@ -92,12 +87,12 @@ func (s *OffsetStore) CommitOffsets(ctx context.Context, name string, g Generati
 }
 
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
-func (s *OffsetStore) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who consume.Applicant) error {
+func (s *OffsetStore) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
 	found, err := s.consumers.Definer.Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
-		if err = scope.Authorize(who.May, name, consume.ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
-			err = consume.ErrTaken(name)
+		if err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
+			err = ErrTaken(name)
 		}
 	}
 	return err
@@ -106,20 +101,20 @@ func (s *OffsetStore) mayCommitNew(ctx context.Context, name string, st *catalog
 // openOffset is an Offset that has no final answer yet.
 type openOffset struct {
 	*Offset
-	judged *scope.Consumer // see consume.OffsetRequest
+	judged *scope.Consumer // see OffsetRequest
 	ticket uint64
 }
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (s *OffsetStore) atLeaders(ctx context.Context, r consume.OffsetsRequest, g Generation, offsets []*Offset, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) {
+func (s *OffsetStore) atLeaders(ctx context.Context, r OffsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence = g.Fence
 	r.Number = g.Number
 	r.Alone = g.Alone
 	if state := s.Catalog.State(); state.Consumers.Named(r.Name) != nil {
-		r.Stamp = consume.StampOf(state)
+		r.Stamp = StampOf(state)
 	}
 	err := wire.ValidConsumerName(r.Name)
 	var open []*openOffset
@@ -130,8 +125,8 @@ func (s *OffsetStore) atLeaders(ctx context.Context, r consume.OffsetsRequest, g
 			continue
 		}
 		o.Err = err
-		if len(o.Metadata) > consume.MaxMetadataBytes {
-			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: consume.MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), consume.MaxMetadataBytes)}
+		if len(o.Metadata) > MaxMetadataBytes {
+			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), MaxMetadataBytes)}
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})
@@ -149,11 +144,11 @@ func (s *OffsetStore) atLeaders(ctx context.Context, r consume.OffsetsRequest, g
 }
 
 // resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
-func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *consume.OffsetAnswer, who consume.Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
+func (o *openOffset) resolve(ctx context.Context, r *OffsetsRequest, a *OffsetAnswer, who Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
 	o.Found = a.Has != nil
 	if o.Found {
 		has := *a.Has
-		if r.Action == consume.FetchOffset {
+		if r.Action == FetchOffset {
 			has = has.ToLook()
 		}
 		o.Err = scope.Authorize(who.May, r.Name, &has, nil)
@@ -168,7 +163,7 @@ func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *
 	case a.Done:
 		o.Err = nil
 		o.Changed = a.Changed
-		if r.Action == consume.FetchOffset {
+		if r.Action == FetchOffset {
 			o.Next = a.Offset
 			o.Metadata = string(a.Metadata)
 		}
@@ -180,22 +175,22 @@ func (o *openOffset) resolve(ctx context.Context, r *consume.OffsetsRequest, a *
 		}
 	}
 	o.judged = a.Has
-	o.Err = consume.ErrFilterChanged(r.Name)
+	o.Err = ErrFilterChanged(r.Name)
 	return false
 }
 
 // askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
-func (s *OffsetStore) askLeaders(ctx context.Context, r consume.OffsetsRequest, open []*openOffset) map[*openOffset]*consume.OffsetAnswer {
+func (s *OffsetStore) askLeaders(ctx context.Context, r OffsetsRequest, open []*openOffset) map[*openOffset]*OffsetAnswer {
 	led := s.byLeader(ctx, open)
-	answers := make(map[*openOffset]*consume.OffsetAnswer, len(open))
-	for got := range peer.AskEach(ctx, s.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []consume.OffsetAnswer, err error) {
+	answers := make(map[*openOffset]*OffsetAnswer, len(open))
+	for got := range peer.AskEach(ctx, s.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []OffsetAnswer, err error) {
 		if to == "" {
 			return nil, raft.ErrNotLeader
 		}
 		request := r
 		for _, o := range led[to] {
-			q := consume.OffsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
-			if r.Action != consume.FetchOffset {
+			q := OffsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
+			if r.Action != FetchOffset {
 				q.Offset = o.Next
 				q.Metadata = []byte(o.Metadata)
 				q.Reads = o.Stream.AllSubjects()
@@ -215,7 +210,7 @@ func (s *OffsetStore) askLeaders(ctx context.Context, r consume.OffsetsRequest, 
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
-			a := &consume.OffsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
+			a := &OffsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
 			if st := s.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
 				a.Err = s.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))
 			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].LacksPartition() {
