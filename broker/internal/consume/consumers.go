@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/telemetry"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
@@ -24,6 +26,7 @@ type Consumers struct {
 	PauseExternal    func(stream, name string, until time.Time) error // of a NATS consumer; the zero time resumes it
 	Readers          func(consumer string) []Reader                   // of the groups that this node coordinates; "": of all
 	MayRead          func(id *auth.Identity, filters []string) bool   // that it may not is no refusal
+	RulesOf          func(*replica.Partition) *streamrules.Stream
 
 	Definer Definer
 	Strays  chan struct{} // gets an item when Partition.Strays may return something
@@ -35,6 +38,7 @@ type Consumers struct {
 	pumps          chan struct{}             // holds one item for each queue that reads at present
 	idleSince      atomic.Pointer[time.Time] // see watchProgress
 	idle           idleGroups
+	redriving      sync.Map // the partitions in which a redrive runs
 	Backlogs       atomic.Pointer[[]telemetry.Backlog]
 	PartitionLags  atomic.Pointer[[]telemetry.PartitionLag]
 }
@@ -43,8 +47,13 @@ type Consumers struct {
 func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs := &Consumers{Env: nodeEnv, peers: ps, replicas: rs}
 	cs.pumps = make(chan struct{}, pumpsAtOnce)
-	cs.Strays, cs.catalogChanged = make(chan struct{}, 1), make(chan struct{}, 1)
+	cs.Strays = make(chan struct{}, 1)
+	cs.catalogChanged = make(chan struct{}, 1)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
 	peer.Handle(cs.peers, peer.AskOffsets, cs.OffsetsHere)
+	peer.Handle(cs.peers, peer.AskRedrive, cs.redriveHere)
+	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)
+	peer.Handle(cs.peers, peer.AskRestoreConsumer, cs.restoreHere)
+	peer.Handle(cs.peers, peer.AskMirrorConsumers, cs.mirrorHere)
 	return cs
 }

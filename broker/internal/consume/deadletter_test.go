@@ -65,7 +65,7 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 			}
 			DeleteBelow(t, n, jobs.ID, 1)
 			for _, want := range []int{1, 0} {
-				did, err := n.Engine.Redriver.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
+				did, err := n.Consumers.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
 				if err != nil || did.Published != want {
 					t.Fatalf("%+v, %v; want %d published", did, err, want)
 				}

@@ -50,7 +50,7 @@ func TestDeadLettersAfterRestore(t *testing.T) {
 				defer q.Close()
 				fetchJobs(t, q, 1)[0].Reject("no")
 				Eventually(t, "the job is finished", func() bool { return stateOf(n, streams["jobs"].ID, "workers").Floor > ack.Offset })
-				got, err := n.Engine.Redriver.Redrive(t.Context(), api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead", Count: 9})
+				got, err := n.Consumers.Redrive(t.Context(), api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead", Count: 9})
 				if err != nil || got.Published != 1 {
 					t.Fatalf("redrive of %s: %+v, %v; want 1 published", value, got, err)
 				}

@@ -15,7 +15,7 @@ import (
 func commitAs(t *testing.T, n *node.Node, st *catalog.Stream, name, fence string, offset uint64, confirm func() error) error {
 	o := &consume.Offset{Stream: st, Next: offset}
 	g := consume.Generation{Fence: fence, Number: offset, Confirm: func(context.Context, []*consume.Offset) error { return confirm() }}
-	n.Engine.Offsets.CommitOffsets(t.Context(), name, g, []*consume.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
+	n.Consumers.CommitOffsets(t.Context(), name, g, []*consume.Offset{o}, Operator(n).Applicant(), func(context.Context) error { return nil })
 	return o.Err
 }
 

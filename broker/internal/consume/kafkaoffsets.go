@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -16,18 +15,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// OffsetStore asks the leaders.
-type OffsetStore struct {
-	*env.Env
-	peers     *peer.Peers
-	replicas  *replica.Replicas
-	consumers *Consumers
-}
-
-// NewOffsetStore returns the Store of a node.
-func NewOffsetStore(cs *Consumers, ps *peer.Peers, rs *replica.Replicas) *OffsetStore {
-	return &OffsetStore{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
-}
+// Kafka's clients read partitions by themselves, and are no members there. Any node fetches, commits and removes their
+// offsets for them, at the leaders. An offset is the floor of a consumer group that reads the whole stream.
 
 // Offset is the position of a consumer in one partition.
 type Offset struct {
@@ -42,14 +31,14 @@ type Offset struct {
 }
 
 // FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
-func (s *OffsetStore) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
-	s.atLeaders(ctx, OffsetsRequest{Name: name, Action: FetchOffset}, Generation{}, offsets, who, nil)
+func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
+	cs.atLeaders(ctx, OffsetsRequest{Name: name, Action: FetchOffset}, Generation{}, offsets, who, nil)
 }
 
 // RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
 // again at the first record in single partitions.
-func (s *OffsetStore) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
-	s.atLeaders(ctx, OffsetsRequest{Name: name, Action: RemoveOffset}, g, offsets, who, nil)
+func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
+	cs.atLeaders(ctx, OffsetsRequest{Name: name, Action: RemoveOffset}, g, offsets, who, nil)
 	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
 	for _, o := range offsets {
 		if o.Err != nil || !o.Found {
@@ -60,20 +49,20 @@ func (s *OffsetStore) RemoveOffsets(ctx context.Context, name string, g Generati
 		}
 		removed[o.Stream.ID][o.Partition] = true
 		if len(removed[o.Stream.ID]) == len(o.Stream.Partitions) {
-			o.Err = s.consumers.Definer.Leave(ctx, name, o.Stream)
+			o.Err = cs.Definer.Leave(ctx, name, o.Stream)
 		}
 	}
 }
 
 // CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
 // any partition, it calls reserve, once.
-func (s *OffsetStore) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
+func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
-	s.atLeaders(ctx, OffsetsRequest{Name: name, Action: CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
+	cs.atLeaders(ctx, OffsetsRequest{Name: name, Action: CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
-			err = s.mayCommitNew(ctx, name, st, who)
+			err = cs.mayCommitNew(ctx, name, st, who)
 			decided[st.ID] = err
 		}
 		if err != nil {
@@ -87,9 +76,9 @@ func (s *OffsetStore) CommitOffsets(ctx context.Context, name string, g Generati
 }
 
 // mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
-func (s *OffsetStore) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who Applicant) error {
+func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who Applicant) error {
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
-	found, err := s.consumers.Definer.Holders(ctx, st, q, who)
+	found, err := cs.Definer.Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
 		if err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
 			err = ErrTaken(name)
@@ -107,13 +96,13 @@ type openOffset struct {
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (s *OffsetStore) atLeaders(ctx context.Context, r OffsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
+func (cs *Consumers) atLeaders(ctx context.Context, r OffsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence = g.Fence
 	r.Number = g.Number
 	r.Alone = g.Alone
-	if state := s.Catalog.State(); state.Consumers.Named(r.Name) != nil {
+	if state := cs.Catalog.State(); state.Consumers.Named(r.Name) != nil {
 		r.Stamp = StampOf(state)
 	}
 	err := wire.ValidConsumerName(r.Name)
@@ -133,7 +122,7 @@ func (s *OffsetStore) atLeaders(ctx context.Context, r OffsetsRequest, g Generat
 		}
 	}
 	round := func() (again bool) {
-		answers := s.askLeaders(ctx, r, open)
+		answers := cs.askLeaders(ctx, r, open)
 		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.resolve(ctx, &r, answers[o], who, mayMake) })
 		open = g.confirm(ctx, open, answers)
 		return len(open) > 0
@@ -180,10 +169,10 @@ func (o *openOffset) resolve(ctx context.Context, r *OffsetsRequest, a *OffsetAn
 }
 
 // askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
-func (s *OffsetStore) askLeaders(ctx context.Context, r OffsetsRequest, open []*openOffset) map[*openOffset]*OffsetAnswer {
-	led := s.byLeader(ctx, open)
+func (cs *Consumers) askLeaders(ctx context.Context, r OffsetsRequest, open []*openOffset) map[*openOffset]*OffsetAnswer {
+	led := cs.byLeader(ctx, open)
 	answers := make(map[*openOffset]*OffsetAnswer, len(open))
-	for got := range peer.AskEach(ctx, s.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []OffsetAnswer, err error) {
+	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []OffsetAnswer, err error) {
 		if to == "" {
 			return nil, raft.ErrNotLeader
 		}
@@ -198,21 +187,21 @@ func (s *OffsetStore) askLeaders(ctx context.Context, r OffsetsRequest, open []*
 			}
 			request.Parts = append(request.Parts, q)
 		}
-		if to == s.Self {
-			return s.consumers.OffsetsHere(ctx, request)
+		if to == cs.Self {
+			return cs.OffsetsHere(ctx, request)
 		}
 		current := func(ctx context.Context) raft.ServerID {
-			return atleader.Successor(to, s.replicas.Leaders(ctx, keysOf(led[to])...))
+			return atleader.Successor(to, cs.replicas.Leaders(ctx, keysOf(led[to])...))
 		}
 		err = atleader.Await(ctx, to, atleader.NotTaken, current, func(ctx context.Context) error {
-			return s.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
+			return cs.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
 		})
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
 			a := &OffsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
-			if st := s.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
-				a.Err = s.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))
+			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
+				a.Err = cs.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))
 			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].LacksPartition() {
 				a = &got.Reply[i]
 			}
@@ -223,9 +212,9 @@ func (s *OffsetStore) askLeaders(ctx context.Context, r OffsetsRequest, open []*
 }
 
 // byLeader groups offsets by the leaders of their partitions. "" has those without a known leader.
-func (s *OffsetStore) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
+func (cs *Consumers) byLeader(ctx context.Context, open []*openOffset) map[raft.ServerID][]*openOffset {
 	keys := keysOf(open)
-	leaders := s.replicas.Leaders(ctx, keys...)
+	leaders := cs.replicas.Leaders(ctx, keys...)
 	led := make(map[raft.ServerID][]*openOffset)
 	for i, o := range open {
 		led[leaders[keys[i]]] = append(led[leaders[keys[i]]], o)

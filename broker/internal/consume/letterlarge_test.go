@@ -85,7 +85,7 @@ func TestLargeRecordIsDeadLetteredAndRedriven(t *testing.T) {
 
 			done := make(chan error, 1)
 			redrive := func() {
-				_, err := sink.Engine.Redriver.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
+				_, err := sink.Consumers.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
 				done <- err
 			}
 			if len(parts) == 1 {
@@ -121,7 +121,7 @@ func TestRedriveOfLargeLettersTakesSeveralCalls(t *testing.T) {
 		}
 	}
 	for _, want := range []int{2, 1, 0} {
-		did, err := n.Engine.Redriver.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
+		did, err := n.Consumers.Redrive(ctx, api.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
 		if err != nil || did.Published != want {
 			t.Fatalf("%+v, %v; want %d published", did, err, want)
 		}

@@ -104,11 +104,6 @@ func OriginalBatch(part, subject string, key, value []byte, headers []wire.Heade
 	return batchOf(part == "" || part == FirstPacked, subject, key, value, headers, time)
 }
 
-// BatchOf returns an ordinary batch of one record.
-func BatchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
-	return batchOf(false, subject, key, value, headers, time)
-}
-
 func batchOf(large bool, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)

@@ -60,8 +60,8 @@ type OtherConsumer struct {
 const mirrorAtOnce = 64
 
 // Mirror gives a partition of a mirror consumers of its source.
-func (s *Saver) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRequest) (out MirrorOutcome, err error) {
-	if err = s.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out); err == nil && out.Err != nil {
+func (cs *Consumers) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRequest) (out MirrorOutcome, err error) {
+	if err = cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out); err == nil && out.Err != nil {
 		err = out.Err
 	}
 	return out, err
@@ -69,8 +69,8 @@ func (s *Saver) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRequest
 
 // mirroring is one request at the leader.
 type mirroring struct {
-	*Saver
 	*MirrorRequest
+	node *Consumers
 	part *replica.Partition
 
 	mu  sync.Mutex // guards out
@@ -78,20 +78,20 @@ type mirroring struct {
 }
 
 // mirrorHere answers peer.AskMirrorConsumers.
-func (s *Saver) mirrorHere(ctx context.Context, r MirrorRequest) (MirrorOutcome, error) {
-	p, err := s.replicas.FindLed(r.Stream, r.Partition)
+func (cs *Consumers) mirrorHere(ctx context.Context, r MirrorRequest) (MirrorOutcome, error) {
+	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return MirrorOutcome{}, err
 	}
-	m := &mirroring{Saver: s, MirrorRequest: &r, part: p, out: MirrorOutcome{Refused: make(map[string]string)}}
-	if m.outdated() != nil && s.replicas.CatchUp(ctx, r.Stream) != nil {
+	m := &mirroring{node: cs, MirrorRequest: &r, part: p, out: MirrorOutcome{Refused: make(map[string]string)}}
+	if m.outdated() != nil && cs.replicas.CatchUp(ctx, r.Stream) != nil {
 		return MirrorOutcome{}, p.NotLeader()
 	}
 	if p.Confirm(ctx) != nil { // the high watermark must cover all copied records
 		return MirrorOutcome{}, p.NotLeader()
 	}
 	if err := m.run(); err != nil {
-		m.out.Err = s.WireError(err)
+		m.out.Err = cs.WireError(err)
 	}
 	return m.out, nil
 }
@@ -123,7 +123,7 @@ func (m *mirroring) run() error {
 		all.Go(func() error { return m.remove(other) })
 	}
 	for _, data := range m.Consumers {
-		all.Go(func() error { return m.Guarded(func() error { return m.take(data) }) })
+		all.Go(func() error { return m.node.Guarded(func() error { return m.take(data) }) })
 	}
 	if err := all.Wait(); err != nil || !m.Compare {
 		return err
@@ -143,7 +143,7 @@ func (m *mirroring) run() error {
 		return err
 	}
 	beyond := offsets.Set{{Start: m.part.High(), End: math.MaxUint64}} // after a promotion, other records get these offsets
-	return m.rulesOf(m.part).Follow(m.Consumed.Without(beyond).Without(m.part.Erasures.Consumed()), m.Names)
+	return m.node.RulesOf(m.part).Follow(m.Consumed.Without(beyond).Without(m.part.Erasures.Consumed()), m.Names)
 }
 
 func (m *mirroring) remove(other OtherConsumer) error {
@@ -172,7 +172,7 @@ func (m *mirroring) take(data []byte) error {
 		return err
 	}
 	if err := fitsRestored(nil, c, m.part.Skipped()); err != nil {
-		m.refuse(c.Name, m.WireError(err).Message)
+		m.refuse(c.Name, m.node.WireError(err).Message)
 		return nil
 	}
 	a := Of(m.part)
@@ -181,7 +181,7 @@ func (m *mirroring) take(data []byte) error {
 		c.Floor = max(c.Floor, m.part.Start())
 	}
 	if c.Note != "" && !standby { // after the claim has ended, because the NATS front end may wait for that
-		defer m.consumers.OnConsumerChange(m.Stream, c.Name)
+		defer m.node.OnConsumerChange(m.Stream, c.Name)
 	}
 	defer a.Claim(c.Name)()
 	switch has, uses := a.Saved(c.Name); {

@@ -48,7 +48,7 @@ func TestPauseOfGroupLasts(t *testing.T) {
 // savesPause checks what a backup gets.
 func (s *shop) savesPause(st *catalog.Stream, want int64) {
 	s.t.Helper()
-	page, err := s.nodes[0].Engine.Saver.Save(s.ctx, st, 0, "")
+	page, err := s.nodes[0].Consumers.Save(s.ctx, st, 0, "")
 	s.is(err, nil)
 	if copied, err := saved.Decode(page.Consumers[0].Data); err != nil || copied.PausedUntil != want {
 		s.t.Fatalf("a backup has %+v, %v", copied, err)

@@ -8,7 +8,6 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
@@ -36,22 +35,6 @@ const (
 	redriveLarge = wire.MaxRecord
 )
 
-// Redriver redrives in the partitions that a node leads, and asks the other nodes.
-type Redriver struct {
-	*env.Env
-	peers     *peer.Peers
-	replicas  *replica.Replicas
-	consumers *Consumers
-	running   sync.Map // the partitions in which a redrive runs
-}
-
-// NewRedriver returns the Redriver of a node.
-func NewRedriver(cs *Consumers, ps *peer.Peers, rs *replica.Replicas) *Redriver {
-	s := &Redriver{Env: cs.Env, peers: ps, replicas: rs, consumers: cs}
-	peer.Handle(ps, peer.AskRedrive, func(ctx context.Context, r api.Redrive) (redriveAnswer, error) { return s.redriveHere(ctx, &r), nil })
-	return s
-}
-
 // redriveAnswer is what one node says.
 type redriveAnswer struct {
 	api.Redriven
@@ -66,17 +49,17 @@ type redriveAnswer struct {
 }
 
 // Redrive publishes dead letters again. The leaders of the partitions with the dead letters do the work, one after the other.
-func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
-	state := s.Catalog.State()
+func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
+	state := cs.Catalog.State()
 	st := state.StreamOf(r.DeadLetter)
 	if st == nil {
 		return out, &wire.Error{Code: wire.CodeUnknownStream, Subject: r.DeadLetter,
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject of dead letters", r.DeadLetter)}
 	}
 	led := make(map[uint32]bool)
-	for _, server := range s.peers.Everyone(state) {
+	for _, server := range cs.peers.Everyone(state) {
 		var did redriveAnswer
-		if failed := s.peers.Ask(ctx, server, peer.AskRedrive, r, &did); failed != nil {
+		if failed := cs.peers.Ask(ctx, server, peer.AskRedrive, r, &did); failed != nil {
 			err = errors.Join(err, failed)
 			continue
 		}
@@ -93,13 +76,13 @@ func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven
 			return out, &wire.Error{Code: did.Code, Bits: did.Bits, About: did.About, Message: did.Error}
 		case (r.Count <= 0 || did.More) && !r.Check:
 			if !did.More {
-				s.endRedrive(ctx, r)
+				cs.endRedrive(ctx, r)
 			}
 			return out, nil
 		}
 	}
 	if len(led) == len(st.Partitions) {
-		s.endRedrive(ctx, r)
+		cs.endRedrive(ctx, r)
 		return out, nil // nodes that did not answer lead none of them
 	}
 	return out, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
@@ -107,15 +90,15 @@ func (s *Redriver) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven
 }
 
 // redriveHere publishes dead letters of the partitions that this node leads.
-func (s *Redriver) redriveHere(ctx context.Context, r *api.Redrive) (out redriveAnswer) {
-	left := *r
-	for _, p := range s.replicas.Partitions.All() {
+func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriveAnswer, _ error) {
+	left := r
+	for _, p := range cs.replicas.Partitions.All() {
 		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Leads() {
 			continue
 		}
 		out.Partitions = append(out.Partitions, p.Number)
 		left.Count = r.Count - out.Published
-		if err := s.redrive(ctx, Of(p), &left, &out); err != nil {
+		if err := cs.redrive(ctx, Of(p), &left, &out); err != nil {
 			out.Error = err.Error()
 			out.Code = wire.CodeInternal
 			if we := env.ToWire(err); we != nil {
@@ -129,18 +112,18 @@ func (s *Redriver) redriveHere(ctx context.Context, r *api.Redrive) (out redrive
 			if replica.Unread(err).Why == 0 { // those errors name the partition
 				out.Error = fmt.Sprintf("%v: %s", p, out.Error)
 			}
-			return out
+			return out, nil
 		}
 	}
-	return out
+	return out, nil
 }
 
 // redrive publishes dead letters of this partition, and adds what it did to out.
-func (s *Redriver) redrive(ctx context.Context, a *Partition, r *api.Redrive, out *redriveAnswer) error {
-	if _, busy := s.running.LoadOrStore(a, true); busy {
+func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, out *redriveAnswer) error {
+	if _, busy := cs.redriving.LoadOrStore(a, true); busy {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
-	defer s.running.Delete(a)
+	defer cs.redriving.Delete(a)
 	notes := redriveNote{Partition: a, name: noteName(a, r), check: r.Check, from: a.Replica().Start()}
 	if err := notes.begin(r); err != nil {
 		return err
@@ -161,7 +144,7 @@ func (s *Redriver) redrive(ctx context.Context, a *Partition, r *api.Redrive, ou
 		reserved = memory.Needs(err)
 		if reserved > 0 {
 			held.Release()
-			if held, err = s.Memory.LargeCopy.Await(ctx, reserved); err == nil {
+			if held, err = cs.Memory.LargeCopy.Await(ctx, reserved); err == nil {
 				continue
 			}
 		}
@@ -195,7 +178,7 @@ func (s *Redriver) redrive(ctx context.Context, a *Partition, r *api.Redrive, ou
 				out.More = true
 				return notes.upTo(l.offset)
 			default:
-				if err := s.publishAgain(ctx, a, &l); err != nil {
+				if err := cs.publishAgain(ctx, a, &l); err != nil {
 					return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
 				}
 				published++
@@ -307,10 +290,10 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 }
 
 // publishAgain publishes a letter, unless that was done before.
-func (s *Redriver) publishAgain(ctx context.Context, a *Partition, l *letter) error {
+func (cs *Consumers) publishAgain(ctx context.Context, a *Partition, l *letter) error {
 	// After a restore from a backup, another letter can have the offset, but not the time.
 	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.Replica().Stream().ID, a.Replica().Number, l.offset, l.stored))
-	return s.consumers.Forward(ctx, l.subject, l.key, l.batch, id[:])
+	return cs.Forward(ctx, l.subject, l.key, l.batch, id[:])
 }
 
 // redriveNote notes which letters were published again.
@@ -392,15 +375,15 @@ func (n *redriveNote) upTo(to uint64) error {
 }
 
 // endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none.
-func (s *Redriver) endRedrive(ctx context.Context, r api.Redrive) {
+func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
 	if r.Check {
 		return
 	}
 	r.Check = true
 	r.Reason = ""
 	r.Subject = ""
-	if left, err := s.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
+	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
 		return
 	}
-	s.consumers.NoteRedriven(ctx, r)
+	cs.NoteRedriven(ctx, r)
 }

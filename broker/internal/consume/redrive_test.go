@@ -37,7 +37,7 @@ func TestRedrive(t *testing.T) {
 	ask := api.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
 	redrive := func(what string, r api.Redrive, want int, all string) api.Redriven {
 		t.Helper()
-		got, err := nodes[2].Engine.Redriver.Redrive(t.Context(), r)
+		got, err := nodes[2].Consumers.Redrive(t.Context(), r)
 		if err != nil || got.Published != want {
 			t.Errorf("%s: %+v, %v; want %d published", what, got, err, want)
 		}
@@ -106,10 +106,10 @@ func TestRedriveTellsOfLostLetters(t *testing.T) {
 
 	harm(dead, "job 2")
 	ask := api.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
-	if got, err := n.Engine.Redriver.Redrive(t.Context(), ask); got.Published != 1 || err == nil || !strings.Contains(err.Error(), "offsets 1 to 1 are corrupt") {
+	if got, err := n.Consumers.Redrive(t.Context(), ask); got.Published != 1 || err == nil || !strings.Contains(err.Error(), "offsets 1 to 1 are corrupt") {
 		t.Errorf("the first redrive: %+v, %v", got, err)
 	}
-	if got, err := n.Engine.Redriver.Redrive(t.Context(), ask); got.Published != 1 || err != nil {
+	if got, err := n.Consumers.Redrive(t.Context(), ask); got.Published != 1 || err != nil {
 		t.Errorf("the second redrive: %+v, %v", got, err)
 	}
 }

@@ -26,14 +26,14 @@ type restoreRequest struct {
 }
 
 // MayRestore returns an error unless the client could have created this consumer in the stream.
-func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Consumer, who Applicant) error {
+func (cs *Consumers) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Consumer, who Applicant) error {
 	if err := validRestored(c); err != nil {
 		return err
 	}
 	if err := scope.Authorize(who.May, c.Name, nil, savedScope(st, c)); err != nil || c.Note != "" {
 		return err
 	}
-	state := s.Catalog.State()
+	state := cs.Catalog.State()
 	if table := state.Consumers; !c.Committed && table.Reading(c.Name, st.ForConsumers()) == nil {
 		if err := table.CheckRoom(); err != nil {
 			return err
@@ -42,7 +42,7 @@ func (s *Saver) MayRestore(ctx context.Context, st *catalog.Stream, c *saved.Con
 	if !who.ByRules || who.ReadsAll {
 		return nil
 	}
-	others, err := s.consumers.Definer.Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
+	others, err := cs.Definer.Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
 		err = scope.Authorize(who.May, c.Name, ScopeOf(&others[i]), nil)
 	}
@@ -64,26 +64,26 @@ func validRestored(c *saved.Consumer) error {
 }
 
 // Restore adds a consumer to a partition of a stream that is being restored. The client has passed MayRestore.
-func (s *Saver) Restore(ctx context.Context, st *catalog.Stream, partition uint32, c *saved.Consumer) error {
-	return s.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, Consumer: c.Encode()})
+func (cs *Consumers) Restore(ctx context.Context, st *catalog.Stream, partition uint32, c *saved.Consumer) error {
+	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, Consumer: c.Encode()})
 }
 
 // RemoveRestored removes all consumers from a partition of a stream that is being restored.
-func (s *Saver) RemoveRestored(ctx context.Context, st *catalog.Stream, partition uint32) error {
-	return s.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
+func (cs *Consumers) RemoveRestored(ctx context.Context, st *catalog.Stream, partition uint32) error {
+	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
 }
 
-func (s *Saver) askRestore(ctx context.Context, st *catalog.Stream, r restoreRequest) error {
+func (cs *Consumers) askRestore(ctx context.Context, st *catalog.Stream, r restoreRequest) error {
 	var refused *wire.Error
-	if err := s.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
+	if err := cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
 		return err
 	}
 	return refused
 }
 
 // restoreHere answers peer.AskRestoreConsumer.
-func (s *Saver) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
-	p, err := s.replicas.FindLed(r.Stream, r.Partition)
+func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
+	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (s *Saver) restoreHere(ctx context.Context, r restoreRequest) (refused *wir
 		err = restore(a, r.Consumer)
 	}
 	if err != nil {
-		refused = s.WireError(err)
+		refused = cs.WireError(err)
 	}
 	return refused, nil
 }

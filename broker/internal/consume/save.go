@@ -3,31 +3,14 @@ package consume
 import (
 	"context"
 
-	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// Saver saves and restores consumers at the leaders.
-type Saver struct {
-	*env.Env
-	replicas  *replica.Replicas
-	consumers *Consumers
-	rulesOf   func(*replica.Partition) *streamrules.Stream
-}
-
-// NewSaver returns the Saver of a node.
-func NewSaver(cs *Consumers, ps *peer.Peers, rs *replica.Replicas, rulesOf func(*replica.Partition) *streamrules.Stream) *Saver {
-	s := &Saver{Env: cs.Env, replicas: rs, consumers: cs, rulesOf: rulesOf}
-	peer.Handle(ps, peer.AskSave, s.saveHere)
-	peer.Handle(ps, peer.AskRestoreConsumer, s.restoreHere)
-	peer.Handle(ps, peer.AskMirrorConsumers, s.mirrorHere)
-	return s
-}
+// Backups and mirrors copy the consumers of a partition at its leader. The catalog imports them afterwards.
 
 // savePageBytes is the size after which a page takes no further consumer.
 const savePageBytes = 1 << 20
@@ -57,24 +40,24 @@ type SavedConsumer struct {
 }
 
 // Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
-func (s *Saver) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page SavedPage, err error) {
-	err = s.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, StampOf(s.Catalog.State())}, &page)
+func (cs *Consumers) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page SavedPage, err error) {
+	err = cs.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, StampOf(cs.Catalog.State())}, &page)
 	return page, err
 }
 
 // saveHere answers peer.AskSave.
-func (s *Saver) saveHere(ctx context.Context, r saveRequest) (page SavedPage, err error) {
-	p, err := s.replicas.FindLed(r.Stream, r.Partition)
+func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPage, err error) {
+	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return page, err
 	}
-	if p.Confirm(ctx) != nil || s.consumers.CatchUp(ctx, r.Stamp) != nil || Of(p).AwaitCatalog(ctx, "") != nil {
+	if p.Confirm(ctx) != nil || cs.CatchUp(ctx, r.Stamp) != nil || Of(p).AwaitCatalog(ctx, "") != nil {
 		return page, p.NotLeader()
 	}
 	page.Removals, page.Deletions = p.Erasures.Revision()
 	page.Consumed = p.Erasures.Consumed()
 	if p.Erasures.Unfinished() {
-		s.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
+		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
 	}
 	a := Of(p)
 	names, err := a.NamesAfter(r.After)

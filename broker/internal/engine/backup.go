@@ -32,7 +32,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 		return out, err
 	}
 	for size := 0; len(out.Consumers) == 0; {
-		page, err := c.engine.Saver.Save(ctx, st, partition, after)
+		page, err := c.engine.consumers.Save(ctx, st, partition, after)
 		if err != nil {
 			return out, err
 		}
@@ -92,7 +92,7 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 		return out, err
 	}
 	defer made()
-	if err := en.Saver.Restore(ctx, st, partition, one); err != nil {
+	if err := en.consumers.Restore(ctx, st, partition, one); err != nil {
 		return out, err
 	}
 	return RestoredConsumer{halted, startsOver(en.Catalog.State(), st, one)}, c.Groups().Restore(ctx, st, one)
@@ -108,7 +108,7 @@ func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte
 	if err != nil {
 		return one, "", nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
 	}
-	if err := en.Saver.MayRestore(ctx, st, one, c.Applicant()); err != nil {
+	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
 		return one, "", nil, err
 	}
 	if made, err = c.Reserve(ctx, auth.Consumers, one.Name); err != nil {
@@ -145,7 +145,7 @@ func (c *Caller) RemoveRestoredConsumers(ctx context.Context, stream uint64, par
 	if err != nil {
 		return err
 	}
-	return c.engine.Saver.RemoveRestored(ctx, st, partition)
+	return c.engine.consumers.RemoveRestored(ctx, st, partition)
 }
 
 // byNumber returns a stream that is not deleted, if the client may do something with all its subjects.

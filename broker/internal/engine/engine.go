@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
 )
 
@@ -30,10 +29,7 @@ type Engine struct {
 	placer    *placement.Placer
 	adoptNATS AdoptNATS
 
-	Groups   *groups.Groups
-	Offsets  *consume.OffsetStore
-	Saver    *consume.Saver
-	Redriver *consume.Redriver
+	Groups *groups.Groups
 
 	roomMu  sync.Mutex // guards pending
 	pending int        // replicas of streams that are being created or undeleted
@@ -51,10 +47,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	jb *upkeep.Jobs, pl *placement.Placer, adopt AdoptNATS) *Engine {
 	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl,
 		adoptNATS: adopt}
-	en.Saver = consume.NewSaver(cs, ps, rs, func(p *replica.Partition) *streamrules.Stream { return jb.LogOf(p).Rules() })
-	en.Offsets = consume.NewOffsetStore(cs, ps, rs)
-	en.Redriver = consume.NewRedriver(cs, ps, rs)
-	en.Groups = groups.New(nodeEnv, dk, gd, ps, cs, en.Offsets)
+	en.Groups = groups.New(nodeEnv, dk, gd, ps, cs)
 	peer.Handle(ps, peer.AskClients, en.answerClients)
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskDemand, en.answerDemand)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -14,9 +13,11 @@ func (en *Engine) StoreEvent(ctx context.Context, subject string, data []byte, i
 	if en.Catalog.State().StreamOf(subject) == nil {
 		return false, nil
 	}
-	batch, err := consume.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
-	if err == nil {
-		err = en.Forward(ctx, subject, nil, batch, id[:])
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(subject, nil, data, nil, time.Now().UnixMilli()); err != nil {
+		return false, err
 	}
+	err = en.Forward(ctx, subject, nil, b.Finish(0, false), id[:])
 	return err == nil, err
 }

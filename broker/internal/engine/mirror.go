@@ -57,7 +57,7 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 		ask.Consumers = append(ask.Consumers, one.Encode())
 		taken = append(taken, one)
 	}
-	got, err := en.Saver.Mirror(ctx, st, ask)
+	got, err := en.consumers.Mirror(ctx, st, ask)
 	if err == nil && len(got.InTheWay) > 0 {
 		got, err = c.replaceMirrored(ctx, st, ask, got.InTheWay)
 	}
@@ -81,7 +81,7 @@ func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *c
 	ask.Replace = slices.DeleteFunc(inTheWay, func(o consume.OtherConsumer) bool {
 		return scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) != nil
 	})
-	got, err := c.engine.Saver.Mirror(ctx, st, ask)
+	got, err := c.engine.consumers.Mirror(ctx, st, ask)
 	for _, o := range got.InTheWay {
 		if got.Refused == nil {
 			got.Refused = make(map[string]string)
@@ -126,7 +126,7 @@ func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *cons
 	if len(drop.Remove) == 0 {
 		return left, nil
 	}
-	_, err = c.engine.Saver.Mirror(ctx, st, drop)
+	_, err = c.engine.consumers.Mirror(ctx, st, drop)
 	for _, o := range slices.DeleteFunc(drop.Remove, func(o consume.OtherConsumer) bool { return o.Expires }) {
 		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partition %d, as at the source", o.Name, asked.Partition), err)
 	}

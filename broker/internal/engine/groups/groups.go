@@ -30,7 +30,6 @@ type Groups struct {
 	guard     *access.Guard
 	peers     *peer.Peers
 	consumers *consume.Consumers
-	offsets   *consume.OffsetStore
 
 	mu      sync.Mutex // guards the fields below; its holder never waits
 	all     *coordinator.Coordinator
@@ -40,8 +39,8 @@ type Groups struct {
 }
 
 // New returns the Groups of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers, offsets *consume.OffsetStore) *Groups {
-	gs := &Groups{Env: nodeEnv, disk: dk, guard: gd, peers: ps, consumers: cs, offsets: offsets}
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers) *Groups {
+	gs := &Groups{Env: nodeEnv, disk: dk, guard: gd, peers: ps, consumers: cs}
 	gs.all = gs.newCoordinator()
 	peer.Handle(ps, peer.AskGroupNews, gs.answerNews)
 	return gs

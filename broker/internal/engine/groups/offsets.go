@@ -27,7 +27,7 @@ import (
 
 // FetchOffsets is consume.Store.Fetch for the client and a Kafka group.
 func (c *Client) FetchOffsets(ctx context.Context, id string, offsets []*consume.Offset) {
-	c.groups.offsets.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
+	c.groups.consumers.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
 
 // AllOffsets returns the offsets of a Kafka group that the client may fetch. It returns an error if a partition of the
@@ -42,7 +42,7 @@ func (c *Client) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, 
 		return nil, err
 	}
 	all := offsetsIn(maps.Values(stored[name]))
-	c.groups.offsets.FetchOffsets(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
+	c.groups.consumers.FetchOffsets(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
 	for _, o := range all {
 		if o.Err == nil {
 			continue
@@ -124,7 +124,7 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 		})
 	}
 	var made func()
-	gs.offsets.CommitOffsets(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
+	gs.consumers.CommitOffsets(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
 		made, err = who.Reserve(ctx, auth.Consumers, name)
 		return err
 	})
@@ -269,7 +269,7 @@ func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*c
 	if err := gs.coordinate(allowed); err != nil {
 		return err
 	}
-	gs.offsets.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*consume.Offset) error {
+	gs.consumers.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*consume.Offset) error {
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}

@@ -62,7 +62,7 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 		if one.Count == 0 {
 			break
 		}
-		did, err := s.engine.Redriver.Redrive(ctx, one)
+		did, err := s.consumers.Redrive(ctx, one)
 		out.Published += did.Published
 		for _, l := range did.Letters {
 			out.Add(l)
