@@ -11,8 +11,8 @@ type Range struct{ Start, End uint64 }
 // Empty reports whether r has no offsets.
 func (r Range) Empty() bool { return r.Start >= r.End }
 
-// Cover returns the smallest range that has the offsets of both r and other.
-func (r Range) Cover(other Range) Range {
+// cover returns the smallest range that has the offsets of both r and other.
+func (r Range) cover(other Range) Range {
 	switch {
 	case r.Empty():
 		return other
@@ -22,8 +22,8 @@ func (r Range) Cover(other Range) Range {
 	return Range{min(r.Start, other.Start), max(r.End, other.End)}
 }
 
-// From returns the part of r from an offset on.
-func (r Range) From(offset uint64) Range {
+// from returns the part of r from an offset on.
+func (r Range) from(offset uint64) Range {
 	if offset >= r.End {
 		return Range{}
 	}
@@ -33,7 +33,7 @@ func (r Range) From(offset uint64) Range {
 // Sum returns the smallest range that has all the given ones, and how many offsets they have. They must not overlap.
 func Sum(all []Range) (cover Range, count uint64) {
 	for _, r := range all {
-		cover = cover.Cover(r)
+		cover = cover.cover(r)
 		count += r.End - r.Start
 	}
 	return cover, count

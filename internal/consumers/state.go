@@ -398,12 +398,12 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
 			if d.err == nil && c != nil && start+length > start && c.Lost+count > c.Lost {
 				c.Lost += count
-				c.Untold = c.Untold.Cover(Range{start, start + length})
+				c.Untold = c.Untold.cover(Range{start, start + length})
 			}
 		case opTold:
 			c, below := s.byID[d.number()], d.number()
 			if d.err == nil && c != nil {
-				c.Untold = c.Untold.From(below)
+				c.Untold = c.Untold.from(below)
 			}
 		case opRemove:
 			c := s.byID[d.number()]

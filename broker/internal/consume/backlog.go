@@ -41,13 +41,13 @@ func (cs *Consumers) countBacklogs() {
 	most := max(cs.Config().MetricStreams, 0)
 	var lags []telemetry.PartitionLag
 	for at, p := range cs.replicas.Partitions.All() {
-		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).Any() {
+		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).everUsed() {
 			continue
 		}
 		if st := catalog.Stream(p.Stream().Name); st == nil || st.ID != at.Stream {
 			continue // deleted: a new stream can have its name, and a duplicate series fails the scrape
 		}
-		states := Of(p).Watched()
+		states := Of(p).watchedStates()
 		Of(p).countLeft(states, true, &budget, &budget)
 		for i := range states {
 			s := &states[i]
@@ -94,8 +94,8 @@ func largestLags(all []telemetry.PartitionLag, n int) []telemetry.PartitionLag {
 	return all[:min(len(all), n)]
 }
 
-// Any reports whether the partition has, or had, a consumer.
-func (a *Partition) Any() bool {
+// everUsed reports whether the partition has, or had, a consumer.
+func (a *Partition) everUsed() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.state.Used()

@@ -128,8 +128,8 @@ func (a *Partition) localLocked(c *consumers.Consumer) bool {
 	return c.Definition == 0 && (redrive || foreign)
 }
 
-// InCatalog reports whether only the catalog may change the consumer that the partition has under a name.
-func (a *Partition) InCatalog(name string) bool {
+// inCatalog reports whether only the catalog may change the consumer that the partition has under a name.
+func (a *Partition) inCatalog(name string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.state.Consumer(name)
@@ -293,7 +293,7 @@ func (a *Partition) currentGroupLocked(name string) *group {
 	case a.removedLocked(g.consumer):
 		g.endLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", name)})
 	default:
-		g.endLocked(consumerMoved(name))
+		g.endLocked(errMoved(name))
 	}
 	return a.groups[name]
 }
@@ -308,7 +308,7 @@ func (a *Partition) removedLocked(was *consumers.Consumer) bool {
 
 // Resume lets a consumer that was created again after its expiry continue at an offset, unless it has begun here.
 func (a *Partition) Resume(name string, at uint64) error {
-	return a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if a.groups[name] == nil && c.Holder() == "" && c.End() <= a.part.Start() {
 			out.Done(c.ID, consumers.Range{End: at})
 		}

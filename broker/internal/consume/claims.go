@@ -140,21 +140,21 @@ func (p *pump) checkClaims(g *group, end uint64) {
 		return
 	}
 	c := &m.claims
-	for _, r := range p.Records {
-		c.pass(r.Offset)
+	for _, r := range p.records {
+		c.pass(r.offset)
 		if len(c.Jobs) == 0 {
-			end = r.Offset
+			end = r.offset
 			break
 		}
-		g.queue.Offer(r.Offset, r.Key, now)
-		if g.queue.Unoffered() <= r.Offset { // the queue is full
+		g.queue.Offer(r.offset, r.key, now)
+		if g.queue.Unoffered() <= r.offset { // the queue is full
 			c.refuseRest()
 			break
 		}
-		if r.Offset < c.next() {
+		if r.offset < c.next() {
 			continue
 		}
-		if r.Stored > c.Time || !g.queue.Claim(&m.worker, r.Offset, r.Key, &c.Jobs[0], now, &a.commands) {
+		if r.stored > c.Time || !g.queue.Claim(&m.worker, r.offset, r.key, &c.Jobs[0], now, &a.commands) {
 			c.refuse()
 		}
 	}

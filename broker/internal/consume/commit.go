@@ -18,29 +18,29 @@ import (
 
 // This file is the leader's part of the calls in package kafkaoffsets.
 
-// OffsetAction is what an OffsetsRequest does. Nodes send these numbers.
-type OffsetAction uint8
+// offsetAction is what an OffsetsRequest does. Nodes send these numbers.
+type offsetAction uint8
 
 // The actions.
 const (
-	FetchOffset  OffsetAction = 1
-	CommitOffset OffsetAction = 2
-	RemoveOffset OffsetAction = 3
+	fetchOffset  offsetAction = 1
+	commitOffset offsetAction = 2
+	removeOffset offsetAction = 3
 )
 
-// OffsetsRequest asks a node about one consumer, in partitions that the node leads.
-type OffsetsRequest struct {
+// offsetsRequest asks a node about one consumer, in partitions that the node leads.
+type offsetsRequest struct {
 	Name   string
-	Action OffsetAction
+	Action offsetAction
 	Alone  bool   `json:",omitempty"` // the client that commits is in no group
 	Fence  string `json:",omitempty"` // see Generation
 	Number uint64 `json:",omitempty"`
 	Stamp  Stamp  `json:",omitzero"`
-	Parts  []OffsetRequest
+	Parts  []offsetRequest
 }
 
-// OffsetRequest is the part of an OffsetsRequest for one partition.
-type OffsetRequest struct {
+// offsetRequest is the part of an OffsetsRequest for one partition.
+type offsetRequest struct {
 	Stream    uint64
 	Partition uint32
 	Offset    uint64   `json:",omitempty"`
@@ -52,8 +52,8 @@ type OffsetRequest struct {
 	Judged *scope.Consumer `json:",omitempty"`
 }
 
-// OffsetAnswer answers an OffsetRequest.
-type OffsetAnswer struct {
+// offsetAnswer answers an OffsetRequest.
+type offsetAnswer struct {
 	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
@@ -63,23 +63,23 @@ type OffsetAnswer struct {
 	Err      *wire.Error     `json:",omitempty"`
 }
 
-// LacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
-func (a *OffsetAnswer) LacksPartition() bool {
+// lacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
+func (a *offsetAnswer) lacksPartition() bool {
 	return a.Err != nil && (a.Err.Code == wire.CodeUnknownStream || a.Err.Code == wire.CodeUnknownPart)
 }
 
-// MaxMetadataBytes is the limit of the metadata of a commit.
-const MaxMetadataBytes = 4 << 10
+// maxMetadataBytes is the limit of the metadata of a commit.
+const maxMetadataBytes = 4 << 10
 
 // offsetsAtOnce is in how many partitions a node works at a time for one request.
 const offsetsAtOnce = 64
 
-// OffsetsHere answers peer.AskOffsets.
-func (cs *Consumers) OffsetsHere(ctx context.Context, r OffsetsRequest) ([]OffsetAnswer, error) {
+// offsetsHere answers peer.AskOffsets.
+func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offsetAnswer, error) {
 	if err := cs.CatchUp(ctx, r.Stamp); err != nil {
 		return nil, err
 	}
-	answers := make([]OffsetAnswer, len(r.Parts))
+	answers := make([]offsetAnswer, len(r.Parts))
 	var all errgroup.Group
 	all.SetLimit(offsetsAtOnce)
 	for i := range r.Parts {
@@ -99,11 +99,11 @@ func (cs *Consumers) OffsetsHere(ctx context.Context, r OffsetsRequest) ([]Offse
 
 // answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has taken over, so the
 // leader confirms that.
-func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *OffsetRequest, answer *OffsetAnswer) error {
+func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	if err := a.AwaitCatalog(ctx, r.Name); err != nil {
 		return a.part.NotLeader()
 	}
-	if r.Action == FetchOffset {
+	if r.Action == fetchOffset {
 		if err := a.part.Confirm(ctx); err != nil {
 			return err
 		}
@@ -113,9 +113,9 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 	a.mu.Lock()
 	c := a.state.Consumer(r.Name)
 	err := a.decideOffsetLocked(r, q, answer)
-	misfit := r.Action == CommitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
+	misfit := r.Action == commitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
 	a.mu.Unlock()
-	if err != nil || r.Action == FetchOffset || !answer.Done {
+	if err != nil || r.Action == fetchOffset || !answer.Done {
 		return err
 	}
 	if misfit {
@@ -128,14 +128,14 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 	err = a.Command(func(out *consumers.Commands) {
 		switch c := a.state.Consumer(r.Name); {
 		case a.groups[r.Name] != nil: // a member has joined meanwhile
-			refused = ErrTaken(r.Name)
+			refused = errTaken(r.Name)
 		case a.part.Stream().Frozen():
 			refused = a.part.Stream().RefusesConsumers()
-		case r.Action == RemoveOffset && c == nil:
+		case r.Action == removeOffset && c == nil:
 		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
 			refused = a.part.NotLeader()
 		case a.overtakenLocked(r):
-		case r.Action == CommitOffset:
+		case r.Action == commitOffset:
 			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
 		default:
 			out.Remove(c.ID)
@@ -151,28 +151,28 @@ func (a *Partition) answerOffset(ctx context.Context, r *OffsetsRequest, q *Offs
 }
 
 // decideOffsetLocked fills in the answer.
-func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answer *OffsetAnswer) error {
+func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	st := a.part.Stream()
 	c := a.state.Consumer(r.Name)
-	answer.Has = StoredScope(st, c)
+	answer.Has = storedScope(st, c)
 	switch {
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
 	case st.RefusesConsumers() != nil:
 		return st.RefusesConsumers()
-	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != FetchOffset && a.groups[r.Name] != nil:
-		return ErrTaken(r.Name)
+	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
+		return errTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
 			"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.", r.Name, c.Config.Filters, st.Name)}
-	case r.Action == FetchOffset:
+	case r.Action == fetchOffset:
 		answer.Done = true
 		if c != nil {
 			answer.Offset = c.Floor
 			answer.Metadata = []byte(c.Metadata)
 		}
 		return nil
-	case r.Action == RemoveOffset && c == nil:
+	case r.Action == removeOffset && c == nil:
 		answer.Done = true
 		return nil
 	}
@@ -183,14 +183,14 @@ func (a *Partition) decideOffsetLocked(r *OffsetsRequest, q *OffsetRequest, answ
 		return nil
 	}
 	a.fenceLocked(r.Name, r.Fence, 0)
-	if r.Action == CommitOffset {
+	if r.Action == commitOffset {
 		a.noteCommitLocked(r.Name, r.Alone)
 	}
 	return nil
 }
 
-// ErrTaken refuses a Kafka client the consumer of other clients.
-func ErrTaken(name string) error {
+// errTaken refuses a Kafka client the consumer of other clients.
+func errTaken(name string) error {
 	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("Tidewire's own clients use the consumer %s. Choose another group.id.", name)}
 }
 
@@ -202,7 +202,7 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 
 // commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the
 // settings that change, and a move back by a client that is in no group, which is how operators reset one.
-func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *OffsetRequest, changed string) string {
+func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest, changed string) string {
 	if c == nil || c.Definition == 0 && !fitsCommit(&c.Config, q.Reads) {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
 		a.commands.Configure(name, q.Offset, &config)

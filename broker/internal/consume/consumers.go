@@ -50,7 +50,7 @@ func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs.Strays = make(chan struct{}, 1)
 	cs.catalogChanged = make(chan struct{}, 1)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
-	peer.Handle(cs.peers, peer.AskOffsets, cs.OffsetsHere)
+	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskRedrive, cs.redriveHere)
 	peer.Handle(cs.peers, peer.AskSave, cs.saveHere)
 	peer.Handle(cs.peers, peer.AskRestoreConsumer, cs.restoreHere)

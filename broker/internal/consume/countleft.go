@@ -48,13 +48,13 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	settled := p.GapsBelow()
 	for i := range all {
 		s := &all[i]
-		c := Scanner{Part: p, Filters: s.Config.Filters, Budget: forOldest}
+		c := scanner{part: p, filters: s.Config.Filters, budget: forOldest}
 		delay := int64(0)
 		if s.delays && len(all) <= mostAged {
 			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
 		}
-		c.Budget = budget
-		wantsAll := wantsEachOffset(p, c.Filters)
+		c.budget = budget
+		wantsAll := wantsEachOffset(p, c.filters)
 		s.Counted = true
 		s.AtMost = false
 		s.Left = 0
@@ -72,19 +72,19 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 				s.Left += now.records + p.Span(now.End, r.End)
 				s.AtMost = s.AtMost || now.End < r.End
 			default:
-				n, until := c.Count(r)
+				n, until := c.count(r)
 				s.Left += n + p.Span(until, r.End)
 				s.AtMost = s.AtMost || until < r.End
 			}
 		}
 		if few {
-			s.Bytes = c.Bytes
+			s.Bytes = c.bytes
 		} else if before > 0 {
 			s.Bytes = uint64(float64(s.Bytes) * float64(s.Left) / float64(before))
 		}
 		if s.Left > 0 && len(all) <= mostAged {
-			c.Budget = forOldest
-			s.Oldest = c.Oldest(s.left)
+			c.budget = forOldest
+			s.Oldest = c.oldest(s.left)
 			if s.Oldest != 0 { // its age counts from when it was due
 				s.Oldest, s.OldestDelay = s.Oldest+delay, delay
 			}
@@ -98,7 +98,7 @@ func (m *Member) Backlog() (wire.Backlog, error) {
 	name := m.group.consumer.Name
 	found := a.States(name)
 	if len(found) == 0 {
-		return wire.Backlog{}, consumerMoved(name)
+		return wire.Backlog{}, errMoved(name)
 	}
 	partitions := int64(len(a.part.Stream().Partitions)) // a client asks all of them at once
 	a.countLeft(found, false, new(countBytes/partitions), new(oldestBytes/partitions))
@@ -119,7 +119,7 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 	if except != nil && !definitions.Widens(except, filters, p.Stream().ForConsumers()) {
 		return 0, false
 	}
-	c := Scanner{Part: p, Filters: filters, Except: except, Budget: budget}
+	c := scanner{part: p, filters: filters, except: except, budget: budget}
 	wantsAll := wantsEachOffset(p, filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
 	settled := p.GapsBelow()
 	for _, r := range ranges {
@@ -127,7 +127,7 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 			records += p.Span(r.Start, r.End)
 			continue
 		}
-		n, until := c.Count(r)
+		n, until := c.count(r)
 		records += n + p.Span(until, r.End)
 		atMost = atMost || until < r.End
 	}
@@ -136,22 +136,22 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 
 // recount returns the number of matching records in r. It begins with an earlier count if that saves work. If the budget is used up, the result
 // ends before r does.
-func recount(c *Scanner, now counted, r consumers.Range) counted {
+func recount(c *scanner, now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
-	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start || !slices.Equal(now.filters, c.Filters) {
+	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start || !slices.Equal(now.filters, c.filters) {
 		now = counted{Start: r.Start, End: r.Start}
 	}
 	if now.Start < r.Start {
-		n, until := c.Count(consumers.Range{Start: now.Start, End: r.Start})
+		n, until := c.count(consumers.Range{Start: now.Start, End: r.Start})
 		if until < r.Start {
 			return counted{Start: r.Start, End: r.Start}
 		}
 		now.records -= min(n, now.records)
 		now.Start = r.Start
 	}
-	n, until := c.Count(consumers.Range{Start: now.End, End: r.End})
+	n, until := c.count(consumers.Range{Start: now.End, End: r.End})
 	now.records += n
 	now.End = until
-	now.filters = c.Filters
+	now.filters = c.filters
 	return now
 }

@@ -38,15 +38,15 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 			t.vague = false
 		}
 		t.vague = t.vague || max(t.to, s.Floor) < uint64(from) // another node has deleted some
-		c := Scanner{Part: p, Filters: s.Config.Filters, Budget: &budget}
+		c := scanner{part: p, filters: s.Config.Filters, budget: &budget}
 		for _, r := range s.left {
 			r.Start, r.End = max(r.Start, uint64(from), t.to), min(r.End, uint64(to))
 			if r.Start >= r.End {
 				continue
 			}
 			lost, until := p.Span(r.Start, r.End), r.End
-			if !a.losesEachOffset(c.Filters) {
-				lost, until = c.Count(r)
+			if !a.losesEachOffset(c.filters) {
+				lost, until = c.count(r)
 			}
 			p.Count.Lost.Add(lost)
 			t.wanted += lost

@@ -138,8 +138,8 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 		return err
 	}
 	st := a.part.Stream()
-	origin := OriginHeaders(rec, st.Name, a.part.Number, c.Name, d)
-	batches, err := LetterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
+	origin := originHeaders(rec, st.Name, a.part.Number, c.Name, d)
+	batches, err := letterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
 	ctx, cancel := context.WithTimeout(copying, link.AllowRecord(len(rec.Value), env.RequestTimeout))
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {

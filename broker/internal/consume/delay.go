@@ -67,13 +67,13 @@ func (s *State) addDelays(d consumers.Delays) {
 
 // passDelayed reads the records that a queue has left up to the first one that is due, as far as the budget goes, and adds those before it as
 // delayed. The queue itself has not read them if it has no worker with room. It returns the delay of that record.
-func (s *State) passDelayed(c *Scanner, now, skew int64) (delay int64) {
+func (s *State) passDelayed(c *scanner, now, skew int64) (delay int64) {
 	var d consumers.Delays
 	var keys map[string]bool // of the delayed records
 	end := uint64(0)
-	c.Each(s.left, func(_ string, rec *replica.Record) bool {
+	c.each(s.left, func(_ string, rec *replica.Record) bool {
 		delay = rec.Delay()
-		switch due := c.Part.StoredAt(rec.Offset, rec.Stored) + delay + skew; {
+		switch due := c.part.StoredAt(rec.Offset, rec.Stored) + delay + skew; {
 		case keys[string(rec.Key)]:
 			d.Records++
 		case delay == 0 || due <= now:

@@ -177,7 +177,7 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 			leading = append(leading, p)
 		case a.AwaitCatalog(ctx, r.Name) != nil:
 			behind[replica.Key{Stream: p.Stream().ID, Number: p.Number}] = true
-		case r.Name == "" || !a.Inherits() || a.InCatalog(r.Name): // otherwise it would miss a change
+		case r.Name == "" || !a.Inherits() || a.inCatalog(r.Name): // otherwise it would miss a change
 			leading = append(leading, p)
 		}
 	}
@@ -267,7 +267,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		}
 		a.describeCommitLocked(&s)
 		if ofDoor(p.Stream(), c) {
-			s.addDoor(StoredScope(p.Stream(), c), a.uses[c.Name])
+			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
 		} else {
 			s.delays = c.Config.Kind == wire.KindQueue
 		}

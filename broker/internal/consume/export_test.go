@@ -32,3 +32,7 @@ func (g *group) Unreadable(err error) bool   { return g.unreadable(err, nil) }
 func (m *Member) Parked() bool { return m.parked }
 
 const MostPosted = prefetch.MostUnsent
+
+const FirstPacked, PartHeader, SecondPart = firstPacked, partHeader, secondPart
+
+var LetterPlace = letterPlace

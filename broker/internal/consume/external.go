@@ -52,7 +52,7 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	if c == nil {
 		return k, false
 	}
-	return external.Kept{Stored: a.storedOf(c), Left: c.Left(c.Floor, c.End()), Kind: c.Config.Kind, Scope: StoredScope(a.part.Stream(), c),
+	return external.Kept{Stored: a.storedOf(c), Left: c.Left(c.Floor, c.End()), Kind: c.Config.Kind, Scope: storedScope(a.part.Stream(), c),
 		Note: c.Note, Mark: c.Counters(), Failures: c.Failures()}, true
 }
 
@@ -136,7 +136,7 @@ func (a *Partition) idOf(name string) (uint64, error) {
 // commandFor is Edit for a consumer that must still have an ID. Error: external.ErrMoved.
 func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consumer, *consumers.Commands)) error {
 	moved := external.ErrMoved
-	err := a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.ID == id {
 			moved = nil
 			add(c, out)

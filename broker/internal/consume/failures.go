@@ -63,8 +63,8 @@ func (g *group) countExitLocked(m *Member, lost bool) {
 	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, reason))
 }
 
-// NoteRedriven has all nodes forget the dead letters of a queue. Any node may have counted some.
-func (cs *Consumers) NoteRedriven(ctx context.Context, r api.Redrive) {
+// noteRedriven has all nodes forget the dead letters of a queue. Any node may have counted some.
+func (cs *Consumers) noteRedriven(ctx context.Context, r api.Redrive) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	request := consumersRequest{Name: r.Consumer, Redriven: &r}

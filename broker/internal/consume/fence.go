@@ -27,13 +27,13 @@ const fenceTime = time.Minute
 
 // overtakenLocked reports whether a later request of the same generation is stored. The two were concurrent, so this one
 // counts as stored and overwritten.
-func (a *Partition) overtakenLocked(r *OffsetsRequest) bool {
+func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
 	f := a.fences[r.Name]
 	return f.holder == r.Fence && f.number > r.Number
 }
 
 // ticketLocked returns 0 if a request may write, and otherwise its ticket. The requests of older builds have no fence.
-func (a *Partition) ticketLocked(r *OffsetsRequest, q *OffsetRequest) uint64 {
+func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 	if _, has := a.fences[r.Name]; !has {
 		a.fenceLocked(r.Name, "", 0)
 	}

@@ -6,34 +6,34 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// RecordFinder finds the records of a chunk that a queue wants.
-type RecordFinder struct {
-	FrameBuilder
-	Skew int64 // how far the time of queues is ahead of that of records, in ms
+// recordFinder finds the records of a chunk that a queue wants.
+type recordFinder struct {
+	frameBuilder
+	skew int64 // how far the time of queues is ahead of that of records, in ms
 
 	// Look sets these.
-	Records []FoundRecord
-	Bytes   int   // of their keys and values
-	Delays  bool  // some of them have a delay
-	TooOld  error // they are in a large batch: the error for a worker that cannot read that
+	records []foundRecord
+	bytes   int   // of their keys and values
+	delays  bool  // some of them have a delay
+	tooOld  error // they are in a large batch: the error for a worker that cannot read that
 }
 
-// FoundRecord is a record that a queue wants.
-type FoundRecord struct {
-	Offset, Key uint64
-	Stored      uint64 // the time of its run
-	Due, Delay  int64  // see consumers.Queue.Delay; 0: it has no delay
+// foundRecord is a record that a queue wants.
+type foundRecord struct {
+	offset, key uint64
+	stored      uint64 // the time of its run
+	due, delay  int64  // see consumers.Queue.Delay; 0: it has no delay
 }
 
-// Look finds the records from offset from on that match the filters.
-func (f *RecordFinder) Look(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
-	f.Records = f.Records[:0]
-	f.Bytes = 0
-	f.Delays = false
-	f.TooOld = nil
+// look finds the records from offset from on that match the filters.
+func (f *recordFinder) look(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
+	f.records = f.records[:0]
+	f.bytes = 0
+	f.delays = false
+	f.tooOld = nil
 	for run := range chunk.Runs {
 		if at, large := run.FirstLarge(); large {
-			f.TooOld = wire.TooOld(part.About(""), at)
+			f.tooOld = wire.TooOld(part.About(""), at)
 		}
 		baseOffset := run.Base
 		for rest := run.Batches; len(rest) > 0; {
@@ -54,8 +54,8 @@ func (f *RecordFinder) Look(part *replica.Partition, filters []string, chunk rep
 	return nil
 }
 
-func (f *RecordFinder) lookInto(part *replica.Partition, filters []string, b *wire.Batch, baseOffset, from, stored uint64) error {
-	raw, err := f.Open(b)
+func (f *recordFinder) lookInto(part *replica.Partition, filters []string, b *wire.Batch, baseOffset, from, stored uint64) error {
+	raw, err := f.open(b)
 	if err != nil {
 		return err
 	}
@@ -65,13 +65,13 @@ func (f *RecordFinder) lookInto(part *replica.Partition, filters []string, b *wi
 		if offset < from || b.Mixed() && !env.Matches(filters, rec.Subject) {
 			continue
 		}
-		one := FoundRecord{Offset: offset, Key: wire.KeyHash(rec.Key), Stored: stored, Delay: rec.Delay()}
-		if one.Delay > 0 {
-			one.Due = part.StoredAt(offset, int64(stored)) + one.Delay + f.Skew
-			f.Delays = true
+		one := foundRecord{offset: offset, key: wire.KeyHash(rec.Key), stored: stored, delay: rec.Delay()}
+		if one.delay > 0 {
+			one.due = part.StoredAt(offset, int64(stored)) + one.delay + f.skew
+			f.delays = true
 		}
-		f.Records = append(f.Records, one)
-		f.Bytes = f.Bytes + len(rec.Key) + len(rec.Value)
+		f.records = append(f.records, one)
+		f.bytes = f.bytes + len(rec.Key) + len(rec.Value)
 	}
 	return it.Err()
 }

@@ -6,17 +6,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// FrameTarget is the conversation that gets the frames.
-type FrameTarget struct {
-	Corr       uint32
-	FrameLimit int
+// frameTarget is the conversation that gets the frames.
+type frameTarget struct {
+	corr       uint32
+	frameLimit int
 }
 
-// FrameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
-type FrameBuilder struct{ raw, part []byte }
+// frameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
+type frameBuilder struct{ raw, part []byte }
 
-// Open returns the records of a batch.
-func (f *FrameBuilder) Open(b *wire.Batch) ([]byte, error) {
+// open returns the records of a batch.
+func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 	raw, err := b.Raw(f.raw)
 	if err == nil && b.Compressed() {
 		f.raw = raw[:0]
@@ -24,9 +24,9 @@ func (f *FrameBuilder) Open(b *wire.Batch) ([]byte, error) {
 	return raw, err
 }
 
-// Build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
+// build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
 // batch of which the member gets all records travels as it is stored.
-func (f *FrameBuilder) Build(out []byte, m FrameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
+func (f *frameBuilder) build(out []byte, m frameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1
 		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
@@ -38,13 +38,13 @@ func (f *FrameBuilder) Build(out []byte, m FrameTarget, h *wire.RecordsHeader, t
 	return out, err
 }
 
-func (f *FrameBuilder) append(out []byte, m FrameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
+func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
 	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
 	d.Records.First, d.Records.Next = taken[0].Offset, taken[len(taken)-1].Offset+1
 	const runHead = 4 * 10 // the largest size of a run without its batches
 	at, empty := 0, 0
 	begin := func() {
-		out, at = wire.BeginDeliver(out, m.Corr, &d)
+		out, at = wire.BeginDeliver(out, m.corr, &d)
 		empty = len(out)
 	}
 	begin()
@@ -82,7 +82,7 @@ func (f *FrameBuilder) append(out []byte, m FrameTarget, h *wire.RecordsHeader, 
 				}
 				size = len(f.part)
 			}
-			if n > 0 && len(out)+whole+runHead+size-at > m.FrameLimit && (whole > 0 || len(out) > empty) {
+			if n > 0 && len(out)+whole+runHead+size-at > m.frameLimit && (whole > 0 || len(out) > empty) {
 				endRun()
 				out = wire.EndRecords(out, at)
 				begin()
@@ -111,8 +111,8 @@ func (f *FrameBuilder) append(out []byte, m FrameTarget, h *wire.RecordsHeader, 
 }
 
 // cut makes a batch of the wanted records of b, in f.part.
-func (f *FrameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
-	raw, err := f.Open(b)
+func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
+	raw, err := f.open(b)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ type Generation struct {
 }
 
 // confirm confirms the generation if a leader has given it a ticket. It returns the offsets that stay open.
-func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*OffsetAnswer) []*openOffset {
+func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*offsetAnswer) []*openOffset {
 	var fenced []*Offset
 	for _, o := range open {
 		o.ticket = answers[o].Ticket

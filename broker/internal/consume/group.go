@@ -75,7 +75,7 @@ func (g *group) checkFiltersLocked() {
 	}
 	denied := func(m *Member) bool { return !m.MayRead(filters) }
 	if g.consumer.Definition == 0 || !definitions.Subset(g.filters, filters) || slices.ContainsFunc(g.members, denied) {
-		g.endLocked(ErrFilterChanged(g.consumer.Name))
+		g.endLocked(errFilterChanged(g.consumer.Name))
 		return
 	}
 	if g.queue != nil { // the records that it has passed would count as lag

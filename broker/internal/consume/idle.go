@@ -105,8 +105,8 @@ func (a *Partition) splitLocked(mostSkipped int, wanted func(string) bool) (watc
 	return watched, skipped
 }
 
-// Watched is States for the consumers that the node watches.
-func (a *Partition) Watched() []State {
+// watchedStates is States for the consumers that the node watches.
+func (a *Partition) watchedStates() []State {
 	watched, _ := a.splitStates(0, nil)
 	return watched
 }

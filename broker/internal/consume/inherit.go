@@ -78,7 +78,7 @@ func (a *Partition) inheritNow() error {
 	var found []State
 	st := a.part.Stream()
 	err := a.consumers.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
-	found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Definition != 0 || a.Has(s.Name) })
+	found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Definition != 0 || a.has(s.Name) })
 	if err != nil || len(found) == 0 {
 		return err
 	}

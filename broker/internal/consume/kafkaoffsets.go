@@ -32,13 +32,13 @@ type Offset struct {
 
 // FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
 func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
-	cs.atLeaders(ctx, OffsetsRequest{Name: name, Action: FetchOffset}, Generation{}, offsets, who, nil)
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, Generation{}, offsets, who, nil)
 }
 
 // RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
 // again at the first record in single partitions.
 func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
-	cs.atLeaders(ctx, OffsetsRequest{Name: name, Action: RemoveOffset}, g, offsets, who, nil)
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, g, offsets, who, nil)
 	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
 	for _, o := range offsets {
 		if o.Err != nil || !o.Found {
@@ -59,7 +59,7 @@ func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generatio
 func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
 	decided, reserved := make(map[uint64]error), false // by stream
 	var full error
-	cs.atLeaders(ctx, OffsetsRequest{Name: name, Action: CommitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
 			err = cs.mayCommitNew(ctx, name, st, who)
@@ -81,7 +81,7 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *catalog.
 	found, err := cs.Definer.Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
 		if err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
-			err = ErrTaken(name)
+			err = errTaken(name)
 		}
 	}
 	return err
@@ -96,7 +96,7 @@ type openOffset struct {
 
 // atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
 // has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
-func (cs *Consumers) atLeaders(ctx context.Context, r OffsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
+func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence = g.Fence
@@ -114,8 +114,8 @@ func (cs *Consumers) atLeaders(ctx context.Context, r OffsetsRequest, g Generati
 			continue
 		}
 		o.Err = err
-		if len(o.Metadata) > MaxMetadataBytes {
-			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), MaxMetadataBytes)}
+		if len(o.Metadata) > maxMetadataBytes {
+			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: maxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), maxMetadataBytes)}
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})
@@ -133,11 +133,11 @@ func (cs *Consumers) atLeaders(ctx context.Context, r OffsetsRequest, g Generati
 }
 
 // resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
-func (o *openOffset) resolve(ctx context.Context, r *OffsetsRequest, a *OffsetAnswer, who Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
+func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAnswer, who Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
 	o.Found = a.Has != nil
 	if o.Found {
 		has := *a.Has
-		if r.Action == FetchOffset {
+		if r.Action == fetchOffset {
 			has = has.ToLook()
 		}
 		o.Err = scope.Authorize(who.May, r.Name, &has, nil)
@@ -152,7 +152,7 @@ func (o *openOffset) resolve(ctx context.Context, r *OffsetsRequest, a *OffsetAn
 	case a.Done:
 		o.Err = nil
 		o.Changed = a.Changed
-		if r.Action == FetchOffset {
+		if r.Action == fetchOffset {
 			o.Next = a.Offset
 			o.Metadata = string(a.Metadata)
 		}
@@ -164,22 +164,22 @@ func (o *openOffset) resolve(ctx context.Context, r *OffsetsRequest, a *OffsetAn
 		}
 	}
 	o.judged = a.Has
-	o.Err = ErrFilterChanged(r.Name)
+	o.Err = errFilterChanged(r.Name)
 	return false
 }
 
 // askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
-func (cs *Consumers) askLeaders(ctx context.Context, r OffsetsRequest, open []*openOffset) map[*openOffset]*OffsetAnswer {
+func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*openOffset) map[*openOffset]*offsetAnswer {
 	led := cs.byLeader(ctx, open)
-	answers := make(map[*openOffset]*OffsetAnswer, len(open))
-	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []OffsetAnswer, err error) {
+	answers := make(map[*openOffset]*offsetAnswer, len(open))
+	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []offsetAnswer, err error) {
 		if to == "" {
 			return nil, raft.ErrNotLeader
 		}
 		request := r
 		for _, o := range led[to] {
-			q := OffsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
-			if r.Action != FetchOffset {
+			q := offsetRequest{Stream: o.Stream.ID, Partition: o.Partition, Ticket: o.ticket}
+			if r.Action != fetchOffset {
 				q.Offset = o.Next
 				q.Metadata = []byte(o.Metadata)
 				q.Reads = o.Stream.AllSubjects()
@@ -188,7 +188,7 @@ func (cs *Consumers) askLeaders(ctx context.Context, r OffsetsRequest, open []*o
 			request.Parts = append(request.Parts, q)
 		}
 		if to == cs.Self {
-			return cs.OffsetsHere(ctx, request)
+			return cs.offsetsHere(ctx, request)
 		}
 		current := func(ctx context.Context) raft.ServerID {
 			return atleader.Successor(to, cs.replicas.Leaders(ctx, keysOf(led[to])...))
@@ -199,10 +199,10 @@ func (cs *Consumers) askLeaders(ctx context.Context, r OffsetsRequest, open []*o
 		return reply, err
 	}) {
 		for i, o := range led[got.From] {
-			a := &OffsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
+			a := &offsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
 			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
 				a.Err = cs.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))
-			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].LacksPartition() {
+			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].lacksPartition() {
 				a = &got.Reply[i]
 			}
 			answers[o] = a

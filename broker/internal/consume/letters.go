@@ -12,40 +12,40 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// LetterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
-var LetterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, PartHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
+// letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
+var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
 // If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
 //
 // The dead letter of a large record is a large batch. It has parts, of the second kind, only if the key and all headers exceed wire.MaxBatch.
 const (
-	PartHeader  = "Tidewire-Part"
+	partHeader  = "Tidewire-Part"
 	firstPart   = "1/2"
-	FirstPacked = "1/2 batch"
-	SecondPart  = "2/2"
+	firstPacked = "1/2 batch"
+	secondPart  = "2/2"
 )
 
-// TextHeader returns a header of a record.
-func TextHeader(name, value string) wire.Header {
+// textHeader returns a header of a record.
+func textHeader(name, value string) wire.Header {
 	return wire.Header{Name: []byte(name), Value: []byte(value)}
 }
 
-// OriginHeaders returns the headers that say where a dead letter comes from, and why.
-func OriginHeaders(rec *wire.Record, stream string, partition uint32, consumer string, d consumers.Dead) []wire.Header {
-	number := func(name string, n uint64) wire.Header { return TextHeader(name, strconv.FormatUint(n, 10)) }
-	return []wire.Header{TextHeader("Tidewire-Subject", string(rec.Subject)), TextHeader("Tidewire-Stream", stream),
-		number("Tidewire-Partition", uint64(partition)), number("Tidewire-Offset", d.Offset), TextHeader("Tidewire-Consumer", consumer),
-		number("Tidewire-Deliveries", uint64(d.Deliveries)), TextHeader("Tidewire-Reason", d.Reason)}
+// originHeaders returns the headers that say where a dead letter comes from, and why.
+func originHeaders(rec *wire.Record, stream string, partition uint32, consumer string, d consumers.Dead) []wire.Header {
+	number := func(name string, n uint64) wire.Header { return textHeader(name, strconv.FormatUint(n, 10)) }
+	return []wire.Header{textHeader("Tidewire-Subject", string(rec.Subject)), textHeader("Tidewire-Stream", stream),
+		number("Tidewire-Partition", uint64(partition)), number("Tidewire-Offset", d.Offset), textHeader("Tidewire-Consumer", consumer),
+		number("Tidewire-Deliveries", uint64(d.Deliveries)), textHeader("Tidewire-Reason", d.Reason)}
 }
 
-// LetterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
-func LetterBatches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
+// letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
+func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
 		// A record has Headers if it was a dead letter before, and was published again. Its times are over with the letter.
-		if name := string(h.Name); !LetterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
+		if name := string(h.Name); !letterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
 			own = append(own, h)
 		}
 	}
@@ -60,9 +60,9 @@ func LetterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 	ownKeys := longKey || to != nil && to.KeepLatest != 0
 	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
 		key := rec.Key
-		headers := slices.Concat(own, origin, []wire.Header{TextHeader(PartHeader, which)})
+		headers := slices.Concat(own, origin, []wire.Header{textHeader(partHeader, which)})
 		if ownKeys && which != firstPart {
-			key = []byte(LetterPlace(origin) + " " + which)
+			key = []byte(letterPlace(origin) + " " + which)
 			if !longKey {
 				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
 			}
@@ -76,18 +76,18 @@ func LetterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 	}
 	if err != nil {
 		if value, err = batchOf(large, string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
-			first, err = part(FirstPacked, value[:len(value)/2], nil)
+			first, err = part(firstPacked, value[:len(value)/2], nil)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	second, err := part(SecondPart, value[len(value)/2:], nil)
+	second, err := part(secondPart, value[len(value)/2:], nil)
 	return [][]byte{first, second}, err
 }
 
-// LetterPlace returns a text that says where a dead letter with these headers comes from.
-func LetterPlace(headers []wire.Header) string {
+// letterPlace returns a text that says where a dead letter with these headers comes from.
+func letterPlace(headers []wire.Header) string {
 	var place []string
 	for _, h := range headers {
 		switch string(h.Name) {
@@ -98,10 +98,10 @@ func LetterPlace(headers []wire.Header) string {
 	return strings.Join(place, "/")
 }
 
-// OriginalBatch returns a batch with the record of a dead letter. part is the letter's PartHeader. Error: *wire.TooLargeError
+// originalBatch returns a batch with the record of a dead letter. part is the letter's PartHeader. Error: *wire.TooLargeError
 // for parts that no queue has made.
-func OriginalBatch(part, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
-	return batchOf(part == "" || part == FirstPacked, subject, key, value, headers, time)
+func originalBatch(part, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+	return batchOf(part == "" || part == firstPacked, subject, key, value, headers, time)
 }
 
 func batchOf(large bool, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {

@@ -31,8 +31,8 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		left := granted
 		together := make(map[any]int)
 		seen := 0
-		c := Scanner{Part: a.part, Filters: s.Config.Filters, Budget: &left}
-		c.Each(s.left, func(subject string, rec *replica.Record) bool {
+		c := scanner{part: a.part, filters: s.Config.Filters, budget: &left}
+		c.each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			seen++
 			if seen == 1 {

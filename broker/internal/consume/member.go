@@ -103,9 +103,9 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
 		err = a.part.NotLeader()
 	case !definitions.Subset(m.Filters, c.Config.Filters), c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
-		err = ErrFilterChanged(c.Name)
+		err = errFilterChanged(c.Name)
 	default:
-		err = scope.Authorize(may, c.Name, StoredScope(a.part.Stream(), c), nil)
+		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
 	}
 	m.gone = err != nil
 	if m.gone {

@@ -129,13 +129,13 @@ func (m *mirroring) run() error {
 		return err
 	}
 	a := Of(m.part)
-	names, err := a.NamesAfter("")
+	names, err := a.namesAfter("")
 	slices.Sort(m.Names)
 	for _, name := range names {
-		if _, found := slices.BinarySearch(m.Names, name); found || !a.Has(name) {
+		if _, found := slices.BinarySearch(m.Names, name); found || !a.has(name) {
 			continue
 		}
-		if c, uses := a.Saved(name); c != nil {
+		if c, uses := a.savedConsumer(name); c != nil {
 			m.out.Others = append(m.out.Others, OtherConsumer{name, *uses, c.Config.Expire != 0})
 		}
 	}
@@ -149,7 +149,7 @@ func (m *mirroring) run() error {
 func (m *mirroring) remove(other OtherConsumer) error {
 	a := Of(m.part)
 	defer a.Claim(other.Name)()
-	if c, uses := a.Saved(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
+	if c, uses := a.savedConsumer(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
 		return nil
 	}
 	return m.edit(other.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
@@ -158,7 +158,7 @@ func (m *mirroring) remove(other OtherConsumer) error {
 // edit changes a consumer, unless a promotion has come first.
 func (m *mirroring) edit(name string, add func(*consumers.Consumer, *consumers.Commands)) error {
 	var outdated error
-	err := Of(m.part).Edit(name, func(now *consumers.Consumer, out *consumers.Commands) {
+	err := Of(m.part).edit(name, func(now *consumers.Consumer, out *consumers.Commands) {
 		if outdated = m.outdated(); outdated == nil {
 			add(now, out)
 		}
@@ -184,10 +184,10 @@ func (m *mirroring) take(data []byte) error {
 		defer m.node.OnConsumerChange(m.Stream, c.Name)
 	}
 	defer a.Claim(c.Name)()
-	switch has, uses := a.Saved(c.Name); {
+	switch has, uses := a.savedConsumer(c.Name); {
 	case has != nil && !m.mayReplace(*uses, c):
 		return nil
-	case !a.Has(c.Name):
+	case !a.has(c.Name):
 		var outdated error
 		err = cmp.Or(a.Command(func(out *consumers.Commands) {
 			if outdated = m.outdated(); outdated == nil {
@@ -209,7 +209,7 @@ func (m *mirroring) take(data []byte) error {
 	if err != nil {
 		return err
 	}
-	return a.Edit(c.Name, c.Follow) // also after a promotion, because the consumer has only its floor so far
+	return a.edit(c.Name, c.Follow) // also after a promotion, because the consumer has only its floor so far
 }
 
 // mayReplace reports whether the client may change the consumer with the name of c, which has the scope uses. If that is not
@@ -238,7 +238,7 @@ func (m *mirroring) merge(c, has *saved.Consumer) error {
 		m.out.Ahead = append(m.out.Ahead, c.Name)
 		m.mu.Unlock()
 	case has.Floor < c.Floor:
-		if err := a.Pass(c.Name, c.Floor); err != nil {
+		if err := a.passBelow(c.Name, c.Floor); err != nil {
 			return err
 		}
 	}

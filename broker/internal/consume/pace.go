@@ -57,8 +57,8 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 // SamplePace notes how far the consumers are. The node calls it whenever it samples the traffic of the partition.
 func (a *Partition) SamplePace(now time.Time) {
 	var all []State
-	if !a.part.Gone.Load() && a.part.Raft.IsLeader() && a.Any() {
-		all = a.Watched()
+	if !a.part.Gone.Load() && a.part.Raft.IsLeader() && a.everUsed() {
+		all = a.watchedStates()
 	}
 	a.pace.sample(now, all)
 }

@@ -29,7 +29,7 @@ func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 // does nothing; see pauseExternal.
 func (a *Partition) pause(name string, until int64) error {
 	defer a.Changed(name)
-	return a.Edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.PausedUntil != until && !ofDoor(a.part.Stream(), c) {
 			out.Pause(name, until)
 		}

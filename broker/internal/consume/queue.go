@@ -83,7 +83,7 @@ type pump struct {
 	filters []string // of the consumer
 	high    uint64   // later records may have to match newer filters
 	taken   []consumers.Delivery
-	RecordFinder
+	recordFinder
 
 	large  int                 // bytes of the entry that the next run may read
 	memory *memory.Reservation // for it
@@ -94,7 +94,7 @@ type pump struct {
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
-	p.part, p.reader, p.Skew = a.part, a.part.Reader(0), a.consumers.skew()
+	p.part, p.reader, p.skew = a.part, a.part.Reader(0), a.consumers.skew()
 	defer func() { p.reader.Close(); p.part, p.reader, p.claimant = nil, nil, nil }()
 	for range pumpRounds {
 		a.mu.Lock()
@@ -118,7 +118,7 @@ func (p *pump) run(g *group) (more bool) {
 			err = errNothing
 		}
 		if err == nil {
-			err = p.Look(p.part, p.filters, chunk, from)
+			err = p.look(p.part, p.filters, chunk, from)
 		}
 		if err != nil {
 			if !g.unreadable(err, p.claimant) {
@@ -224,8 +224,8 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 			return
 		}
 		// Without the lock: loops wait for it.
-		to := FrameTarget{Corr: m.Corr, FrameLimit: m.FrameLimit}
-		frame, err := p.Build(memory.Frame(), to, &header, p.taken, chunk)
+		to := frameTarget{corr: m.Corr, frameLimit: m.FrameLimit}
+		frame, err := p.build(memory.Frame(), to, &header, p.taken, chunk)
 		send := false
 		a.mu.Lock()
 		switch {
@@ -263,13 +263,13 @@ func (p *pump) offer(g *group, end uint64) {
 	if g.ended || !slices.Equal(p.filters, g.filters) { // the next round reads them again
 		return
 	}
-	for _, r := range p.Records {
-		more := g.queue.Offer(r.Offset, r.Key, now)
-		if r.Due > now {
-			more = g.queue.Delay(r.Offset, r.Due, r.Delay, now)
+	for _, r := range p.records {
+		more := g.queue.Offer(r.offset, r.key, now)
+		if r.due > now {
+			more = g.queue.Delay(r.offset, r.due, r.delay, now)
 		}
 		if !more {
-			end = r.Offset + 1
+			end = r.offset + 1
 			break
 		}
 	}
@@ -284,29 +284,29 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.Records, offset, func(r FoundRecord, at uint64) int { return cmp.Compare(r.Offset, at) })
+		_, found := slices.BinarySearchFunc(p.records, offset, func(r foundRecord, at uint64) int { return cmp.Compare(r.offset, at) })
 		return found
 	}, &g.partition.commands)
 	now := nowMs()
-	for i := 0; p.Delays && i < len(p.Records); i++ { // one may have stopped waiting for its key since offer
-		r := &p.Records[i]
-		g.queue.Delay(r.Offset, r.Due, r.Delay, now)
+	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
+		r := &p.records[i]
+		g.queue.Delay(r.offset, r.due, r.delay, now)
 	}
-	w := g.nextWorkerLocked(now, p.Bytes)
+	w := g.nextWorkerLocked(now, p.bytes)
 	if w == nil {
 		g.passTurnsLocked()
 		return nil
 	}
 	m := g.memberOf(w)
-	if p.TooOld != nil && !m.Large && len(p.Records) > 0 { // the record waits for another worker
-		m.tooOld = p.TooOld
+	if p.tooOld != nil && !m.Large && len(p.records) > 0 { // the record waits for another worker
+		m.tooOld = p.tooOld
 		m.pauseLocked()
 		g.passTurnsLocked()
 		return nil
 	}
 	w.AtOnce = 0
-	if part := m.Meter.Part(len(p.Records), p.Bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
-		w.AtOnce = max(1, int(part*float64(len(p.Records))))
+	if part := m.Meter.Part(len(p.records), p.bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
+		w.AtOnce = max(1, int(part*float64(len(p.records))))
 	}
 	w, p.taken = g.queue.Take(r, now, p.taken[:0])
 	if w == nil {

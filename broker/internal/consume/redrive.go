@@ -221,13 +221,13 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 			l.reason = string(h.Value)
 		case name == "Tidewire-Consumer":
 			consumer = string(h.Value)
-		case name == PartHeader:
+		case name == partHeader:
 			part = string(h.Value)
-		case !LetterHeaders[name]:
+		case !letterHeaders[name]:
 			headers = append(headers, h)
 		}
 	}
-	if consumer != r.Consumer || part == SecondPart {
+	if consumer != r.Consumer || part == secondPart {
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
@@ -245,7 +245,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		value = slices.Concat(value, rest)
 	}
-	if part == FirstPacked {
+	if part == firstPacked {
 		packed := replica.FirstRecord(value)
 		l.wanted = packed != nil
 		if !l.wanted {
@@ -253,14 +253,14 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := OriginalBatch(part, l.subject, key, value, headers, rec.Time)
+	batch, err := originalBatch(part, l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }
 
 // secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
 func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
-	place := LetterPlace(slices.Collect(first.Headers))
+	place := letterPlace(slices.Collect(first.Headers))
 	reader := p.Reader(offset + 1)
 	defer reader.Close()
 	for high := p.High(); value == nil && reader.Position() < high; {
@@ -276,9 +276,9 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 		err = chunk.Records(func(rec *replica.Record) {
 			headers := slices.Collect(rec.Headers)
 			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
-				return string(h.Name) == PartHeader && string(h.Value) == SecondPart
+				return string(h.Name) == partHeader && string(h.Value) == secondPart
 			})
-			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && LetterPlace(headers) == place {
+			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && letterPlace(headers) == place {
 				value = append([]byte{}, rec.Value...)
 			}
 		})
@@ -324,7 +324,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 	used := c != nil && c.Live
 	isQueue := c == nil || c.Config.Kind == wire.KindQueue
 	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
-	n.from = n.NextUnfinished(n.name, n.from)
+	n.from = n.nextUnfinished(n.name, n.from)
 	switch {
 	case !ours: // it has passed over the letters, and the caller may not have the right to move it
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
@@ -357,7 +357,7 @@ func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter
 }
 
 func (n *redriveNote) published(offset uint64) bool {
-	return n.NextUnfinished(n.name, offset) != offset
+	return n.nextUnfinished(n.name, offset) != offset
 }
 
 // upTo notes all records below the offset that are not noted yet.
@@ -367,7 +367,7 @@ func (n *redriveNote) upTo(to uint64) error {
 	if n.check || r.Start >= r.End {
 		return nil
 	}
-	return n.Edit(n.name, func(c *consumers.Consumer, out *consumers.Commands) {
+	return n.edit(n.name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.Next(r.Start) < r.End {
 			out.Done(c.ID, r)
 		}
@@ -385,5 +385,5 @@ func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
 	if left, err := cs.Redrive(ctx, r); err != nil || len(left.Letters) > 0 {
 		return
 	}
-	cs.NoteRedriven(ctx, r)
+	cs.noteRedriven(ctx, r)
 }

@@ -19,20 +19,20 @@ func ErrUndecided(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(format, args...)}
 }
 
-// ErrImported refuses a change of a partition's copy that the catalog imports. Its repetition goes to the catalog.
-func ErrImported(name string) error {
+// errImported refuses a change of a partition's copy that the catalog imports. Its repetition goes to the catalog.
+func errImported(name string) error {
 	return ErrUndecided("consumer %q is moving into the catalog: repeat the call", name)
 }
 
-// CheckUsedHere refuses to move or pause a consumer whose clients use another cluster. The next copy would undo that.
-func CheckUsedHere(st *catalog.Stream, c *api.ConsumerChange) error {
+// checkUsedHere refuses to move or pause a consumer whose clients use another cluster. The next copy would undo that.
+func checkUsedHere(st *catalog.Stream, c *api.ConsumerChange) error {
 	if c.Remove || st.FromBackup() {
 		return nil
 	}
 	return st.RefusesConsumers()
 }
 
-// ErrFilterChanged has a client join again.
-func ErrFilterChanged(consumer string) error {
+// errFilterChanged has a client join again.
+func errFilterChanged(consumer string) error {
 	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q has got another filter: consume again", consumer)}
 }

@@ -50,13 +50,13 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *catalog.Stream, c *save
 }
 
 func savedScope(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
-	return StoredScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
+	return storedScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 }
 
 func validRestored(c *saved.Consumer) error {
 	known := c.Config.Kind == wire.KindPositions || c.Config.Kind == wire.KindQueue
 	valid := known && len(c.Config.Filters) > 0 && len(c.Config.Backoff) <= wire.MaxBackoff &&
-		len(c.Metadata) <= MaxMetadataBytes
+		len(c.Metadata) <= maxMetadataBytes
 	if !valid {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
@@ -95,7 +95,7 @@ func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused
 		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
 			"stream %q is not being restored: consumers can be restored only into a new stream", p.Stream().Name)}
 	case r.RemoveAll:
-		err = a.RemoveAll()
+		err = a.removeAll()
 	default:
 		err = restore(a, r.Consumer)
 	}
@@ -124,14 +124,14 @@ func restore(a *Partition, data []byte) error {
 		return err
 	}
 	defer a.Claim(c.Name)()
-	has, _ := a.Saved(c.Name)
+	has, _ := a.savedConsumer(c.Name)
 	if err = fitsRestored(has, c, a.Replica().Skipped()); err == nil && has == nil {
 		err = a.Command(c.Create)
 	}
 	if err != nil {
 		return err
 	}
-	return a.Edit(c.Name, c.Advance)
+	return a.edit(c.Name, c.Advance)
 }
 
 // mostUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node lists

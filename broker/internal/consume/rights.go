@@ -18,8 +18,8 @@ func ScopeOf(c *wire.ConsumerConfig) *scope.Consumer {
 	return &scope.Consumer{Reads: c.Filters, DeadLetter: c.DeadLetter}
 }
 
-// StoredScope returns what a stored consumer reads and writes; nil if c is nil.
-func StoredScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
+// storedScope returns what a stored consumer reads and writes; nil if c is nil.
+func storedScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 	if c == nil {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (m *Member) Authorize(may scope.Rights) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	name := m.group.consumer.Name
-	return scope.Authorize(may, name, StoredScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
+	return scope.Authorize(may, name, storedScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
 }
 
 // MayRead reports whether the client of a member may read these filters.

@@ -60,14 +60,14 @@ func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPag
 		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
 	}
 	a := Of(p)
-	names, err := a.NamesAfter(r.After)
+	names, err := a.namesAfter(r.After)
 	size := 0
 	for _, name := range names {
 		page.More = size >= savePageBytes
 		if page.More {
 			break
 		}
-		if c, uses := a.Saved(name); c != nil {
+		if c, uses := a.savedConsumer(name); c != nil {
 			data := c.Encode()
 			page.Consumers = append(page.Consumers, SavedConsumer{name, *uses, data})
 			size += len(data)

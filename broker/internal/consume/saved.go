@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// NamesAfter returns the sorted names of the consumers that follow a name, including dormant ones.
-func (a *Partition) NamesAfter(after string) (names []string, err error) {
+// namesAfter returns the sorted names of the consumers that follow a name, including dormant ones.
+func (a *Partition) namesAfter(after string) (names []string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.leads || a.inheriting {
@@ -25,8 +25,8 @@ func (a *Partition) NamesAfter(after string) (names []string, err error) {
 	return names, nil
 }
 
-// Saved returns a consumer with its scope, or nil.
-func (a *Partition) Saved(name string) (*saved.Consumer, *scope.Consumer) {
+// savedConsumer returns a consumer with its scope, or nil.
+func (a *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st := a.part.Stream()
@@ -42,16 +42,16 @@ func (a *Partition) Saved(name string) (*saved.Consumer, *scope.Consumer) {
 	if note := doorNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
 		s.Note = settings.Config.Name + " " + note
 	}
-	return s, StoredScope(st, c)
+	return s, storedScope(st, c)
 }
 
-// Pass finishes the records of a consumer below an offset, also if it has members.
-func (a *Partition) Pass(name string, to uint64) error {
-	return a.Edit(name, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, a.part.Start(), to, true) })
+// passBelow finishes the records of a consumer below an offset, also if it has members.
+func (a *Partition) passBelow(name string, to uint64) error {
+	return a.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, a.part.Start(), to, true) })
 }
 
-// RemoveAll removes all consumers from a partition that is being restored.
-func (a *Partition) RemoveAll() error {
+// removeAll removes all consumers from a partition that is being restored.
+func (a *Partition) removeAll() error {
 	return a.Command(func(out *consumers.Commands) {
 		for _, c := range a.state.Consumers() {
 			out.Remove(c.ID)

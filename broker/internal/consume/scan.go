@@ -10,24 +10,24 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Scanner counts and visits the records that match Filters. It may read the disk, so no loop may use it.
-type Scanner struct {
-	Part    *replica.Partition
-	Filters []string
-	Except  []string // it leaves out the records that match these
-	Budget  *int64   // how many more bytes it may read
-	Bytes   uint64   // size of the records that were counted
+// scanner counts and visits the records that match Filters. It may read the disk, so no loop may use it.
+type scanner struct {
+	part    *replica.Partition
+	filters []string
+	except  []string // it leaves out the records that match these
+	budget  *int64   // how many more bytes it may read
+	bytes   uint64   // size of the records that were counted
 
 	closed  bool // the partition is, so it tries no further range
-	builder FrameBuilder
+	builder frameBuilder
 }
 
-func (c *Scanner) matches(subject []byte) bool {
-	return env.Matches(c.Filters, subject) && !env.Matches(c.Except, subject)
+func (c *scanner) matches(subject []byte) bool {
+	return env.Matches(c.filters, subject) && !env.Matches(c.except, subject)
 }
 
-// Count returns the number of matching records in r, and where it had to stop.
-func (c *Scanner) Count(r consumers.Range) (n, until uint64) {
+// count returns the number of matching records in r, and where it had to stop.
+func (c *scanner) count(r consumers.Range) (n, until uint64) {
 	until = c.read(r, replica.ChunkBytes, func(_ int64, more uint64) bool {
 		n += more
 		return true
@@ -35,12 +35,12 @@ func (c *Scanner) Count(r consumers.Range) (n, until uint64) {
 	return n, until
 }
 
-// Oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one within the budget, it
+// oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one within the budget, it
 // returns the time of an earlier record; 0 if there is none. For a record in the object store, it returns the time of the last one in its object.
-func (c *Scanner) Oldest(ranges []consumers.Range) (ms int64) {
-	if len(ranges) > 0 && ranges[0].Start < uint64(c.Part.Raft.LocalStart()) { // a count does not read the object store
-		if chunk := c.Part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
-			return c.Part.StoredAt(uint64(chunk.End-1), chunk.Time)
+func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
+	if len(ranges) > 0 && ranges[0].Start < uint64(c.part.Raft.LocalStart()) { // a count does not read the object store
+		if chunk := c.part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
+			return c.part.StoredAt(uint64(chunk.End-1), chunk.Time)
 		}
 	}
 	found := false
@@ -59,27 +59,27 @@ func (c *Scanner) Oldest(ranges []consumers.Range) (ms int64) {
 
 // read calls visit for each run with records of r: when the broker received it, and how many of them match. It ends when visit returns
 // false or the budget is used up, and returns where that was.
-func (c *Scanner) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
+func (c *scanner) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
 	return c.runs(r, chunk, func(run replica.Run, within consumers.Range) bool {
 		n, err := c.inRun(run, within)
-		return err == nil && visit(c.Part.StoredAt(run.Base, int64(run.Time)), n)
+		return err == nil && visit(c.part.StoredAt(run.Base, int64(run.Time)), n)
 	})
 }
 
 // runs is read with the runs themselves. Only their records that are within the range count.
-func (c *Scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
+func (c *scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
 	if r.Start >= r.End {
 		return r.End
 	}
-	if *c.Budget <= 0 || c.closed {
+	if *c.budget <= 0 || c.closed {
 		return r.Start
 	}
-	reader := c.Part.Survey(r.Start, false)
+	reader := c.part.Survey(r.Start, false)
 	defer reader.Close()
-	for *c.Budget > 0 && reader.Position() < r.End {
+	for *c.budget > 0 && reader.Position() < r.End {
 		from := reader.Position()
 		scanned := reader.Scanned()
-		got, err := reader.Next(r.End, int(min(int64(chunk), *c.Budget)))
+		got, err := reader.Next(r.End, int(min(int64(chunk), *c.budget)))
 		if err != nil {
 			c.closed = errors.Is(err, storage.ErrClosed)
 			break
@@ -87,7 +87,7 @@ func (c *Scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run,
 		if reader.Position() == from {
 			return r.End
 		}
-		*c.Budget -= reader.Scanned() - scanned + 1
+		*c.budget -= reader.Scanned() - scanned + 1
 		for run := range got.Runs {
 			if !visit(run, consumers.Range{Start: from, End: r.End}) {
 				return min(max(run.Base, from), r.End)
@@ -98,7 +98,7 @@ func (c *Scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run,
 }
 
 // inRun returns how many records of a run are in r and match.
-func (c *Scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error) {
+func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error) {
 	baseOffset := run.Base
 	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
@@ -111,9 +111,9 @@ func (c *Scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 		case from >= to, !b.Mixed() && !c.matches(b.Subject):
 		case !b.Mixed() && !b.Filtered():
 			n += to - from
-			c.Bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
+			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
 		default:
-			raw, err := c.builder.Open(&b)
+			raw, err := c.builder.open(&b)
 			if err != nil {
 				return n, err
 			}
@@ -122,7 +122,7 @@ func (c *Scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 				at := baseOffset + uint64(rec.OffsetDelta)
 				if at >= from && at < to && (!b.Mixed() || c.matches(rec.Subject)) {
 					n++
-					c.Bytes += uint64(len(b.Bytes)) / uint64(b.Count)
+					c.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
 				}
 			}
 			if it.Err() != nil {
@@ -134,9 +134,9 @@ func (c *Scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 	return n, nil
 }
 
-// Each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. rec is
+// each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. rec is
 // only valid during the call.
-func (c *Scanner) Each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
+func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
 	more := true
 	for _, r := range ranges {
 		until := c.runs(r, 1, func(run replica.Run, within consumers.Range) bool {
@@ -149,14 +149,14 @@ func (c *Scanner) Each(ranges []consumers.Range, visit func(subject string, rec 
 	}
 }
 
-func (c *Scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subject string, rec *replica.Record) bool) (more bool) {
+func (c *scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subject string, rec *replica.Record) bool) (more bool) {
 	for baseOffset, rest := run.Base, run.Batches; len(rest) > 0 && baseOffset < r.End; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
 			return false
 		}
 		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || c.matches(b.Subject)) {
-			raw, err := c.builder.Open(&b)
+			raw, err := c.builder.open(&b)
 			if err != nil {
 				return false
 			}

@@ -18,16 +18,16 @@ const previewBytes = 512 << 20
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
 // none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
-	if err := cmp.Or(CheckUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
+	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
 		return nil, err
 	}
-	refused := func() bool { return !c.Check && !c.IsLocal() && a.InCatalog(c.Name) }
+	refused := func() bool { return !c.Check && !c.IsLocal() && a.inCatalog(c.Name) }
 	if refused() {
-		return nil, ErrImported(c.Name)
+		return nil, errImported(c.Name)
 	}
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
-		return nil, ErrImported(c.Name)
+		return nil, errImported(c.Name)
 	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
 			return changed, a.pauseExternal(c.Name, *c.PauseUntil)
@@ -51,16 +51,16 @@ func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found [
 	case c.PauseUntil != nil:
 		err = a.pause(s.Name, *c.PauseUntil)
 	case c.Remove && !c.Check:
-		err = a.Edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
+		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
 	case !c.Remove:
 		err = a.seek(s, c, budget)
 	}
 	return found, err
 }
 
-// Edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
+// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
 // members end.
-func (a *Partition) Edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
+func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
 	err := a.Command(func(out *consumers.Commands) {
 		if now := a.state.Consumer(name); now != nil {
 			delete(a.fences, name) // a Kafka commit that is under way must not undo the change
@@ -77,7 +77,7 @@ func (a *Partition) Edit(name string, add func(now *consumers.Consumer, out *con
 	return nil
 }
 
-func consumerMoved(name string) error {
+func errMoved(name string) error {
 	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was moved: consume again", name)}
 }
 
@@ -107,7 +107,7 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 			look(now)
 		}
 		a.mu.Unlock()
-	} else if err := a.Edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
 		a.seekLocked(now, s.Start, s.To, look(now))
 		if now.Since != 0 && c.Partition == nil { // for the partitions that lack it
 			out.Since(s.Name, a.consumers.TimeOf(c.Start))
@@ -135,7 +135,7 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 	switch g := a.groups[c.Name]; {
 	case g == nil:
 	case g.queue == nil || g.queue.HeldBelow(to): // its program may not have begun with the record
-		g.endLocked(consumerMoved(c.Name))
+		g.endLocked(errMoved(c.Name))
 	default:
 		g.queue.Pass(consumers.Range{End: to}, &a.commands)
 		g.pumpLocked()

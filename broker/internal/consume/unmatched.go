@@ -22,8 +22,8 @@ func (a *Partition) sampleMatch(all []State, budget *int64) {
 	if last := a.pace.sampled.Swap(high); last >= high || high == all[0].Start {
 		return
 	}
-	c := Scanner{Part: a.part, Filters: st.AllSubjects(), Budget: budget}
-	c.Each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
+	c := scanner{part: a.part, filters: st.AllSubjects(), budget: budget}
+	c.each([]consumers.Range{{Start: high - 1, End: high}}, func(subject string, _ *replica.Record) bool {
 		f := diagnose.Failure{Kind: diagnose.Matched, Stream: st.ID}
 		if !slices.ContainsFunc(all, func(s State) bool { return env.Matches(s.Config.Filters, []byte(subject)) }) {
 			f.Kind = diagnose.Unmatched

@@ -35,8 +35,8 @@ func (a *Partition) View(name string) *View {
 	return a.viewLocked(name)
 }
 
-// Has reports whether View would return a consumer.
-func (a *Partition) Has(name string) bool {
+// has reports whether View would return a consumer.
+func (a *Partition) has(name string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.state.Progress(name) != nil
@@ -48,7 +48,7 @@ func (a *Partition) viewLocked(name string) *View {
 	if c == nil {
 		return nil
 	}
-	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *StoredScope(st, c), PausedUntil: pausedUntil(st, c),
+	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *storedScope(st, c), PausedUntil: pausedUntil(st, c),
 		Since: c.Since, OfDoor: ofDoor(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
 	if g := a.groups[name]; g != nil {
 		v.Members = slices.Clone(g.members)
@@ -61,8 +61,8 @@ func (a *Partition) rejoiningLocked(c *consumers.Consumer) bool {
 	return c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
 }
 
-// NextUnfinished returns the first offset, from the given one on, that a consumer has not finished.
-func (a *Partition) NextUnfinished(name string, from uint64) uint64 {
+// nextUnfinished returns the first offset, from the given one on, that a consumer has not finished.
+func (a *Partition) nextUnfinished(name string, from uint64) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if c := a.state.Consumer(name); c != nil {

@@ -81,7 +81,7 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) && len(x.old[0].Without) == len(x.next.Without)
 	switch {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
-		return nil, ErrWouldChange(x.q.Consumer, x.changes)
+		return nil, errWouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
 		return x.confirmRestored(), nil
 	}
@@ -175,11 +175,11 @@ func (x *declaration) merge() error {
 	for _, c := range x.old {
 		switch {
 		case c.Config.Kind != q.Config.Kind:
-			return ErrOtherKind(c.Name, c.Config.Kind)
+			return errOtherKind(c.Name, c.Config.Kind)
 		case q.Join != wire.JoinDeclare && !definitions.SameFilters(c.Config.Filters, q.Config.Filters):
-			return ErrOtherFilters(q, c.Config.Filters)
+			return errOtherFilters(q, c.Config.Filters)
 		case q.Join != wire.JoinDeclare:
-			*q = *KeepingAll(q)
+			*q = *keepingAll(q)
 		}
 	}
 	if q.Join == wire.JoinAgain || q.Join == wire.JoinAdded && q.ID != 0 { // its start would skip what came while it was away
@@ -195,7 +195,7 @@ func (x *declaration) merge() error {
 		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, has.Filters) {
 			q.Config.Filters = has.Filters
 		}
-		x.next.Config = MergedSettings(q, has, x.who.Intent)
+		x.next.Config = mergedSettings(q, has, x.who.Intent)
 		x.next.Differed = ""
 		x.next.Provisional = x.next.Provisional && x.isWaiting()
 		for _, c := range x.old[1:] {
@@ -263,7 +263,7 @@ func (x *declaration) checkMembers(s *survey) error {
 		switch m := s.members[name]; {
 		case name == x.q.Member: // the client replaces it
 		case !definitions.Subset(m.Filters, filters), hasOthers && x.who.Intent == scope.ToJoin:
-			return ErrInUse(x.q, name, m.Filters)
+			return errInUse(x.q, name, m.Filters)
 		case m.Denied:
 			return consume.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
 				"give it that permission, or stop it first", name, x.q.Consumer, filters)
@@ -271,7 +271,7 @@ func (x *declaration) checkMembers(s *survey) error {
 	}
 	for _, r := range s.reports {
 		if r.Kafka && x.who.Intent == scope.ToUpdate {
-			return ErrOfKafka(x.q.Consumer)
+			return errOfKafka(x.q.Consumer)
 		}
 	}
 	return nil
@@ -302,15 +302,15 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 		case x.who.Intent == scope.ToUpdate:
 			return definitions.ErrCollision(name, st.Name)
 		case v.Config.Kind != x.next.Config.Kind:
-			return ErrOtherKind(name, v.Config.Kind)
+			return errOtherKind(name, v.Config.Kind)
 		case changes != "" && x.who.Intent == scope.ToCreate:
-			return ErrWouldChange(name, changes)
+			return errWouldChange(name, changes)
 		case v.OfDoor:
-			return ErrOfNATS(name, cmp.Or(changes, "its streams"))
+			return errOfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
-			return ErrOtherFilters(x.q, v.Config.Filters)
+			return errOtherFilters(x.q, v.Config.Filters)
 		case definitions.Widens(x.q.Config.Filters, v.Config.Filters, st.ForConsumers()): // it would skip the other records
-			return ErrOtherFilters(x.q, v.Config.Filters)
+			return errOtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)
 		}

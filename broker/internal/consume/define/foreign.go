@@ -61,7 +61,7 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 		return definitions.ErrCapture(found[i].Name, st.Name)
 	}
 	if !complete && (mayHideGroup || state.Consumers.Unsurveyed[st.ID]) {
-		return ErrMayMerge(st)
+		return errMayMerge(st)
 	}
 	return nil
 }

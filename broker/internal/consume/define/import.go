@@ -71,7 +71,7 @@ func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.
 	}
 	for _, st := range unsurveyed(state) {
 		if limited := who.ByRules && !who.ReadsAll; limited || slices.Contains(reached, st) {
-			return ErrMayExist(q.Consumer, reached[0])
+			return errMayExist(q.Consumer, reached[0])
 		}
 	}
 	return nil

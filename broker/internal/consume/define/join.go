@@ -119,7 +119,7 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 	running := q.Join == wire.JoinAgain || q.ID != 0
 	switch {
 	case wasRemoved(table, q), c == nil && running && q.ID == 0 && q.Config.Expire == 0:
-		return nil, ErrRemoved(q.Consumer)
+		return nil, errRemoved(q.Consumer)
 	case c == nil:
 		return nil, nil
 	}
@@ -130,17 +130,17 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 	fits := same || running && definitions.Subset(q.Config.Filters, c.Config.Filters)
 	switch {
 	case c.Config.Kind != q.Config.Kind:
-		return nil, ErrOtherKind(c.Name, c.Config.Kind)
+		return nil, errOtherKind(c.Name, c.Config.Kind)
 	case q.Join != wire.JoinDeclare && !fits:
-		return nil, ErrOtherFilters(q, c.Config.Filters)
+		return nil, errOtherFilters(q, c.Config.Filters)
 	case reading == nil:
-		return nil, ErrRemoved(c.Name)
+		return nil, errRemoved(c.Name)
 	case reading != c:
 		return nil, definitions.ErrCollision(c.Name, st.Name)
 	case running:
 		return c, nil
 	}
-	next := MergedSettings(q, &c.Config, who.Intent)
+	next := mergedSettings(q, &c.Config, who.Intent)
 	next.Filters = c.Config.Filters
 	changes := q.Join == wire.JoinDeclare && consume.Differences(&c.Config, &next) != ""
 	if !same || changes || len(c.Without) > 0 || c.Restored {

@@ -22,7 +22,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	own := x.q.Config.Filters
 	all := x.filtersAfterJoin()
 	if len(all) > wire.MaxStreamSubjects {
-		return ErrTooManyFilters(x.q.Consumer, len(all))
+		return errTooManyFilters(x.q.Consumer, len(all))
 	}
 	x.next.Config.Filters = all
 	x.next.Without = x.stillWithout()
@@ -54,7 +54,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 			waiting = append(waiting, f)
 		}
 	}
-	return ErrLeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
+	return errLeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
 }
 
 // filtersAfterJoin returns the filters of the member and of the consumers that it joins. A new filter replaces those

@@ -25,7 +25,7 @@ func natsConsumer(a *consume.Partition, name string) *consume.View {
 func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
 	q.ID = 0
 	if q.Join != wire.JoinDeclare {
-		q = KeepingAll(q)
+		q = keepingAll(q)
 	}
 	if err := a.Replica().CheckLeads(); err != nil {
 		return false, err
@@ -52,7 +52,7 @@ func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, w
 	if ready, err := prepareNATS(a, v, q, who); ready || err != nil {
 		return err
 	}
-	return checkNATS(v, KeepingAll(q), who)
+	return checkNATS(v, keepingAll(q), who)
 }
 
 // mayUseLocal returns an error unless the client may use the local consumer v of a stream, and have the settings of q.
@@ -68,15 +68,15 @@ func mayUseLocal(st *catalog.Stream, v *consume.View, q *wire.Consume, who consu
 
 // checkNATS returns an error if q would change the NATS consumer v. Its front end would continue with the settings in its note.
 func checkNATS(v *consume.View, q *wire.Consume, who consume.Applicant) error {
-	next := MergedSettings(q, &v.Config, who.Intent)
+	next := mergedSettings(q, &v.Config, who.Intent)
 	changes := consume.Differences(&v.Config, &next)
 	switch {
 	case v.Config.Kind != q.Config.Kind:
-		return ErrOtherKind(q.Consumer, v.Config.Kind)
+		return errOtherKind(q.Consumer, v.Config.Kind)
 	case q.Join != wire.JoinDeclare && !slices.Equal(v.Config.Filters, q.Config.Filters):
-		return ErrOtherFilters(q, v.Config.Filters)
+		return errOtherFilters(q, v.Config.Filters)
 	case changes != "":
-		return ErrOfNATS(q.Consumer, changes)
+		return errOfNATS(q.Consumer, changes)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q 
 	case v.OfDoor:
 		return checkNATS(v, q, who)
 	case v.Kafka:
-		return ErrOfKafka(q.Consumer)
+		return errOfKafka(q.Consumer)
 	}
 	creator := who
 	creator.Intent = scope.ToCreate

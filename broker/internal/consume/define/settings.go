@@ -5,24 +5,24 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// KeptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
-func KeptSettings(q *wire.Consume, intent scope.Intent) wire.SettingBits {
+// keptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
+func keptSettings(q *wire.Consume, intent scope.Intent) wire.SettingBits {
 	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && intent == scope.ToJoin {
 		return all
 	}
 	return q.Keep
 }
 
-// KeepingAll returns a copy of q that keeps all settings of its consumer.
-func KeepingAll(q *wire.Consume) *wire.Consume {
+// keepingAll returns a copy of q that keeps all settings of its consumer.
+func keepingAll(q *wire.Consume) *wire.Consume {
 	q = new(*q)
 	q.Config = wire.ConsumerConfig{Kind: q.Config.Kind, Filters: q.Config.Filters}
 	return q
 }
 
-// MergedSettings returns the settings that an existing consumer has after a CONSUME.
-func MergedSettings(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
-	c, keep := q.Config, KeptSettings(q, intent)
+// mergedSettings returns the settings that an existing consumer has after a CONSUME.
+func mergedSettings(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
+	c, keep := q.Config, keptSettings(q, intent)
 	if keep&wire.SettingAckWait != 0 {
 		c.AckWait = has.AckWait
 	}

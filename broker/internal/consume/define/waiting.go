@@ -69,7 +69,7 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	table := d.Catalog.State().Consumers
 	c := table.Owner(q.Consumer, q.ID)
 	if wasRemoved(table, q) {
-		return none, "", ErrRemoved(q.Consumer)
+		return none, "", errRemoved(q.Consumer)
 	} else if c == nil {
 		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
 		changed, err = d.declare(ctx, q, who)
