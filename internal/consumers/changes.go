@@ -35,7 +35,7 @@ func (s *State) has(d *decoder) bool {
 		return c != nil && c.Mark == mark
 	case opDone:
 		c, start, count := s.byID[d.number()], d.number(), d.number()
-		return c != nil && c.next(start) >= start+count
+		return c != nil && c.Next(start) >= start+count
 	case opFailed:
 		c, f := s.byID[d.number()], d.failure(0)
 		if c == nil || f.end() <= c.Floor {

@@ -7,7 +7,7 @@ import (
 )
 
 // Unoffered returns the first unfinished offset that was not offered.
-func (q *Queue) Unoffered() uint64 { return q.consumer.next(q.next) }
+func (q *Queue) Unoffered() uint64 { return q.consumer.Next(q.next) }
 
 // Claim takes a worker's word that an earlier leader gave it a record. The worker then holds the record, or the record
 // is done if the claim is an ack. The caller must have offered the record. Claim returns false if the queue had no room
@@ -16,7 +16,7 @@ func (q *Queue) Claim(w *Worker, offset, key uint64, c *wire.Claim, now int64, o
 	q.finishBefore(offset, key, out)
 	i, open := q.find(offset)
 	if !open {
-		return offset < q.next || q.consumer.next(offset) != offset
+		return offset < q.next || q.consumer.Next(offset) != offset
 	}
 	switch r := &q.live[i]; {
 	case r.dead:

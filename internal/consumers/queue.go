@@ -119,14 +119,8 @@ func NewQueue(c *Consumer) *Queue {
 	return &Queue{consumer: c, next: c.Floor, tail: c.Floor, keys: make(map[uint64]ranges), dead: make(map[uint64]string)}
 }
 
-// Consumer returns the consumer whose queue this is.
-func (q *Queue) Consumer() *Consumer { return q.consumer }
-
 // Join adds a worker.
 func (q *Queue) Join(w *Worker) { q.workers = append(q.workers, w) }
-
-// Workers returns how many workers there are.
-func (q *Queue) Workers() int { return len(q.workers) }
 
 // InFlight returns how many records workers have, and how many wait for a retry, their delay or an earlier record of their key.
 func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held + q.blocked }
@@ -167,7 +161,7 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 			return q.live[q.look].offset, true
 		}
 	}
-	q.next = q.consumer.next(q.next)
+	q.next = q.consumer.Next(q.next)
 	return q.next, !q.Full()
 }
 
@@ -200,7 +194,7 @@ func (q *Queue) restWorker(w *Worker, now int64) {
 // Offer tells the queue of the next record that it wants, with the hash of its key; 0: none. Offsets must ascend. A record that was offered
 // before is ignored. more is false if the workers have no room for records after this one.
 func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
-	if offset < q.next || q.consumer.next(offset) != offset {
+	if offset < q.next || q.consumer.Next(offset) != offset {
 		return true
 	}
 	q.refused = q.Full()
@@ -279,9 +273,6 @@ func (q *Queue) Pass(r Range, out *Commands) {
 		q.NoteSkipped(out)
 	}
 }
-
-// HeldBelow reports whether a worker has a record below an offset.
-func (q *Queue) HeldBelow(offset uint64) bool { return q.CountHeld(offset) > 0 }
 
 // CountHeld returns how many records below an offset workers have.
 func (q *Queue) CountHeld(below uint64) (n uint64) {

@@ -265,7 +265,7 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				for at, wanted := range w.wanted {
-					if at := uint64(at); wanted && w.done[at] != (w.queue.consumer.next(at) != at) {
+					if at := uint64(at); wanted && w.done[at] != (w.queue.consumer.Next(at) != at) {
 						t.Fatalf("record %d is done: %t, but the state has %+v", at, w.done[at], w.queue.consumer)
 					}
 				}

@@ -127,14 +127,6 @@ const idGap = 1 << 32
 // that no stored command has. They miss their stored acks, but never get those of another consumer.
 func (s *State) Skip() { s.last += idGap }
 
-// Done returns how many records above the floor are done.
-func (c *Consumer) Done() (count uint64) {
-	for _, r := range c.done {
-		count += r.End - r.Start
-	}
-	return count
-}
-
 // Left returns the ranges of [from, to) that are not done.
 func (c *Consumer) Left(from, to uint64) (left []Range) {
 	from = max(from, c.Floor)
@@ -521,7 +513,7 @@ func (c *Consumer) forget(r Range) {
 // fail notes f for those of its records that are not done.
 func (c *Consumer) fail(f Failure) {
 	c.forget(Range{f.Offset, f.end()})
-	for at, end := c.next(f.Offset), f.end(); at < end; at = c.next(at) {
+	for at, end := c.Next(f.Offset), f.end(); at < end; at = c.Next(at) {
 		part := f
 		part.Offset = at
 		until := end
@@ -535,11 +527,8 @@ func (c *Consumer) fail(f Failure) {
 	}
 }
 
-// next returns the first offset at or above at that is not done.
-func (c *Consumer) next(at uint64) uint64 { return c.done.next(max(at, c.Floor)) }
-
-// Next returns the first offset, from the given one on, that is not done.
-func (c *Consumer) Next(offset uint64) uint64 { return c.next(offset) }
+// Next returns the first offset at or above at that is not done.
+func (c *Consumer) Next(at uint64) uint64 { return c.done.next(max(at, c.Floor)) }
 
 // failure returns the failure of the record at offset, or nil.
 func (c *Consumer) failure(offset uint64) *Failure {

@@ -144,7 +144,7 @@ func TestStateIsThatOfSingleRecords(t *testing.T) {
 					}
 					failed := map[uint64]Failure{}
 					for at := range uint64(mostOffsets + 10) {
-						if at >= n.floor && (c.next(at) != at) != n.done[at] {
+						if at >= n.floor && (c.Next(at) != at) != n.done[at] {
 							t.Fatalf("offset %d: done %t, want %t", at, !n.done[at], n.done[at])
 						}
 						if f := c.failure(at); f != nil {

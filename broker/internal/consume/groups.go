@@ -30,12 +30,8 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		kafka  bool
 	}
 	done := make(map[key]bool)
-	for _, p := range cs.replicas.Partitions.All() {
-		if p.Gone.Load() || !p.Raft.IsLeader() {
-			continue
-		}
-		st := p.Stream()
-		a := Of(p)
+	for a := range cs.Led {
+		st := a.part.Stream()
 		a.mu.Lock()
 		for _, c := range a.namedLocked(name) {
 			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {

@@ -71,11 +71,7 @@ func (g *idleGroups) current() map[string]bool {
 // findIdle looks for idle groups in the partitions that this node leads.
 func (cs *Consumers) findIdle(now time.Time) {
 	groups := make(map[string]bool, len(cs.idle.current()))
-	for _, p := range cs.replicas.Partitions.All() {
-		if p.Gone.Load() || !p.Raft.IsLeader() {
-			continue
-		}
-		a := Of(p)
+	for a := range cs.Led {
 		a.mu.Lock()
 		for c := range a.state.All() {
 			if a.ofKafkaLocked(c) {

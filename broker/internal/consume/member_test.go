@@ -202,7 +202,7 @@ func TestQueueSharesRecords(t *testing.T) {
 
 	n = StartNode(t, dir)
 	p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	if c := consume.Of(p).State().Consumer("workers"); c == nil || c.Floor != 4 || c.Done() != 0 {
+	if c := consume.Of(p).State().Consumer("workers"); c == nil || c.Floor != 4 || c.End() != 4 {
 		t.Fatalf("after a restart: %+v", c)
 	}
 }

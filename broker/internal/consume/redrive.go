@@ -26,7 +26,6 @@ import (
 // A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
 // ID, and does not publish it twice.
 const (
-	redriveSuffix = api.RedriveSuffix
 	// redriveNotes is how many letters are published before that is noted.
 	redriveNotes = 64
 	// redriveBytes is about how many bytes of records are read at a time.
@@ -309,8 +308,8 @@ func noteName(a *Partition, r *api.Redrive) string {
 	ours := func(c *View) bool {
 		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	}
-	plain := r.Consumer + redriveSuffix
-	hashed := fmt.Sprintf("%s-%08x%s", r.Consumer, crc32.ChecksumIEEE([]byte(r.DeadLetter)), redriveSuffix)
+	plain := r.Consumer + api.RedriveSuffix
+	hashed := fmt.Sprintf("%s-%08x%s", r.Consumer, crc32.ChecksumIEEE([]byte(r.DeadLetter)), api.RedriveSuffix)
 	if c := a.View(plain); ours(a.View(hashed)) || c != nil && !ours(c) {
 		return hashed
 	}

@@ -134,7 +134,7 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 	a.commands.Done(c.ID, consumers.Range{End: to})
 	switch g := a.groups[c.Name]; {
 	case g == nil:
-	case g.queue == nil || g.queue.HeldBelow(to): // its program may not have begun with the record
+	case g.queue == nil || g.queue.CountHeld(to) > 0: // its program may not have begun with the record
 		g.endLocked(errMoved(c.Name))
 	default:
 		g.queue.Pass(consumers.Range{End: to}, &a.commands)

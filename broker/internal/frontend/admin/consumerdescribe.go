@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/internal/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,7 +24,7 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 	c := &adminv1.Consumer{Name: n.name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
 	if first.Kind == wire.KindQueue {
 		c.Kind = "queue"
-		c.Queue = &adminv1.QueueSettings{AckWait: durationpb.New(cmp.Or(first.AckWait, defaultAckWait)), MaxDeliveries: first.MaxDeliveries, DeadLetter: first.DeadLetter}
+		c.Queue = &adminv1.QueueSettings{AckWait: durationpb.New(cmp.Or(first.AckWait, consumers.DefaultAckWait)), MaxDeliveries: first.MaxDeliveries, DeadLetter: first.DeadLetter}
 		for _, wait := range first.Backoff {
 			c.Queue.Backoff = append(c.Queue.Backoff, durationpb.New(wait))
 		}
@@ -143,9 +144,6 @@ func withFilters(all, more []string) []string {
 }
 
 func sameSettings(a, b *wire.ConsumerConfig) bool {
-	return cmp.Or(a.AckWait, defaultAckWait) == cmp.Or(b.AckWait, defaultAckWait) && a.MaxDeliveries == b.MaxDeliveries &&
+	return cmp.Or(a.AckWait, consumers.DefaultAckWait) == cmp.Or(b.AckWait, consumers.DefaultAckWait) && a.MaxDeliveries == b.MaxDeliveries &&
 		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
 }
-
-// defaultAckWait is the value that 0 stands for.
-const defaultAckWait = 30 * time.Second
