@@ -203,18 +203,8 @@ func startOf(r *adminv1.SeekConsumerRequest) (wire.Start, error) {
 
 // seekOf says what moving a consumer repeats and skips.
 func seekOf(c *api.ConsumerState) *adminv1.Seek {
-	from := max(c.Floor, c.Start) // retention may have removed the records at the position
-	out := &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To}
-	if m := c.Moved; m != nil {
-		out.Repeated = m.Repeated
-		out.Skipped = m.Skipped
-		out.AtMost = m.AtMost
-		return out
-	}
-	// An older node does not count, and forgets what is finished above the position.
-	out.Repeated, out.Skipped = from-min(from, c.To)+c.Above, c.To-min(from, c.To)
-	out.AtMost = out.Repeated+out.Skipped > 0
-	return out
+	return &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To,
+		Repeated: c.Moved.Repeated, Skipped: c.Moved.Skipped, AtMost: c.Moved.AtMost}
 }
 
 // DeleteConsumer implements adminv1.ConsumerServiceServer.

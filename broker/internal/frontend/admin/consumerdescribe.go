@@ -65,10 +65,6 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		c.SettingsDiffer = c.SettingsDiffer || c.Queue != nil && !sameSettings(first, config)
 		c.Filters = withFilters(c.Filters, config.Filters) // programs may have used the same name for different streams
 		lag := &adminv1.Lag{Records: st.Left, AtMost: st.AtMost, Bytes: st.Bytes}
-		if !st.Counted {
-			lag.Records = st.Unfinished()
-			lag.AtMost = lag.Records > 0
-		}
 		if st.Oldest != 0 && lag.Records > 0 {
 			lag.Oldest = timestamppb.New(time.UnixMilli(st.Oldest))
 		}
