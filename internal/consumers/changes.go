@@ -31,13 +31,17 @@ func (s *State) has(d *decoder) bool {
 		return c != nil && c.Config.Kind == wire.KindPositions && c.Committed && c.Floor == offset && c.Metadata == metadata &&
 			len(c.done)+len(c.failed) == 0
 	case opMark:
-		c, mark := s.byID[d.number()], d.string()
+		c := s.byID[d.number()]
+		mark := d.string()
 		return c != nil && c.Mark == mark
 	case opDone:
-		c, start, count := s.byID[d.number()], d.number(), d.number()
+		c := s.byID[d.number()]
+		start := d.number()
+		count := d.number()
 		return c != nil && c.Next(start) >= start+count
 	case opFailed:
-		c, f := s.byID[d.number()], d.failure(0)
+		c := s.byID[d.number()]
+		f := d.failure(0)
 		if c == nil || f.end() <= c.Floor {
 			return false
 		}

@@ -344,12 +344,14 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 				s.commit(name, offset, metadata)
 			}
 		case opPause:
-			c, until := s.byName[d.string()], d.number()
+			c := s.byName[d.string()]
+			until := d.number()
 			if d.err == nil && c != nil && c.Definition == 0 {
 				c.PausedUntil = int64(until)
 			}
 		case opSince:
-			c, since := s.byName[d.string()], d.number()
+			c := s.byName[d.string()]
+			since := d.number()
 			if d.err == nil && c != nil {
 				c.Since = int64(since)
 			}
@@ -358,28 +360,35 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 		case opFence:
 			s.fence = d.number()
 		case opMark:
-			c, mark := s.byID[d.number()], d.string()
+			c := s.byID[d.number()]
+			mark := d.string()
 			if d.err == nil && c != nil {
 				c.Mark = mark
 			}
 		case opNumbered:
-			c, number, f := s.byID[d.number()], d.number(), d.failure(0)
+			c := s.byID[d.number()]
+			number := d.number()
+			f := d.failure(0)
 			f.Number = number
 			if d.err == nil && c != nil {
 				c.fail(f)
 			}
 		case opDone:
-			c, start, count := s.byID[d.number()], d.number(), d.number()
+			c := s.byID[d.number()]
+			start := d.number()
+			count := d.number()
 			if d.err == nil && c != nil && start+count >= start {
 				c.finish(Range{start, start + count})
 			}
 		case opFailed:
-			c, f := s.byID[d.number()], d.failure(0)
+			c := s.byID[d.number()]
+			f := d.failure(0)
 			if d.err == nil && c != nil {
 				c.fail(f)
 			}
 		case opSeek:
-			c, offset := s.byID[d.number()], d.number()
+			c := s.byID[d.number()]
+			offset := d.number()
 			if d.err == nil && c != nil {
 				s.drop(c)
 				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed,
@@ -387,13 +396,17 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 				placed(s.byName[c.Name], c)
 			}
 		case opLost:
-			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
+			c := s.byID[d.number()]
+			start := d.number()
+			length := d.number()
+			count := d.number()
 			if d.err == nil && c != nil && start+length > start && c.Lost+count > c.Lost {
 				c.Lost += count
 				c.Untold = c.Untold.cover(Range{start, start + length})
 			}
 		case opTold:
-			c, below := s.byID[d.number()], d.number()
+			c := s.byID[d.number()]
+			below := d.number()
 			if d.err == nil && c != nil {
 				c.Untold = c.Untold.from(below)
 			}
@@ -421,7 +434,8 @@ func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig
 }
 
 func (c *Consumer) setConfig(config wire.ConsumerConfig) {
-	c.Config, c.Committed = config, c.Committed && slices.Equal(c.Config.Filters, config.Filters)
+	c.Committed = c.Committed && slices.Equal(c.Config.Filters, config.Filters)
+	c.Config = config
 }
 
 func (s *State) commit(name string, offset uint64, metadata string) {

@@ -72,7 +72,11 @@ func (a *Partition) stepLocked(name string) step {
 		id = imported
 	}
 	owner := table.Owner(name, id)
-	s.to, s.after, s.filters, s.floor, s.end = cmp.Or(s.to, owner), c.Revision, c.Config.Filters, c.Floor, c.End()
+	s.to = cmp.Or(s.to, owner)
+	s.after = c.Revision
+	s.filters = c.Config.Filters
+	s.floor = c.Floor
+	s.end = c.End()
 	s.owns = s.to == owner
 	switch deleted := table.Deleted(name, id); {
 	case deleted && !s.reads:
@@ -173,7 +177,8 @@ func (a *Partition) resolve(s *step) error {
 	placed := !s.fresh
 	s.at = s.floor
 	if s.fresh {
-		s.at, s.after = start, 0
+		s.at = start
+		s.after = 0
 	}
 	for _, m := range s.to.Moves {
 		target, here := m.In(a.part.Stream().ID, a.part.Number)
@@ -286,9 +291,9 @@ func (a *Partition) tellMembersLocked(name string) {
 
 // currentGroupLocked returns the group of a consumer, or nil. It first ends a group that the state has outdated.
 func (a *Partition) currentGroupLocked(name string) *group {
-	switch g, now := a.groups[name], a.state.Consumer(name); {
+	switch g := a.groups[name]; {
 	case g == nil:
-	case g.consumer == now:
+	case g.consumer == a.state.Consumer(name):
 		g.checkFiltersLocked()
 	case a.removedLocked(g.consumer):
 		g.endLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", name)})

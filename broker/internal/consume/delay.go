@@ -32,7 +32,8 @@ func (g *group) recheckLocked(now time.Time) {
 		return
 	}
 	p := g.partition.part
-	which, present := consumers.Range{End: p.Start()}, recheck{g.rechecked.at, p.Erasures.Changes(), p.GapsBelow()}
+	which := consumers.Range{End: p.Start()}
+	present := recheck{g.rechecked.at, p.Erasures.Changes(), p.GapsBelow()}
 	if present != g.rechecked && now.Sub(present.at) >= recheckEvery {
 		which.End = math.MaxUint64
 		g.rechecked = present

@@ -57,7 +57,8 @@ func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generatio
 // CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
 // any partition, it calls reserve, once.
 func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
-	decided, reserved := make(map[uint64]error), false // by stream
+	decided := make(map[uint64]error) // by stream
+	reserved := false
 	var full error
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
@@ -69,7 +70,8 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 			return err
 		}
 		if !reserved {
-			reserved, full = true, reserve(ctx)
+			reserved = true
+			full = reserve(ctx)
 		}
 		return full
 	})

@@ -55,7 +55,8 @@ func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 		slices.Sort(names)
 		names = slices.Compact(names)
 		if len(names) > r.Most {
-			names, through = names[:r.Most], names[r.Most-1]
+			names = names[:r.Most]
+			through = names[r.Most-1]
 		}
 	}
 	for a := range cs.Led {

@@ -250,10 +250,13 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		if !l.wanted {
 			return l, nil
 		}
-		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
+		key, value = packed.Key, packed.Value
+		headers = slices.Collect(packed.Headers)
 	}
 	batch, err := originalBatch(part, l.subject, key, value, headers, rec.Time)
-	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
+	l.key = slices.Clone(key)
+	l.batch = batch
+	l.wanted = err == nil // no queue has made parts that are too large together
 	return l, nil
 }
 

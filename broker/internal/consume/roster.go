@@ -148,7 +148,8 @@ func (g *group) unlistLocked(ticket uint64) {
 // storeRosterLocked has the next entry store the roster, once for all changes until then.
 func (g *group) storeRosterLocked() {
 	if a := g.partition; !g.roster.changed {
-		g.roster.changed, a.rosters = true, append(a.rosters, g)
+		g.roster.changed = true
+		a.rosters = append(a.rosters, g)
 		a.flushLocked()
 	}
 }

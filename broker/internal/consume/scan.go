@@ -150,7 +150,8 @@ func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec 
 }
 
 func (c *scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subject string, rec *replica.Record) bool) (more bool) {
-	for baseOffset, rest := run.Base, run.Batches; len(rest) > 0 && baseOffset < r.End; {
+	baseOffset := run.Base
+	for rest := run.Batches; len(rest) > 0 && baseOffset < r.End; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
 			return false

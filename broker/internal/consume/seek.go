@@ -94,7 +94,8 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 	}
 	var skipped, repeated []consumers.Range
 	look := func(now *consumers.Consumer) (keeps bool) {
-		s.Floor, skipped = now.Floor, now.Left(s.Start, s.To)
+		s.Floor = now.Floor
+		skipped = now.Left(s.Start, s.To)
 		keeps = keepsFinished(now.Config.Kind, max(now.Floor, s.Start), s.To)
 		if !keeps {
 			repeated = now.Finished(s.To)

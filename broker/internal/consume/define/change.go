@@ -41,7 +41,8 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 			c = leave(state, old, streams)
 		case r.PauseUntil != nil:
 			next.Provisional = false
-			next.PausedUntil, err = *r.PauseUntil, d.mayPause(ctx, r, streams)
+			next.PausedUntil = *r.PauseUntil
+			err = d.mayPause(ctx, r, streams)
 		default:
 			moved, err = d.seek(ctx, state, *r, next, streams)
 		}

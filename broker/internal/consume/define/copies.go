@@ -85,7 +85,8 @@ func divide(state *catalog.State, made []*definitions.Consumer, owners map[uint6
 		next := old.Next()
 		loses := false
 		for _, st := range where(streams, func(st *catalog.Stream) bool { return old.Reads(st.ForConsumers()) }) {
-			loses, owners[st.ID] = loses || owners[st.ID] != nil, cmp.Or(owners[st.ID], next)
+			loses = loses || owners[st.ID] != nil
+			owners[st.ID] = cmp.Or(owners[st.ID], next)
 		}
 		next.Awaits = old.Awaits
 		next.Restored = old.Restored
@@ -162,7 +163,8 @@ func dropCeded(state *catalog.State, c *definitions.Consumer) {
 		own, ceded := false, false
 		for id, st := range state.Streams {
 			if left := slices.Contains(c.Without, id); env.Overlaps(st, f) {
-				own, ceded = own || !left, ceded || left
+				own = own || !left
+				ceded = ceded || left
 			}
 		}
 		return ceded && !own

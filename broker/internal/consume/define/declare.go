@@ -225,7 +225,8 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 			widened = append(widened, st)
 		}
 	}
-	ask, start := question{Name: c.Name, Details: true, Filters: x.next.Config.Filters}, x.pinned(x.q.Start)
+	ask := question{Name: c.Name, Details: true, Filters: x.next.Config.Filters}
+	start := x.pinned(x.q.Start)
 	if start.From != wire.FromFirst && len(added) > 0 {
 		ask.Start = &x.q.Start
 	}

@@ -10,7 +10,8 @@ import (
 // withHeirs completes an edit: if a consumer gives up a stream in any way, a namesake that had ceded it gets it back, and
 // reads it from its first record. Otherwise its next member would begin there at its own start, and could skip records.
 func withHeirs(state *catalog.State, e definitions.Edit) definitions.Edit {
-	before, after := state.Consumers.Named(e.Name), slices.Clone(e.Put)
+	before := state.Consumers.Named(e.Name)
+	after := slices.Clone(e.Put)
 	for _, c := range before {
 		replaced := slices.ContainsFunc(e.Put, func(put *definitions.Consumer) bool { return put.Owns(c.ID) })
 		if !replaced && !slices.Contains(e.Delete, c.ID) {
@@ -26,7 +27,8 @@ func withHeirs(state *catalog.State, e definitions.Edit) definitions.Edit {
 		c := after[i]
 		if without := slices.DeleteFunc(slices.Clone(c.Without), givenUp); len(without) < len(c.Without) {
 			heir := c.Next()
-			heir.Without, heir.Awaits = without, c.Awaits
+			heir.Without = without
+			heir.Awaits = c.Awaits
 			after[i] = heir
 			e.Put = append(e.Put, heir)
 		}

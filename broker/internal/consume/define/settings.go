@@ -22,7 +22,8 @@ func keepingAll(q *wire.Consume) *wire.Consume {
 
 // mergedSettings returns the settings that an existing consumer has after a CONSUME.
 func mergedSettings(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
-	c, keep := q.Config, keptSettings(q, intent)
+	c := q.Config
+	keep := keptSettings(q, intent)
 	if keep&wire.SettingAckWait != 0 {
 		c.AckWait = has.AckWait
 	}

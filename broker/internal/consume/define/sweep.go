@@ -90,8 +90,10 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []
 		last := d.used[c.ID]
 		idle, had := s.idle[c.ID]
 		unknown := slices.ContainsFunc(silent, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
-		inUse, paused := had && idle == 0, c.PausedUntil > last.at.UnixMilli()
-		if inUse || paused || unknown || last.revision != c.Revision {
+		inUse := had && idle == 0
+		paused := c.PausedUntil > last.at.UnixMilli()
+		changed := last.revision != c.Revision
+		if inUse || paused || unknown || changed {
 			used[c.ID] = lastUse{answered, c.Revision}
 			continue
 		}

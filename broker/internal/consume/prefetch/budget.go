@@ -148,7 +148,8 @@ func (b *Budget) hasRoom() bool {
 func (b *Budget) call() {
 	for len(b.line) > 0 && b.hasRoom() {
 		s := b.line[0]
-		b.line[0], b.line = nil, b.line[1:]
+		b.line[0] = nil
+		b.line = b.line[1:]
 		s.beginTurn()
 		s.partition.Called()
 	}

@@ -152,7 +152,8 @@ func (s *Share) limit() int64 {
 
 func (s *Share) waitIfFull() bool {
 	if b := s.Budget; !b.hasRoom() {
-		s.state, b.line = waiting, append(b.line, s)
+		s.state = waiting
+		b.line = append(b.line, s)
 	}
 	return s.state == waiting
 }
@@ -160,17 +161,21 @@ func (s *Share) waitIfFull() bool {
 // waitFirst exchanges the turn for the first place in the line.
 func (s *Share) waitFirst() {
 	s.endTurn()
-	s.state, s.Budget.line = waiting, slices.Insert(s.Budget.line, 0, s)
+	s.state = waiting
+	s.Budget.line = slices.Insert(s.Budget.line, 0, s)
 }
 
 func (s *Share) beginTurn() {
-	s.state, s.sweeps, s.Budget.turns = called, 0, append(s.Budget.turns, s)
+	s.state = called
+	s.sweeps = 0
+	s.Budget.turns = append(s.Budget.turns, s)
 	s.reserve(s.Budget.frame)
 }
 
 func (s *Share) endTurn() {
 	if s.state == called || s.state == claimed {
-		s.state, s.Budget.turns = idle, without(s.Budget.turns, s)
+		s.state = idle
+		s.Budget.turns = without(s.Budget.turns, s)
 		s.reserve(0)
 	}
 }
@@ -189,6 +194,7 @@ func (s *Share) use(bytes int64) {
 
 func (s *Share) noteServed() {
 	if !s.served {
-		s.served, s.Budget.served = true, append(s.Budget.served, s)
+		s.served = true
+		s.Budget.served = append(s.Budget.served, s)
 	}
 }
