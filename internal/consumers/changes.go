@@ -23,13 +23,19 @@ func (s *State) has(d *decoder) bool {
 		c := s.Consumer(d.string())
 		_ = d.number()
 		config := d.config()
-		return c != nil && bytes.Equal(appendConfig(nil, &config), appendConfig(nil, &c.Config)) && (op == opConfigure || d.string() == c.Note)
+		if c == nil || !bytes.Equal(appendConfig(nil, &config), appendConfig(nil, &c.Config)) {
+			return false
+		}
+		return op == opConfigure || d.string() == c.Note
 	case opCommit:
 		c := s.Consumer(d.string())
 		offset := d.number()
 		metadata := d.string()
-		return c != nil && c.Config.Kind == wire.KindPositions && c.Committed && c.Floor == offset && c.Metadata == metadata &&
-			len(c.done)+len(c.failed) == 0
+		if c == nil || c.Config.Kind != wire.KindPositions {
+			return false
+		}
+		sameCommit := c.Committed && c.Floor == offset && c.Metadata == metadata
+		return sameCommit && len(c.done)+len(c.failed) == 0
 	case opMark:
 		c := s.byID[d.number()]
 		mark := d.string()

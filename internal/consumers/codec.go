@@ -47,7 +47,8 @@ func (d *decoder) bool() bool {
 // number reads a uvarint in its shortest form, so that a state has exactly one encoding.
 func (d *decoder) number() uint64 {
 	v, n := binary.Uvarint(d.b)
-	if n <= 0 || n > 1 && d.b[n-1] == 0 {
+	padded := n > 1 && d.b[n-1] == 0
+	if n <= 0 || padded {
 		d.fail("bad number")
 		return 0
 	}
@@ -133,7 +134,9 @@ func appendFailure(b []byte, f *Failure, base uint64) []byte {
 
 func (d *decoder) failure(base uint64) Failure {
 	f := Failure{Offset: base + d.number(), Count: d.number(), Deliveries: d.number32(), Due: int64(d.number()), Rejected: d.bool(), Reason: d.string()}
-	if d.err == nil && (f.Count == 0 || f.Offset < base || f.Offset+f.Count < f.Offset || f.Due < 0) {
+	overflows := f.Offset < base || f.Offset+f.Count < f.Offset
+	impossible := f.Count == 0 || overflows || f.Due < 0
+	if d.err == nil && impossible {
 		d.fail("impossible failure of %d records from offset %d", f.Count, f.Offset)
 	}
 	return f

@@ -35,7 +35,8 @@ func Owners(members []string, partitions []wire.PartitionRef) []int {
 		best := -1
 		most := uint64(0)
 		for _, m := range byName {
-			if has[m] > share || has[m] == share && more == 0 {
+			getsNoExtra := has[m] == share && more == 0
+			if has[m] > share || getsNoExtra {
 				continue
 			}
 			if h := mix(hashes[m] ^ mix(partitions[p].Stream<<32^uint64(partitions[p].Partition))); best < 0 || h > most {

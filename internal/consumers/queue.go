@@ -82,7 +82,10 @@ func (w *Worker) Ask(n int) {
 }
 
 // takes returns whether the worker would take a record.
-func (w *Worker) takes() bool { return w.Max > 0 && !w.Paused && (!w.onDemand || w.demand > 0) }
+func (w *Worker) takes() bool {
+	wants := !w.onDemand || w.demand > 0
+	return w.Max > 0 && !w.Paused && wants
+}
 
 // Ready notes that the worker can take records. An answer says that, too.
 func (w *Worker) Ready() { w.rest = 0 }
@@ -92,7 +95,8 @@ func (w *Worker) Held() int { return w.held }
 
 // room returns how many more records the worker gets. all: resting workers get some, too.
 func (w *Worker) room(now int64, all bool) int {
-	if w.Paused || w.rest > now && !all {
+	rests := w.rest > now && !all
+	if w.Paused || rests {
 		return 0
 	}
 	n := max(w.Max-w.held, 0)
@@ -314,7 +318,8 @@ func (q *Queue) Skip(to uint64, out *Commands) {
 		return
 	}
 	q.next = to
-	if len(q.live) == 0 && (to > q.consumer.End()+skipEvery || q.consumer.unsettled(to)) {
+	worthNoting := to > q.consumer.End()+skipEvery || q.consumer.unsettled(to)
+	if len(q.live) == 0 && worthNoting {
 		q.NoteSkipped(out)
 	}
 }
@@ -464,7 +469,8 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 		}
 		i = j
 	}
-	if got > 0 && (c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject) {
+	failed := c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject
+	if got > 0 && failed {
 		q.noteFailures(out)
 	}
 	return got+q.settleRemoved(w, r, c, now) > 0 && !foreign

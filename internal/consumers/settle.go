@@ -147,7 +147,9 @@ func (q *Queue) LastError(offset uint64) string {
 // unanswered notes that a worker has not answered for live[i]. A worker says when it begins with a redelivered record,
 // and some say it for all. If it has not, the delivery does not count: the record may have waited behind others.
 func (q *Queue) unanswered(i int, now int64, reason string) {
-	if r := &q.live[i]; (r.deliveries > 1 || r.worker.ReportsAll) && !r.begun {
+	r := &q.live[i]
+	wouldReport := r.deliveries > 1 || r.worker.ReportsAll
+	if wouldReport && !r.begun {
 		r.deliveries--
 		q.free(i, now, now)
 		return

@@ -131,7 +131,8 @@ func (s *State) Restore(data []byte) error {
 		if v >= bindingVersion {
 			c.Binding = d.binding()
 		}
-		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
+		outOfOrder := c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil
+		if d.err == nil && outOfOrder {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)
 		}
 		if d.err != nil {
@@ -146,7 +147,9 @@ func (s *State) Restore(data []byte) error {
 	if v >= fenceVersion {
 		next.fence = d.number()
 	}
-	if d.err == nil && (next.last == 0 && next.fence == 0 || len(d.b) > 0) {
+	empty := next.last == 0 && next.fence == 0 // its snapshot has no bytes
+	tooLong := empty || len(d.b) > 0
+	if d.err == nil && tooLong {
 		d.fail("bytes after the last consumer")
 	}
 	if d.err == nil && v != next.version() {
@@ -163,7 +166,8 @@ func (d *decoder) consumer() *Consumer {
 	at := c.Floor
 	for range d.count() {
 		start, count := at+d.number(), d.number()
-		if d.err == nil && (count == 0 || start <= at || start+count < start) {
+		impossible := count == 0 || start <= at || start+count < start
+		if d.err == nil && impossible {
 			d.fail("impossible range of %d records from offset %d", count, start)
 		}
 		c.done = append(c.done, Range{start, start + count})

@@ -193,7 +193,9 @@ func (c *Consumer) Holder() string {
 
 // unsettled returns whether the state has more to say of the records below to than that all are done.
 func (c *Consumer) unsettled(to uint64) bool {
-	return len(c.done) > 0 && c.done[0].Start <= to || len(c.failed) > 0 && c.failed[0].Offset < to
+	hasRange := len(c.done) > 0 && c.done[0].Start <= to
+	hasFailure := len(c.failed) > 0 && c.failed[0].Offset < to
+	return hasRange || hasFailure
 }
 
 // Commands are commands for control entries. The zero value is empty.
@@ -400,7 +402,8 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			start := d.number()
 			length := d.number()
 			count := d.number()
-			if d.err == nil && c != nil && start+length > start && c.Lost+count > c.Lost {
+			possible := c != nil && start+length > start && c.Lost+count > c.Lost
+			if d.err == nil && possible {
 				c.Lost += count
 				c.Untold = c.Untold.cover(Range{start, start + length})
 			}

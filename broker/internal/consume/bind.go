@@ -68,8 +68,10 @@ func (a *Partition) stepLocked(name string) step {
 	}
 
 	id := c.Definition
-	if imported := table.Imported[st.ID][name]; !a.localLocked(c) && (id == 0 || table.Unbinds(st.ID, id, c.Revision)) {
-		id = imported
+	local := a.localLocked(c)
+	unbound := id == 0 || table.Unbinds(st.ID, id, c.Revision)
+	if unbound && !local {
+		id = table.Imported[st.ID][name]
 	}
 	owner := table.Owner(name, id)
 	s.to = cmp.Or(s.to, owner)
@@ -78,12 +80,13 @@ func (a *Partition) stepLocked(name string) step {
 	s.floor = c.Floor
 	s.end = c.End()
 	s.owns = s.to == owner
+	needsNoReader := c.Dormant || local
 	switch deleted := table.Deleted(name, id); {
 	case deleted && !s.reads:
 		s.need = removing
 	case deleted:
 		s.fresh = true
-	case !s.reads && (c.Dormant || a.localLocked(c)):
+	case !s.reads && needsNoReader:
 		s.need = nothing
 	case s.to == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
 		s.need = removing
@@ -91,16 +94,24 @@ func (a *Partition) stepLocked(name string) step {
 		s.need = importing
 	case c.Binding == s.binding():
 		s.need = nothing
-	case a.localLocked(c):
+	case local:
 		if a.displacesKafkaLocked(s.to, c) {
 			s.need = importing
 		}
-	case c.Definition == 0 && (s.to.Yields(&c.Config, st.ForConsumers(), s.owns) || !s.owns && table.Stale(s.to, &c.Config, st.ID)):
+	case c.Definition == 0 && a.copyPrevailsLocked(&s, c):
 		s.need = importing
 	case !s.owns:
-		s.fresh = !s.to.Continues(&c.Config, st.ForConsumers()) || owner != nil && a.dropped(owner, s.after)
+		dropped := owner != nil && a.dropped(owner, s.after)
+		s.fresh = dropped || !s.to.Continues(&c.Config, st.ForConsumers())
 	}
 	return s
+}
+
+// copyPrevailsLocked reports whether the catalog must import the copy c, although it has the consumer s.to for its name.
+func (a *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
+	seen := a.follower.seen
+	stale := !s.owns && seen.table.Stale(s.to, &c.Config, seen.stream.ID)
+	return stale || s.to.Yields(&c.Config, seen.stream.ForConsumers(), s.owns)
 }
 
 // displacesKafkaLocked reports whether an import has brought a consumer here that would not serve the Kafka group with its
@@ -129,7 +140,8 @@ func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
 func (a *Partition) localLocked(c *consumers.Consumer) bool {
 	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && a.groups[c.Name] == nil
 	foreign := a.ofKafkaLocked(c) || ofDoor(a.part.Stream(), c)
-	return c.Definition == 0 && (redrive || foreign)
+	staysOut := redrive || foreign
+	return c.Definition == 0 && staysOut
 }
 
 // inCatalog reports whether only the catalog may change the consumer that the partition has under a name.
@@ -185,11 +197,13 @@ func (a *Partition) resolve(s *step) error {
 		if !here || m.Revision <= s.after {
 			continue
 		}
+		ownsProgress := s.owns || s.fresh
+		continues := !s.fresh && !s.seeks
 		to, err := a.offsetOf(target)
 		switch {
 		case err != nil:
 			return err
-		case m.Kind == definitions.Drop && (s.owns || s.fresh):
+		case m.Kind == definitions.Drop && ownsProgress:
 			s.at = start
 			s.fresh = true
 			placed = false
@@ -201,7 +215,7 @@ func (a *Partition) resolve(s *step) error {
 			s.at = to
 			s.seeks = true
 			placed = true
-		case m.Kind == definitions.Widen && !s.fresh && !s.seeks && a.passedLate(s, &m, to):
+		case m.Kind == definitions.Widen && continues && a.passedLate(s, &m, to):
 			s.at = min(s.at, to)
 			s.seeks = true
 			s.repeats = true

@@ -104,12 +104,14 @@ func (g *group) claimDeletedLocked(start uint64) {
 	left := g.queue.Left(deleted)
 	kept := offsets.Set{}
 	for _, c := range all {
+		keeps := c.Deliveries == 0
 		if c.Running() {
 			g.queue.Skip(c.Offset, out)
 			g.queue.NoteSkipped(out)
 			g.queue.Offer(c.Offset, c.Key, now)
+			keeps = keeps || g.queue.Claim(&c.by.worker, c.Offset, c.Key, c.Claim, now, out)
 		}
-		if c.Deliveries == 0 || c.Running() && g.queue.Claim(&c.by.worker, c.Offset, c.Key, c.Claim, now, out) {
+		if keeps {
 			kept.Append(offsets.Range{Start: c.Offset, End: c.End()})
 		}
 	}

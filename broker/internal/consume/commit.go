@@ -65,7 +65,10 @@ type offsetAnswer struct {
 
 // lacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
 func (a *offsetAnswer) lacksPartition() bool {
-	return a.Err != nil && (a.Err.Code == wire.CodeUnknownStream || a.Err.Code == wire.CodeUnknownPart)
+	if a.Err == nil {
+		return false
+	}
+	return a.Err.Code == wire.CodeUnknownStream || a.Err.Code == wire.CodeUnknownPart
 }
 
 // maxMetadataBytes is the limit of the metadata of a commit.
@@ -113,7 +116,8 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	a.mu.Lock()
 	c := a.state.Consumer(r.Name)
 	err := a.decideOffsetLocked(r, q, answer)
-	misfit := r.Action == commitOffset && c != nil && c.Definition != 0 && !fitsCommit(&c.Config, q.Reads)
+	defined := c != nil && c.Definition != 0
+	misfit := r.Action == commitOffset && defined && !fitsCommit(&c.Config, q.Reads)
 	a.mu.Unlock()
 	if err != nil || r.Action == fetchOffset || !answer.Done {
 		return err
@@ -155,12 +159,15 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	st := a.part.Stream()
 	c := a.state.Consumer(r.Name)
 	answer.Has = storedScope(st, c)
+	otherKind := c != nil && c.Config.Kind != wire.KindPositions
+	ofNATS := c != nil && ofDoor(st, c)
+	changesUnderMembers := r.Action != fetchOffset && a.groups[r.Name] != nil
 	switch {
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
 	case st.RefusesConsumers() != nil:
 		return st.RefusesConsumers()
-	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
+	case otherKind, ofNATS, changesUnderMembers:
 		return errTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
@@ -176,7 +183,10 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		answer.Done = true
 		return nil
 	}
-	judged := c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has)
+	judged := q.Judged == nil
+	if c != nil {
+		judged = q.Judged != nil && q.Judged.Equal(*answer.Has)
+	}
 	answer.Ticket = a.ticketLocked(r, q)
 	answer.Done = judged && answer.Ticket == 0
 	if !answer.Done {
@@ -203,7 +213,8 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 // commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the
 // settings that change, and a move back by a client that is in no group, which is how operators reset one.
 func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest, changed string) string {
-	if c == nil || c.Definition == 0 && !fitsCommit(&c.Config, q.Reads) {
+	localMisfit := c != nil && c.Definition == 0 && !fitsCommit(&c.Config, q.Reads)
+	if c == nil || localMisfit {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
 		a.commands.Configure(name, q.Offset, &config)
 		if c != nil {

@@ -138,7 +138,9 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 // ends before r does.
 func recount(c *scanner, now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
-	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start || !slices.Equal(now.filters, c.filters) {
+	overlaps := now.Start <= r.Start && r.Start <= now.End
+	savesWork := overlaps && passed <= now.End-r.Start
+	if !savesWork || !slices.Equal(now.filters, c.filters) {
 		now = counted{Start: r.Start, End: r.Start}
 	}
 	if now.Start < r.Start {

@@ -71,7 +71,8 @@ func (a *Partition) losesEachOffset(filters []string) bool {
 func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 	_, passed := a.sum(c.Left(0, s.Start)) // nobody has come to these yet
 	t, counted := a.tallies[c.ID]
-	if counted && !t.vague && t.floor == c.Floor && t.to >= s.Start {
+	current := t.floor == c.Floor && t.to >= s.Start
+	if counted && current && !t.vague {
 		passed = min(passed, t.passed)
 	}
 	if g := a.groups[c.Name]; g != nil && g.queue != nil { // a running job needs no record

@@ -116,7 +116,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		budget = routineBytes
 	}
 	for _, p := range cs.replicas.Partitions.All() {
-		if p.Gone.Load() || !p.Raft.IsLeader() || !r.Range.HasStream(p.Stream().ID) || r.Change != nil && !concerns(r.Change, p) {
+		leads := !p.Gone.Load() && p.Raft.IsLeader()
+		unconcerned := r.Change != nil && !concerns(r.Change, p)
+		if !leads || unconcerned || !r.Range.HasStream(p.Stream().ID) {
 			continue
 		}
 		if r.Change != nil {
@@ -145,7 +147,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		}
 		all = append(append(all, states...), idle...)
 	}
-	if c := r.Change; c != nil && !c.Check && c.Reject == nil && c.PauseUntil == nil && c.Partition == nil {
+	if c := r.Change; c != nil && movesAll(c) {
 		cs.NoteMoved(c.Name, c.Streams)
 	}
 	return all, nil
@@ -155,7 +157,8 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 func (cs *Consumers) NoteMoved(name string, streams []uint64) {
 	cs.Failures.Forget(func(f *diagnose.Cause) bool {
 		own := f.Consumer == name && f.Kind != diagnose.Rewound
-		return (own || f.Kind == diagnose.Matched) && slices.Contains(streams, f.Stream)
+		outdated := own || f.Kind == diagnose.Matched
+		return outdated && slices.Contains(streams, f.Stream)
 	})
 }
 
@@ -201,7 +204,17 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 const mostAged = 100
 
 func concerns(c *api.ConsumerChange, p *replica.Partition) bool {
-	return slices.Contains(c.Streams, p.Stream().ID) && (c.Partition == nil || *c.Partition == p.Number)
+	return slices.Contains(c.Streams, p.Stream().ID) && coversPartition(c, p.Number)
+}
+
+func coversPartition(c *api.ConsumerChange, n uint32) bool {
+	return c.Partition == nil || *c.Partition == n
+}
+
+// movesAll reports whether a change moves or removes a consumer in all partitions of its streams.
+func movesAll(c *api.ConsumerChange) bool {
+	moves := c.Reject == nil && c.PauseUntil == nil
+	return moves && !c.Check && c.Partition == nil
 }
 
 // States describes the consumer with this name, or all.
@@ -430,7 +443,7 @@ func (cs *Consumers) unanswered(streams []*catalog.Stream, answered map[uint64]b
 // CheckRoom returns an error if full disks would keep a partition of the stream from storing a change.
 func (cs *Consumers) CheckRoom(st *catalog.Stream, c *api.ConsumerChange) error {
 	for n := range uint32(len(st.Partitions)) {
-		changed := !c.Check && (c.Partition == nil || *c.Partition == n)
+		changed := !c.Check && coversPartition(c, n)
 		if err := cs.peers.CheckRoom(st, n); changed && err != nil {
 			return env.Concerning(err, wire.About{Consumer: c.Name})
 		}

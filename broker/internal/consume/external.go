@@ -198,7 +198,8 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
 	s.Config.Filters = uses.Reads
 	s.DeliverTo = uses.DeliverTo
-	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
+	onlyHeld := s.failure != nil && s.failure.Reason == ""
+	if onlyHeld || use != nil {
 		s.failure = nil
 	}
 	if use == nil {

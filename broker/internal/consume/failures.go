@@ -77,8 +77,8 @@ func (cs *Consumers) forgetDeadLetters(r *api.Redrive) {
 	streams := cs.Catalog.State().Streams
 	cs.Failures.Forget(func(c *diagnose.Cause) bool {
 		st := streams[c.Stream] // another team may have a queue with this name
-		return c.Kind == diagnose.DeadLettered && c.Consumer == r.Consumer && st != nil &&
-			slices.ContainsFunc(r.Filters, func(filter string) bool { return env.Overlaps(st, filter) })
+		ofName := c.Kind == diagnose.DeadLettered && c.Consumer == r.Consumer
+		return ofName && st != nil && slices.ContainsFunc(r.Filters, func(filter string) bool { return env.Overlaps(st, filter) })
 	})
 }
 

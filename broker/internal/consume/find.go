@@ -43,7 +43,8 @@ func (f *recordFinder) look(part *replica.Partition, filters []string, chunk rep
 			}
 			rest = rest[len(b.Bytes):]
 			end := baseOffset + uint64(b.Span)
-			if end > from && (b.Mixed() || env.Matches(filters, b.Subject)) {
+			mayMatch := b.Mixed() || env.Matches(filters, b.Subject)
+			if end > from && mayMatch {
 				if err := f.lookInto(part, filters, &b, baseOffset, from, run.Time); err != nil {
 					return err
 				}
@@ -62,7 +63,10 @@ func (f *recordFinder) lookInto(part *replica.Partition, filters []string, b *wi
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
 		offset := baseOffset + uint64(rec.OffsetDelta)
-		if offset < from || b.Mixed() && !env.Matches(filters, rec.Subject) {
+		if offset < from {
+			continue
+		}
+		if b.Mixed() && !env.Matches(filters, rec.Subject) {
 			continue
 		}
 		one := foundRecord{offset: offset, key: wire.KeyHash(rec.Key), stored: stored, delay: rec.Delay()}

@@ -244,7 +244,8 @@ func (a *Partition) NoteConfirmed() {
 func (a *Partition) Follows(name string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return (a.follower.confirmed || !a.consumers.Clustered) && a.followsLocked(name)
+	current := a.follower.confirmed || !a.consumers.Clustered
+	return current && a.followsLocked(name)
 }
 
 // followsLocked reports whether a name needs no step, and otherwise begins that.

@@ -82,7 +82,9 @@ func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, 
 				}
 				size = len(f.part)
 			}
-			if n > 0 && len(out)+whole+runHead+size-at > m.frameLimit && (whole > 0 || len(out) > empty) {
+			overflows := len(out)+whole+runHead+size-at > m.frameLimit
+			hasRecords := whole > 0 || len(out) > empty
+			if n > 0 && overflows && hasRecords {
 				endRun()
 				out = wire.EndRecords(out, at)
 				begin()

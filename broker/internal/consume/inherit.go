@@ -34,7 +34,10 @@ func (a *Partition) Opened() {
 
 // inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.
 func (a *Partition) inheritLocked() {
-	a.inheriting = a.leads && a.part.Number > 0 && a.part.Stream().MapVersion > 1 && !a.state.UsedLocally() && !a.part.Stream().Standby()
+	st := a.part.Stream()
+	mayBeAdded := a.part.Number > 0 && st.MapVersion > 1
+	mayLackGroups := mayBeAdded && !a.state.UsedLocally()
+	a.inheriting = a.leads && mayLackGroups && !st.Standby()
 	if a.inheriting && a.open && !a.asking {
 		a.asking = a.consumers.Requests.Go(a.inherit)
 	}

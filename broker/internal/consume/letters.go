@@ -57,7 +57,8 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
 	// or if the stream would keep only the newer part. In the second case, an erasure finds the record's key in a header.
 	longKey := len(rec.Key) > wire.MaxBatch/4
-	ownKeys := longKey || to != nil && to.KeepLatest != 0
+	compacts := to != nil && to.KeepLatest != 0
+	ownKeys := longKey || compacts
 	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
 		key := rec.Key
 		headers := slices.Concat(own, origin, []wire.Header{textHeader(partHeader, which)})

@@ -24,7 +24,8 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 	for i := range all {
 		s := &all[i]
 		late := s.Oldest != 0 && time.Since(time.UnixMilli(s.Oldest)) >= lookAfter
-		if s.Left == 0 || !late && s.failure == nil {
+		keepsUp := !late && s.failure == nil
+		if s.Left == 0 || keepsUp {
 			continue
 		}
 		granted := min(*budget, lookBytes)
@@ -63,7 +64,8 @@ func (s *State) addFailure(mayBeErased bool) {
 	if f == nil {
 		return
 	}
-	if s.OldestRecord == nil && len(s.left) > 0 && s.left[0].Start == f.Offset && !mayBeErased {
+	isOldest := len(s.left) > 0 && s.left[0].Start == f.Offset
+	if s.OldestRecord == nil && isOldest && !mayBeErased {
 		s.OldestRecord = &api.UnfinishedRecord{Offset: f.Offset}
 	}
 	if r := s.OldestRecord; r != nil && r.Offset >= f.Offset && r.Offset-f.Offset < f.Count {

@@ -40,7 +40,8 @@ func (a *Partition) PassRemoved(from, to uint64) error {
 	a.awaitSteps()
 	return a.Command(func(out *consumers.Commands) {
 		for _, c := range a.state.Consumers() {
-			if c.Floor < to && (c.Floor >= from || c.Config.Kind == wire.KindQueue) { // a consumer with positions has only a floor
+			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue // a consumer group has only a floor
+			if c.Floor < to && canStore {
 				out.Done(c.ID, consumers.Range{Start: from, End: to})
 			}
 		}

@@ -67,11 +67,12 @@ func (g *group) balanceLocked() {
 		return
 	}
 	best := g.nextOwnerLocked()
+	mustReturn := g.owner != best || g.paused
 	switch {
 	case best == nil, g.paused && g.owner == nil:
 	case g.owner == nil:
 		g.grantLocked(best)
-	case (g.owner != best || g.paused) && !g.recalled && !g.granting:
+	case mustReturn && !g.recalled && !g.granting:
 		g.recalled = true
 		g.owner.Client.Recall()
 	}
@@ -108,10 +109,15 @@ type owners struct {
 
 // owned is who owns the partitions of one consumer.
 type owned struct {
-	streams uint64 // cluster.State.MapVersion
+	basis ownersBasis
+	by    map[replica.Key]string // the member's name
+}
+
+// ownersBasis is all that decides the owners.
+type ownersBasis struct {
+	streams uint64 // catalog.State.MapVersion
 	members string
 	filters string
-	by      map[replica.Key]string // the member's name
 }
 
 // mostOwned bounds the consumers that owners remembers.
@@ -129,13 +135,12 @@ func (o *owners) of(g *group) *Member {
 	slices.Sort(names)
 	a := g.partition
 	state := a.consumers.Catalog.State()
-	members := strings.Join(names, "\x00")
-	filters := strings.Join(g.consumer.Config.Filters, "\n")
+	basis := ownersBasis{state.MapVersion, strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	k := o.known[g.consumer.Name]
-	if k == nil || k.streams != state.MapVersion || k.members != members || k.filters != filters {
-		k = &owned{state.MapVersion, members, filters, make(map[replica.Key]string)}
+	if k == nil || k.basis != basis {
+		k = &owned{basis, make(map[replica.Key]string)}
 		var parts []wire.PartitionRef
 		for _, st := range state.Living() {
 			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return env.Overlaps(st, f) }) {

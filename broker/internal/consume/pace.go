@@ -34,7 +34,8 @@ type consumerSample struct {
 
 // next returns the sample that follows s. known is false if s is no sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
-	afresh := !known || c.unacked() == 0 || c.PausedUntil != 0 || c.Stalled == api.MembersPaused
+	paused := c.PausedUntil != 0 || c.Stalled == api.MembersPaused
+	afresh := !known || c.unacked() == 0 || paused
 	if afresh || c.Processed != s.finished {
 		s.finished = c.Processed
 		s.moved = now

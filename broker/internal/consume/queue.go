@@ -179,7 +179,8 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		}
 		// Advanced looks at caughtUp after the high watermark has risen, so the watermark is read again after caughtUp is set.
 		g.setCaughtUp(ok)
-		if ok && from < a.part.High() || g.again {
+		arrived := ok && from < a.part.High()
+		if arrived || g.again {
 			g.setCaughtUp(false)
 			continue
 		}
@@ -332,14 +333,16 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 func (m *Member) pauseLocked() {
 	unsent := m.posted
 	spent := m.budget <= 0
-	if m.parked || m.posted > 0 && m.worker.AtOnce > 0 {
+	throttled := m.posted > 0 && m.worker.AtOnce > 0
+	if m.parked || throttled {
 		unsent = prefetch.MostUnsent
 	}
 	if m.Share != nil {
 		m.Share.SetUnsent(unsent)
 		spent = m.waits
 	}
-	paused := m.group.paused || m.tooOld != nil || spent || unsent >= prefetch.MostUnsent
+	noRoom := spent || unsent >= prefetch.MostUnsent
+	paused := m.group.paused || m.tooOld != nil || noRoom
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {

@@ -70,10 +70,11 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		for _, p := range did.Partitions {
 			led[p] = true
 		}
+		atLimit := r.Count <= 0 || did.More
 		switch {
 		case did.Error != "":
 			return out, &wire.Error{Code: did.Code, Bits: did.Bits, About: did.About, Message: did.Error}
-		case (r.Count <= 0 || did.More) && !r.Check:
+		case atLimit && !r.Check:
 			if !did.More {
 				cs.endRedrive(ctx, r)
 			}
@@ -230,9 +231,11 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
-	l.wanted = wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) }) &&
-		strings.Contains(l.reason, r.Reason) && (r.Subject == "" || wire.Match(r.Subject, l.subject))
-	if !l.wanted || r.Check && part == "" {
+	ofQueue := wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) })
+	subjectChosen := r.Subject == "" || wire.Match(r.Subject, l.subject)
+	l.wanted = ofQueue && subjectChosen && strings.Contains(l.reason, r.Reason)
+	onlyCounts := r.Check && part == ""
+	if !l.wanted || onlyCounts {
 		return l, nil
 	}
 	key, value := rec.Key, rec.Value
@@ -280,7 +283,8 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
 				return string(h.Name) == partHeader && string(h.Value) == secondPart
 			})
-			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && letterPlace(headers) == place {
+			sameLetter := bytes.Equal(rec.Subject, first.Subject) && letterPlace(headers) == place
+			if value == nil && second && sameLetter {
 				value = append([]byte{}, rec.Value...)
 			}
 		})
@@ -313,7 +317,9 @@ func noteName(a *Partition, r *api.Redrive) string {
 	}
 	plain := r.Consumer + api.RedriveSuffix
 	hashed := fmt.Sprintf("%s-%08x%s", r.Consumer, crc32.ChecksumIEEE([]byte(r.DeadLetter)), api.RedriveSuffix)
-	if c := a.View(plain); ours(a.View(hashed)) || c != nil && !ours(c) {
+	c := a.View(plain)
+	plainTaken := c != nil && !ours(c)
+	if plainTaken || ours(a.View(hashed)) {
 		return hashed
 	}
 	return plain
@@ -324,6 +330,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 	defer n.Claim(n.name)()
 	c := n.View(n.name)
 	used := c != nil && c.Live
+	missing := c == nil || c.Dormant
 	isQueue := c == nil || c.Config.Kind == wire.KindQueue
 	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	n.from = n.nextUnfinished(n.name, n.from)
@@ -335,7 +342,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: "workers read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
 	case !isQueue:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer group, but the redrive needs a queue of this name: remove the group"}
-	case (c == nil || c.Dormant) && !n.check:
+	case missing && !n.check:
 		return n.Command(func(out *consumers.Commands) {
 			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})
 		})
@@ -347,7 +354,9 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter, err error) {
 	var failed error
 	err = chunk.Records(func(rec *replica.Record) {
-		if offset := rec.Offset; failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
+		offset := rec.Offset
+		isLetter := offset >= n.from && string(rec.Subject) == r.DeadLetter
+		if failed == nil && isLetter && !n.published(offset) {
 			var l *letter
 			if l, failed = letterOf(n.Replica(), offset, rec.Record, r); l != nil {
 				l.stored = rec.Stored

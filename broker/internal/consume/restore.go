@@ -55,9 +55,8 @@ func savedScope(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
 
 func validRestored(c *saved.Consumer) error {
 	known := c.Config.Kind == wire.KindPositions || c.Config.Kind == wire.KindQueue
-	valid := known && len(c.Config.Filters) > 0 && len(c.Config.Backoff) <= wire.MaxBackoff &&
-		len(c.Metadata) <= maxMetadataBytes
-	if !valid {
+	withinLimits := len(c.Config.Backoff) <= wire.MaxBackoff && len(c.Metadata) <= maxMetadataBytes
+	if !known || !withinLimits || len(c.Config.Filters) == 0 {
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumer %.128q has invalid settings", c.Name)}
 	}
 	return ValidSettings(c.Name, &c.Config)

@@ -120,7 +120,10 @@ func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 			it := b.Iterate(raw)
 			for rec := (wire.Record{}); it.Next(&rec); {
 				at := baseOffset + uint64(rec.OffsetDelta)
-				if at >= from && at < to && (!b.Mixed() || c.matches(rec.Subject)) {
+				if at < from || at >= to {
+					continue
+				}
+				if !b.Mixed() || c.matches(rec.Subject) {
 					n++
 					c.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
 				}
@@ -156,7 +159,8 @@ func (c *scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subje
 		if err != nil {
 			return false
 		}
-		if baseOffset+uint64(b.Span) > r.Start && (b.Mixed() || c.matches(b.Subject)) {
+		mayMatch := b.Mixed() || c.matches(b.Subject)
+		if baseOffset+uint64(b.Span) > r.Start && mayMatch {
 			raw, err := c.builder.open(&b)
 			if err != nil {
 				return false
@@ -168,7 +172,8 @@ func (c *scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subje
 				if b.Mixed() {
 					subject = rec.Subject
 				}
-				if at >= r.Start && at < r.End && c.matches(subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
+				wanted := at >= r.Start && at < r.End && c.matches(subject)
+				if wanted && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
 					return false
 				}
 			}

@@ -41,7 +41,10 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found []State, err error) {
 	defer a.Claim(c.Name)()
 	found = a.States(c.Name)
-	if len(found) == 0 || c.Authorized != nil && !slices.ContainsFunc(c.Authorized, found[0].Scope().Equal) {
+	if len(found) == 0 {
+		return nil, nil
+	}
+	if c.Authorized != nil && !slices.ContainsFunc(c.Authorized, found[0].Scope().Equal) {
 		return nil, nil
 	}
 	switch s := &found[0]; {

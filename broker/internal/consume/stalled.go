@@ -10,9 +10,7 @@ import (
 func (cs *Consumers) WatchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range cs.replicas.Partitions.All() {
-		if since := Of(p).watchProgress(now); !since.IsZero() && (first.IsZero() || since.Before(first)) {
-			first = since
-		}
+		first = earlier(first, Of(p).watchProgress(now))
 	}
 	cs.idleSince.Store(&first)
 }
@@ -23,15 +21,14 @@ func (a *Partition) watchProgress(now time.Time) (first time.Time) {
 	defer a.mu.Unlock()
 	for _, g := range a.groups {
 		g.recheckLocked(now)
+		reading := g.owner != nil && !g.granting && !g.owner.Paused.Load()
 		switch {
-		case g.owner == nil || g.granting || g.owner.Paused.Load() || g.owner.Sent.Load() <= g.finishedLocked():
+		case !reading || g.owner.Sent.Load() <= g.finishedLocked():
 			g.stalled = time.Time{}
 		case g.stalled.IsZero():
 			g.stalled = now
 		}
-		if !g.stalled.IsZero() && (first.IsZero() || g.stalled.Before(first)) {
-			first = g.stalled
-		}
+		first = earlier(first, g.stalled)
 	}
 	return first
 }
@@ -42,4 +39,15 @@ func (cs *Consumers) StalledFor() time.Duration {
 		return max(0, time.Since(*since))
 	}
 	return 0
+}
+
+// earlier returns the earlier of two times. A zero time counts as none.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() {
+		return b
+	}
+	if b.IsZero() || a.Before(b) {
+		return a
+	}
+	return b
 }

@@ -145,7 +145,8 @@ func (t *tombstones) awaits(m *Member) bool { return t != nil && t.told == m }
 // retellTombstonesLocked sends the unconfirmed error to a member, unless the one that has got it is still there.
 func (g *group) retellTombstonesLocked() {
 	t := g.partition.tombstones[g.consumer.ID]
-	if t != nil && t.untold != nil && len(g.members) > 0 && !slices.Contains(g.members, t.told) {
+	unconfirmed := t != nil && t.untold != nil
+	if unconfirmed && len(g.members) > 0 && !slices.Contains(g.members, t.told) {
 		m := g.listenerLocked()
 		m.Client.Warn(t.tell(m))
 	}

@@ -182,7 +182,8 @@ func (x *declaration) merge() error {
 			*q = *keepingAll(q)
 		}
 	}
-	if q.Join == wire.JoinAgain || q.Join == wire.JoinAdded && q.ID != 0 { // its start would skip what came while it was away
+	addedWhileRunning := q.Join == wire.JoinAdded && q.ID != 0
+	if q.Join == wire.JoinAgain || addedWhileRunning { // its start would skip what came while it was away
 		q.Start = wire.Start{From: wire.FromFirst}
 	}
 	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID, Provisional: x.isWaiting()}
@@ -292,7 +293,8 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 	}
 	for _, r := range s.in(st) {
 		v := r.Foreign
-		if v == nil || v.Dormant && x.next.Owns(v.Definition) {
+		ownDormant := v != nil && v.Dormant && x.next.Owns(v.Definition)
+		if v == nil || ownDormant {
 			continue
 		}
 		if err := scope.Authorize(x.who.May, name, &v.Scope, nil); err != nil {

@@ -60,7 +60,8 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 	if i := slices.IndexFunc(found, func(c api.ConsumerState) bool { return arriving[c.Name] }); i >= 0 {
 		return definitions.ErrCapture(found[i].Name, st.Name)
 	}
-	if !complete && (mayHideGroup || state.Consumers.Unsurveyed[st.ID]) {
+	mayHideConsumer := mayHideGroup || state.Consumers.Unsurveyed[st.ID]
+	if !complete && mayHideConsumer {
 		return errMayMerge(st)
 	}
 	return nil

@@ -117,8 +117,10 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 	own := table.Owner(q.Consumer, q.ID)
 	c := cmp.Or(own, reading)
 	running := q.Join == wire.JoinAgain || q.ID != 0
+	returnsWithoutID := running && q.ID == 0
+	cannotExpire := q.Config.Expire == 0
 	switch {
-	case wasRemoved(table, q), c == nil && running && q.ID == 0 && q.Config.Expire == 0:
+	case wasRemoved(table, q), c == nil && returnsWithoutID && cannotExpire:
 		return nil, errRemoved(q.Consumer)
 	case c == nil:
 		return nil, nil
@@ -127,7 +129,8 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 		return nil, err
 	}
 	same := definitions.SameFilters(q.Config.Filters, c.Config.Filters)
-	fits := same || running && definitions.Subset(q.Config.Filters, c.Config.Filters)
+	runsWithFewer := running && definitions.Subset(q.Config.Filters, c.Config.Filters)
+	fits := same || runsWithFewer
 	switch {
 	case c.Config.Kind != q.Config.Kind:
 		return nil, errOtherKind(c.Name, c.Config.Kind)
@@ -143,7 +146,8 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who co
 	next := mergedSettings(q, &c.Config, who.Intent)
 	next.Filters = c.Config.Filters
 	changes := q.Join == wire.JoinDeclare && consume.Differences(&c.Config, &next) != ""
-	if !same || changes || len(c.Without) > 0 || c.Restored {
+	needsEdit := len(c.Without) > 0 || c.Restored
+	if !same || changes || needsEdit {
 		return nil, nil
 	}
 	return c, nil
@@ -156,7 +160,9 @@ func wasRemoved(table *definitions.Table, q *wire.Consume) bool {
 
 // resumes reports whether q comes from a member of the expired consumer that c replaces.
 func resumes(c *definitions.Consumer, q *wire.Consume) bool {
-	return q.Committed > 0 && q.ID != 0 && q.ID == c.Revives && c.Revision == c.ID
+	replaces := q.ID != 0 && q.ID == c.Revives
+	unchanged := c.Revision == c.ID
+	return q.Committed > 0 && replaces && unchanged
 }
 
 // resume spares such a member the records that it knows to be committed.

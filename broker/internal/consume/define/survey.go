@@ -128,7 +128,10 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 	state := d.Catalog.State()
 	q.Stamp = consume.StampOf(state)
 	streams = where(streams, func(st *catalog.Stream) bool { return !st.HoldsCopies() })
-	for wait := 5 * time.Millisecond; (len(streams) > 0 || q.Idle) && ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
+	if len(streams) == 0 && !q.Idle {
+		return s
+	}
+	for wait := 5 * time.Millisecond; ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
 		q.Streams = nil
 		for _, st := range streams {
 			q.Streams = append(q.Streams, st.ID)

@@ -92,7 +92,8 @@ func (d *Definer) takePrecedence(ctx context.Context, of *definitions.Consumer, 
 		c := state.Consumers.Owner(of.Name, of.ID)
 		ahead := func(other *definitions.Consumer) bool {
 			changedSince := starts && other.Revision > c.Revision
-			return other.Provisional && (other.ID > c.Revision || changedSince)
+			newer := other.ID > c.Revision || changedSince
+			return other.Provisional && newer
 		}
 		if c == nil || !c.Provisional || !slices.ContainsFunc(state.Consumers.Named(c.Name), ahead) {
 			return nil, nil

@@ -140,7 +140,8 @@ func (b *Budget) onDemand() bool { return b.demand < wire.NoDemandLimit }
 
 // hasRoom reports whether another turn may begin. A turn may use the whole demand, so then there is one at a time.
 func (b *Budget) hasRoom() bool {
-	wanted := !b.onDemand() || b.demand > 0 && len(b.turns) == 0
+	hasFreeDemand := b.demand > 0 && len(b.turns) == 0
+	wanted := !b.onDemand() || hasFreeDemand
 	return wanted && b.used+b.reserved < b.size && b.unsent+b.reserved < MostUnsent
 }
 

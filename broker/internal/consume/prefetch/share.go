@@ -82,7 +82,10 @@ func (s *Share) Fits() bool {
 func (s *Share) Waits() bool {
 	s.Budget.mu.Lock()
 	defer s.Budget.mu.Unlock()
-	return s.state == waiting || s.state == idle && s.waitIfFull()
+	if s.state == idle {
+		return s.waitIfFull()
+	}
+	return s.state == waiting
 }
 
 // Spend ends the turn with a frame. jobs is its number of records for a queue, and otherwise 0.

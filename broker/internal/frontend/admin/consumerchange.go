@@ -112,7 +112,8 @@ func (n *named) notAmong(states []api.ConsumerState, state *catalog.State, strea
 		has[wire.PartitionRef{Stream: states[i].Stream.ID, Partition: states[i].Partition}] = true
 	}
 	for _, st := range state.Living() {
-		if n.definedIn(st) == nil || stream != "" && st.Name != stream {
+		asked := stream == "" || st.Name == stream
+		if !asked || n.definedIn(st) == nil {
 			continue
 		}
 		for i := range uint32(len(st.Partitions)) {

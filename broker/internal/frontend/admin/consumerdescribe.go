@@ -62,7 +62,9 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		if d := n.definedIn(st.Stream); d != nil { // the partition may have answered before or after a change
 			config = &d.Config
 		}
-		c.SettingsDiffer = c.SettingsDiffer || c.Queue != nil && !sameSettings(first, config)
+		if c.Queue != nil && !sameSettings(first, config) {
+			c.SettingsDiffer = true
+		}
 		c.Filters = withFilters(c.Filters, config.Filters) // programs may have used the same name for different streams
 		lag := &adminv1.Lag{Records: st.Left, AtMost: st.AtMost, Bytes: st.Bytes}
 		if st.Oldest != 0 && lag.Records > 0 {
@@ -71,7 +73,8 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		c.Lag.Records += lag.Records
 		c.Lag.AtMost = c.Lag.AtMost || lag.AtMost
 		c.Lag.Bytes += lag.Bytes
-		if lag.Oldest != nil && (c.Lag.Oldest == nil || lag.Oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {
+		isOldest := c.Lag.Oldest == nil || lag.Oldest.AsTime().Before(c.Lag.Oldest.AsTime())
+		if lag.Oldest != nil && isOldest {
 			c.Lag.Oldest = lag.Oldest
 		}
 		c.Speed += st.Speed
@@ -140,6 +143,7 @@ func withFilters(all, more []string) []string {
 }
 
 func sameSettings(a, b *wire.ConsumerConfig) bool {
-	return cmp.Or(a.AckWait, consumers.DefaultAckWait) == cmp.Or(b.AckWait, consumers.DefaultAckWait) && a.MaxDeliveries == b.MaxDeliveries &&
-		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
+	sameWait := cmp.Or(a.AckWait, consumers.DefaultAckWait) == cmp.Or(b.AckWait, consumers.DefaultAckWait)
+	sameRetries := a.MaxDeliveries == b.MaxDeliveries && slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter
+	return sameWait && sameRetries && a.Expire == b.Expire
 }

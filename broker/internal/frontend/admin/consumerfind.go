@@ -67,7 +67,8 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*n
 	slices.SortFunc(n.states, byPartition)
 	looksComplete := len(n.missing()) == 0
 	changesCatalog := why == toChange && len(n.defined) > 0
-	if unconfirmed != nil && (looksComplete || changesCatalog) {
+	needsMajority := looksComplete || changesCatalog
+	if unconfirmed != nil && needsMajority {
 		return nil, unconfirmed
 	}
 	return n, nil
@@ -108,8 +109,10 @@ func (s *Server) notFound(ctx context.Context, name, stream string, silent []api
 // mayHaveLocally reports whether the partitions of a stream may have a consumer that the catalog does not define.
 func mayHaveLocally(state *catalog.State, st *catalog.Stream, name string) bool {
 	hasCopies := state.Consumers.Unsurveyed[st.ID] || st.Restoring
-	ofNATSOrRedrive := len(st.Partitions) == 1 && strings.Contains(name, ".") || strings.HasSuffix(name, api.RedriveSuffix)
-	return hasCopies || ofNATSOrRedrive || state.KafkaGroups[name] != nil
+	ofNATS := len(st.Partitions) == 1 && strings.Contains(name, ".")
+	ofRedrive := strings.HasSuffix(name, api.RedriveSuffix)
+	ofKafka := state.KafkaGroups[name] != nil
+	return hasCopies || ofNATS || ofRedrive || ofKafka
 }
 
 func (s *Server) rightsOf(id *auth.Identity) scope.Rights {

@@ -97,7 +97,8 @@ func (n *named) missing() (all []api.SilentPartition) {
 	}
 	local := n.local().states
 	for _, p := range n.silent {
-		if n.definedIn(p.Stream) != nil || len(local) > 0 && scope.Reaches(local[0].Config.Filters, p.Stream) {
+		localReads := len(local) > 0 && scope.Reaches(local[0].Config.Filters, p.Stream)
+		if localReads || n.definedIn(p.Stream) != nil {
 			all = append(all, p)
 		}
 	}

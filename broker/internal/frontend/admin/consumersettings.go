@@ -31,7 +31,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 		return nil, badField("kind", `give "positions" for a consumer group, or "queue"`)
 	case err != nil:
 		return nil, err
-	case r.FromTime != nil && (r.FromNext || !r.FromTime.IsValid()):
+	case r.FromTime != nil && r.FromNext, r.FromTime != nil && !r.FromTime.IsValid():
 		return nil, badField("from_time", "must be a valid time, and excludes from_next")
 	case r.FromTime != nil:
 		q.Start = wire.Start{From: wire.FromTime, Value: uint64(max(0, r.FromTime.AsTime().UnixMilli()))}
