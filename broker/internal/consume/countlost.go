@@ -44,7 +44,8 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 			if r.Start >= r.End {
 				continue
 			}
-			lost, until := p.Span(r.Start, r.End), r.End
+			lost := p.Span(r.Start, r.End)
+			until := r.End
 			if !a.losesEachOffset(c.filters) {
 				lost, until = c.count(r)
 			}

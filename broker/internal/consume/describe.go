@@ -107,7 +107,8 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		return cs.groupsHere(r.Name), nil
 	}
 	cs.idle.use(time.Now(), r.InUse...)
-	budget, forOldest := int64(countBytes), int64(oldestBytes)
+	budget := int64(countBytes)
+	forOldest := int64(oldestBytes)
 	forSamples := int64(sampleBytes)
 	everyone := r.Name == "" && r.Range.After == "" && r.through == ""
 	if r.Change != nil {

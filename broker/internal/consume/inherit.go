@@ -62,7 +62,8 @@ func (a *Partition) inherit() {
 		err := a.inheritNow()
 		a.mu.Lock()
 		if err == nil || !a.inheriting || a.part.Gone.Load() { // another node may lead now
-			a.inheriting, a.asking = false, false
+			a.inheriting = false
+			a.asking = false
 			a.mu.Unlock()
 			return
 		}

@@ -133,7 +133,8 @@ func (g *group) noteSkippedLocked() {
 		return
 	}
 	if m := g.owner; m != nil && !g.granting {
-		skipped, finished := m.Skipped.Load(), g.finishedLocked() // before sent, which its loop raises first
+		skipped := m.Skipped.Load() // before Sent, which its loop raises first
+		finished := g.finishedLocked()
 		if m.Sent.Load() <= finished && skipped > finished {
 			out.Done(g.consumer.ID, consumers.Range{End: skipped})
 		}

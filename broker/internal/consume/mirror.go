@@ -61,7 +61,8 @@ const mirrorAtOnce = 64
 
 // Mirror gives a partition of a mirror consumers of its source.
 func (cs *Consumers) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRequest) (out MirrorOutcome, err error) {
-	if err = cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out); err == nil && out.Err != nil {
+	err = cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out)
+	if err == nil && out.Err != nil {
 		err = out.Err
 	}
 	return out, err

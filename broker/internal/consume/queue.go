@@ -94,8 +94,15 @@ type pump struct {
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
-	p.part, p.reader, p.skew = a.part, a.part.Reader(0), a.consumers.skew()
-	defer func() { p.reader.Close(); p.part, p.reader, p.claimant = nil, nil, nil }()
+	p.part = a.part
+	p.reader = a.part.Reader(0)
+	p.skew = a.consumers.skew()
+	defer func() {
+		p.reader.Close()
+		p.part = nil
+		p.reader = nil
+		p.claimant = nil
+	}()
 	for range pumpRounds {
 		a.mu.Lock()
 		from, ok := p.nextLocked(g)

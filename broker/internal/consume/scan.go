@@ -106,7 +106,8 @@ func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 			return n, err
 		}
 		rest = rest[len(b.Bytes):]
-		from, to := max(baseOffset, r.Start), min(baseOffset+uint64(b.Span), r.End)
+		from := max(baseOffset, r.Start)
+		to := min(baseOffset+uint64(b.Span), r.End)
 		switch {
 		case from >= to, !b.Mixed() && !c.matches(b.Subject):
 		case !b.Mixed() && !b.Filtered():
