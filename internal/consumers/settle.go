@@ -3,6 +3,9 @@ package consumers
 import (
 	"cmp"
 	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // finish removes live[i:j] and notes that they are done, together with the unwanted records around them. The next records of their keys take their
@@ -264,4 +267,72 @@ func (q *Queue) Buried(offset uint64, out *Commands) {
 	if i, found := q.find(offset); found && q.live[i].dead {
 		q.finish(i, i+1, out)
 	}
+}
+
+// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are with another worker
+// or wait for one. The outcome counts for those that it has.
+func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Commands) (held bool) {
+	if c.Outcome == wire.OutcomeReturn {
+		q.restWorker(w, now)
+	} else {
+		w.Ready()
+	}
+	i, _ := q.find(r.Start)
+	got := 0
+	foreign := false
+	for i < len(q.live) && q.live[i].offset < r.End {
+		if q.live[i].worker != w {
+			foreign = true
+			i++
+			continue
+		}
+		j := i + 1
+		for j < len(q.live) && q.live[j].offset < r.End && q.live[j].worker == w {
+			j++
+		}
+		got += j - i
+		switch c.Outcome {
+		case wire.OutcomeDone:
+			q.finish(i, j, out)
+			continue // the next record is at i now
+		case wire.OutcomeExtend:
+			until := now + cmp.Or(c.Delay.Milliseconds(), q.ackWait())
+			for k := range q.live[i:j] {
+				q.live[i+k].due = until
+			}
+			q.wakeAt(until)
+		case wire.OutcomeBegun:
+			for k := range q.live[i:j] {
+				q.live[i+k].begun = true
+			}
+		case wire.OutcomeReturn:
+			for ; i < j; i++ {
+				q.live[i].deliveries--
+				q.free(i, now, now)
+			}
+		default:
+			for ; i < j; i++ {
+				if c.Outcome == wire.OutcomeReject {
+					q.deadLetter(i, c.Reason)
+				} else {
+					q.fail(i, now+cmp.Or(c.Delay, q.backoff(q.live[i].deliveries)).Milliseconds(), now, c.Reason)
+				}
+			}
+		}
+		i = j
+	}
+	failed := c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject
+	if got > 0 && failed {
+		q.noteFailures(out)
+	}
+	return got+q.settleRemoved(w, r, c, now) > 0 && !foreign
+}
+
+// backoff is the delay after so many deliveries have failed.
+func (q *Queue) backoff(deliveries uint32) time.Duration {
+	waits := q.consumer.Config.Backoff
+	if len(waits) == 0 {
+		return DefaultBackoff
+	}
+	return waits[min(int(max(deliveries, 1)), len(waits))-1]
 }

@@ -157,3 +157,6 @@ func recount(c *scanner, now counted, r consumers.Range) counted {
 	now.filters = c.filters
 	return now
 }
+
+// mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each takes a read.
+const mostAged = 100

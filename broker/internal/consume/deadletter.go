@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -168,4 +169,31 @@ func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
 		return "", err
 	}
 	return string(rec.Subject), nil
+}
+
+// reject makes an unfinished record of a queue a dead letter. If there is no such record, s.Rejected stays nil.
+func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
+	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
+	a.mu.Lock()
+	now := a.state.Consumer(s.Name)
+	open := now != nil && d.Offset < s.High && now.Next(d.Offset) == d.Offset
+	if open {
+		d.Deliveries = now.Deliveries(d.Offset)
+	}
+	a.mu.Unlock()
+	if !open {
+		return nil
+	}
+	subject, err := a.subjectAt(d.Offset, s.Config.Filters)
+	if replica.Unread(err).Why == replica.Deleted {
+		return nil
+	}
+	if subject == "" {
+		return err
+	}
+	s.Rejected = &api.Rejected{Subject: subject, Deliveries: d.Deliveries}
+	if c.Check {
+		return nil
+	}
+	return a.deadLetterOne(now, s.Config.DeadLetter, d)
 }

@@ -1,11 +1,14 @@
 package consume
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
@@ -115,4 +118,101 @@ func batchOf(large bool, subject string, key, value []byte, headers []wire.Heade
 		return nil, err
 	}
 	return b.Finish(0, false), nil
+}
+
+// letter is a dead letter that was not published again.
+type letter struct {
+	offset          uint64
+	stored          int64 // Unix ms
+	subject, reason string
+	key, batch      []byte // the batch has the record as it was
+	wanted          bool
+}
+
+// letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
+func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redrive) (*letter, error) {
+	l := &letter{offset: offset}
+	consumer := ""
+	part := ""
+	var headers []wire.Header
+	for h := range rec.Headers {
+		switch name := string(h.Name); {
+		case name == "Tidewire-Subject":
+			l.subject = string(h.Value)
+		case name == "Tidewire-Reason":
+			l.reason = string(h.Value)
+		case name == "Tidewire-Consumer":
+			consumer = string(h.Value)
+		case name == partHeader:
+			part = string(h.Value)
+		case !letterHeaders[name]:
+			headers = append(headers, h)
+		}
+	}
+	if consumer != r.Consumer || part == secondPart {
+		return nil, nil
+	}
+	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
+	ofQueue := wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) })
+	subjectChosen := r.Subject == "" || wire.Match(r.Subject, l.subject)
+	l.wanted = ofQueue && subjectChosen && strings.Contains(l.reason, r.Reason)
+	onlyCounts := r.Check && part == ""
+	if !l.wanted || onlyCounts {
+		return l, nil
+	}
+	key, value := rec.Key, rec.Value
+	if part != "" {
+		rest, err := secondHalf(p, offset, rec)
+		l.wanted = rest != nil
+		if !l.wanted {
+			return l, err
+		}
+		value = slices.Concat(value, rest)
+	}
+	if part == firstPacked {
+		packed := replica.FirstRecord(value)
+		l.wanted = packed != nil
+		if !l.wanted {
+			return l, nil
+		}
+		key, value = packed.Key, packed.Value
+		headers = slices.Collect(packed.Headers)
+	}
+	batch, err := originalBatch(part, l.subject, key, value, headers, rec.Time)
+	l.key = slices.Clone(key)
+	l.batch = batch
+	l.wanted = err == nil // no queue has made parts that are too large together
+	return l, nil
+}
+
+// secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
+func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
+	place := letterPlace(slices.Collect(first.Headers))
+	reader := p.Reader(offset + 1)
+	defer reader.Close()
+	for high := p.High(); value == nil && reader.Position() < high; {
+		from := reader.Position()
+		chunk, err := reader.Next(high, redriveBytes)
+		if gap := replica.Unread(err); gap.Final() && gap.End > from { // redrive reports a loss when it comes to it
+			reader.Seek(gap.End)
+			continue
+		}
+		if err != nil || reader.Position() == from {
+			return nil, err
+		}
+		err = chunk.Records(func(rec *replica.Record) {
+			headers := slices.Collect(rec.Headers)
+			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
+				return string(h.Name) == partHeader && string(h.Value) == secondPart
+			})
+			sameLetter := bytes.Equal(rec.Subject, first.Subject) && letterPlace(headers) == place
+			if value == nil && second && sameLetter {
+				value = append([]byte{}, rec.Value...)
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return value, nil
 }

@@ -256,3 +256,8 @@ func (m *mirroring) refuse(name, why string) {
 	defer m.mu.Unlock()
 	m.out.Refused[name] = why
 }
+
+// passBelow finishes the records of a consumer below an offset, also if it has members.
+func (a *Partition) passBelow(name string, to uint64) error {
+	return a.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, a.part.Start(), to, true) })
+}

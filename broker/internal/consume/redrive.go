@@ -1,13 +1,9 @@
 package consume
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
@@ -15,7 +11,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -198,191 +193,11 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 	return notes.upTo(high)
 }
 
-// letter is a dead letter that was not published again.
-type letter struct {
-	offset          uint64
-	stored          int64 // Unix ms
-	subject, reason string
-	key, batch      []byte // the batch has the record as it was
-	wanted          bool
-}
-
-// letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
-func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redrive) (*letter, error) {
-	l := &letter{offset: offset}
-	consumer := ""
-	part := ""
-	var headers []wire.Header
-	for h := range rec.Headers {
-		switch name := string(h.Name); {
-		case name == "Tidewire-Subject":
-			l.subject = string(h.Value)
-		case name == "Tidewire-Reason":
-			l.reason = string(h.Value)
-		case name == "Tidewire-Consumer":
-			consumer = string(h.Value)
-		case name == partHeader:
-			part = string(h.Value)
-		case !letterHeaders[name]:
-			headers = append(headers, h)
-		}
-	}
-	if consumer != r.Consumer || part == secondPart {
-		return nil, nil
-	}
-	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
-	ofQueue := wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) })
-	subjectChosen := r.Subject == "" || wire.Match(r.Subject, l.subject)
-	l.wanted = ofQueue && subjectChosen && strings.Contains(l.reason, r.Reason)
-	onlyCounts := r.Check && part == ""
-	if !l.wanted || onlyCounts {
-		return l, nil
-	}
-	key, value := rec.Key, rec.Value
-	if part != "" {
-		rest, err := secondHalf(p, offset, rec)
-		l.wanted = rest != nil
-		if !l.wanted {
-			return l, err
-		}
-		value = slices.Concat(value, rest)
-	}
-	if part == firstPacked {
-		packed := replica.FirstRecord(value)
-		l.wanted = packed != nil
-		if !l.wanted {
-			return l, nil
-		}
-		key, value = packed.Key, packed.Value
-		headers = slices.Collect(packed.Headers)
-	}
-	batch, err := originalBatch(part, l.subject, key, value, headers, rec.Time)
-	l.key = slices.Clone(key)
-	l.batch = batch
-	l.wanted = err == nil // no queue has made parts that are too large together
-	return l, nil
-}
-
-// secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
-func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
-	place := letterPlace(slices.Collect(first.Headers))
-	reader := p.Reader(offset + 1)
-	defer reader.Close()
-	for high := p.High(); value == nil && reader.Position() < high; {
-		from := reader.Position()
-		chunk, err := reader.Next(high, redriveBytes)
-		if gap := replica.Unread(err); gap.Final() && gap.End > from { // redrive reports a loss when it comes to it
-			reader.Seek(gap.End)
-			continue
-		}
-		if err != nil || reader.Position() == from {
-			return nil, err
-		}
-		err = chunk.Records(func(rec *replica.Record) {
-			headers := slices.Collect(rec.Headers)
-			second := slices.ContainsFunc(headers, func(h wire.Header) bool {
-				return string(h.Name) == partHeader && string(h.Value) == secondPart
-			})
-			sameLetter := bytes.Equal(rec.Subject, first.Subject) && letterPlace(headers) == place
-			if value == nil && second && sameLetter {
-				value = append([]byte{}, rec.Value...)
-			}
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return value, nil
-}
-
 // publishAgain publishes a letter, unless that was done before.
 func (cs *Consumers) publishAgain(ctx context.Context, a *Partition, l *letter) error {
 	// After a restore from a backup, another letter can have the offset, but not the time.
 	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.Replica().Stream().ID, a.Replica().Number, l.offset, l.stored))
 	return cs.Forward(ctx, l.subject, l.key, l.batch, id[:])
-}
-
-// redriveNote notes which letters were published again.
-type redriveNote struct {
-	*Partition
-	name  string // of the queue that remembers them
-	check bool   // note nothing
-	from  uint64 // the records from here on are not noted yet
-}
-
-// noteName returns the name of the queue that remembers the letters of r.
-func noteName(a *Partition, r *api.Redrive) string {
-	ours := func(c *View) bool {
-		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
-	}
-	plain := r.Consumer + api.RedriveSuffix
-	hashed := fmt.Sprintf("%s-%08x%s", r.Consumer, crc32.ChecksumIEEE([]byte(r.DeadLetter)), api.RedriveSuffix)
-	c := a.View(plain)
-	plainTaken := c != nil && !ours(c)
-	if plainTaken || ours(a.View(hashed)) {
-		return hashed
-	}
-	return plain
-}
-
-// begin makes the queue that remembers, unless there is one.
-func (n *redriveNote) begin(r *api.Redrive) error {
-	defer n.Claim(n.name)()
-	c := n.View(n.name)
-	used := c != nil && c.Live
-	missing := c == nil || c.Dormant
-	isQueue := c == nil || c.Config.Kind == wire.KindQueue
-	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
-	n.from = n.nextUnfinished(n.name, n.from)
-	switch {
-	case !ours: // it has passed over the letters, and the caller may not have the right to move it
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"the redrive needs the name %s for a queue of %s, but a consumer with another filter has it: remove that with `tidewire consumer rm %[1]s`", n.name, r.DeadLetter)}
-	case used:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: "workers read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
-	case !isQueue:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer group, but the redrive needs a queue of this name: remove the group"}
-	case missing && !n.check:
-		return n.Command(func(out *consumers.Commands) {
-			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})
-		})
-	}
-	return nil
-}
-
-// letters returns the letters of a chunk that were not published again.
-func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter, err error) {
-	var failed error
-	err = chunk.Records(func(rec *replica.Record) {
-		offset := rec.Offset
-		isLetter := offset >= n.from && string(rec.Subject) == r.DeadLetter
-		if failed == nil && isLetter && !n.published(offset) {
-			var l *letter
-			if l, failed = letterOf(n.Replica(), offset, rec.Record, r); l != nil {
-				l.stored = rec.Stored
-				all = append(all, *l)
-			}
-		}
-	})
-	return all, errors.Join(err, failed)
-}
-
-func (n *redriveNote) published(offset uint64) bool {
-	return n.nextUnfinished(n.name, offset) != offset
-}
-
-// upTo notes all records below the offset that are not noted yet.
-func (n *redriveNote) upTo(to uint64) error {
-	r := consumers.Range{Start: n.from, End: to}
-	n.from = max(n.from, to)
-	if n.check || r.Start >= r.End {
-		return nil
-	}
-	return n.edit(n.name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if c.Next(r.Start) < r.End {
-			out.Done(c.ID, r)
-		}
-	})
 }
 
 // endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none.

@@ -152,3 +152,12 @@ func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	}
 	return nil
 }
+
+// removeAll removes all consumers from a partition that is being restored.
+func (a *Partition) removeAll() error {
+	return a.Command(func(out *consumers.Commands) {
+		for _, c := range a.state.Consumers() {
+			out.Remove(c.ID)
+		}
+	})
+}

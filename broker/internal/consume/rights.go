@@ -2,9 +2,6 @@ package consume
 
 import (
 	"cmp"
-	"encoding/json"
-	"strings"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/scope"
@@ -31,33 +28,6 @@ func storedScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 		s.DeliverTo = deliverSubject(note)
 	}
 	return s
-}
-
-// deliverSubject returns the subject to which a NATS consumer pushes its records, or "".
-func deliverSubject(note string) string {
-	if !strings.Contains(note, `"deliver_subject"`) {
-		return ""
-	}
-	return notedSettings(note).DeliverTo
-}
-
-// externalSettings are the settings of a NATS consumer that this package needs.
-type externalSettings struct {
-	Name       string    `json:"name"`
-	DeliverTo  string    `json:"deliver_subject"`
-	PauseUntil time.Time `json:"pause_until"`
-}
-
-// notedSettings decodes the JSON with which the note of a NATS consumer ends.
-func notedSettings(note string) externalSettings {
-	var settings struct {
-		Config externalSettings `json:"config"`
-	}
-	if json.Unmarshal([]byte(note), &settings) != nil { // the name of the consumer stands before them
-		_, note, _ = strings.Cut(note, " ")
-		_ = json.Unmarshal([]byte(note), &settings) // the front end does not run a consumer whose settings it cannot read
-	}
-	return settings.Config
 }
 
 // Authorize returns an error if the client of a member may not use the consumer any more.

@@ -71,18 +71,6 @@ func (a *Partition) nextUnfinished(name string, from uint64) uint64 {
 	return from
 }
 
-// Replica returns the partition itself.
-func (a *Partition) Replica() *replica.Partition { return a.part }
-
-// Led yields the partitions that this node leads.
-func (cs *Consumers) Led(yield func(*Partition) bool) {
-	for _, p := range cs.replicas.Partitions.All() {
-		if !p.Gone.Load() && p.Raft.IsLeader() && !yield(Of(p)) {
-			return
-		}
-	}
-}
-
 // Consumable returns the partition of a CONSUME, if the consumer makes sense there.
 func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
 	if err := ValidSettings(q.Consumer, &q.Config); err != nil {

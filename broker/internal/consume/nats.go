@@ -3,10 +3,8 @@ package consume
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -14,11 +12,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/interop/importnames"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -68,28 +64,6 @@ func (a *Partition) Notes() map[string]string {
 		}
 	}
 	return notes
-}
-
-// ofDoor reports whether a door has made the consumer.
-func ofDoor(st *catalog.Stream, c *consumers.Consumer) bool { return doorNote(st, c) != "" }
-
-// doorNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
-func doorNote(st *catalog.Stream, c *consumers.Consumer) string {
-	if c.Note != "" || c.Definition != 0 {
-		return c.Note
-	}
-	_, name, dotted := strings.Cut(c.Name, ".")
-	if note := streamnotes.NATSConsumers.Of(name).In(st.Notes); note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
-		return note
-	}
-	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
-		for name, note := range streamnotes.NATSConsumers.All(st.Notes) {
-			if importnames.ConsumerName(st.Name, name) == c.Name {
-				return note
-			}
-		}
-	}
-	return ""
 }
 
 // CountOfDoor asks the leader of a stream with one partition how many consumers the door has stored there.

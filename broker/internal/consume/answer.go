@@ -1,0 +1,150 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+)
+
+// consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
+type consumersRequest struct {
+	Name   string              `json:"name,omitempty"` // empty: all
+	Change *api.ConsumerChange `json:"change,omitempty"`
+
+	// Range limits a request for all consumers.
+	Range   api.ConsumerRange `json:"range,omitzero"`
+	through string            // see lastOfPage
+
+	Stamp Stamp `json:"stamp,omitzero"`
+	// Routine asks for less exact counts, as every node asks all the time.
+	Routine bool `json:"routine,omitempty"`
+
+	// Redriven names a queue that has no dead letters left. The answer has no states.
+	Redriven *api.Redrive `json:"redriven,omitempty"`
+
+	// Watched leaves out most idle Kafka groups, and InUse names those with members; see idle.go.
+	Watched bool     `json:"watched,omitempty"`
+	InUse   []string `json:"in_use,omitempty"`
+
+	// Groups asks only for what Consumers.Groups returns.
+	Groups bool `json:"groups,omitempty"`
+
+	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
+	First uint64 `json:"first,omitempty"`
+	// Count, with First, asks only for State.OfDoor.
+	Count bool `json:"count,omitempty"`
+}
+
+// routineBytes is countBytes for a routine request.
+const routineBytes = 1 << 20
+
+// consumersAndLeads is consumersHere, and says for which partitions it answers.
+func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) ([]State, error) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime/2)
+	defer cancel()
+	if err := cs.CatchUp(ctx, r.Stamp); err != nil {
+		return nil, err
+	}
+	if r.First != 0 || r.Change != nil {
+		return cs.consumersHere(r)
+	}
+	var leading []*replica.Partition
+	behind := make(map[replica.Key]bool) // these count as silent
+	for a := range cs.Led {
+		switch p := a.part; {
+		case r.Routine:
+			leading = append(leading, p)
+		case a.AwaitCatalog(ctx, r.Name) != nil:
+			behind[replica.Key{Stream: p.Stream().ID, Number: p.Number}] = true
+		case r.Name == "" || !a.Inherits() || a.inCatalog(r.Name): // otherwise it would miss a change
+			leading = append(leading, p)
+		}
+	}
+	r.through = cs.lastOfPage(r.Range)
+	states, err := cs.consumersHere(r)
+	states = slices.DeleteFunc(states, func(s State) bool { return behind[replica.Key{Stream: s.StreamID, Number: s.Partition}] })
+	leads := make([]uint64, 0, len(leading))
+	for _, p := range leading {
+		if p.Raft.IsLeader() { // otherwise states may lack its consumers
+			leads = append(leads, p.Group)
+		}
+	}
+	last := State{Leads: leads, Through: r.through}
+	if !r.Groups {
+		last.Coordinated = cs.Readers(r.Name)
+	}
+	return append(states, last), err
+}
+
+// consumersHere answers for the partitions that this node leads.
+func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) {
+	if r.First != 0 {
+		p, err := cs.replicas.FindLed(r.First, 0)
+		if err != nil {
+			return nil, err
+		}
+		if r.Count {
+			return []State{{OfDoor: new(len(Of(p).Notes()))}}, nil
+		}
+		return Of(p).States(""), nil
+	}
+	if r.Redriven != nil {
+		cs.forgetDeadLetters(r.Redriven)
+		return nil, nil
+	}
+	if r.Groups {
+		return cs.groupsHere(r.Name), nil
+	}
+	cs.idle.use(time.Now(), r.InUse...)
+	budget := int64(countBytes)
+	forOldest := int64(oldestBytes)
+	forSamples := int64(sampleBytes)
+	everyone := r.Name == "" && r.Range.After == "" && r.through == ""
+	if r.Change != nil {
+		budget = previewBytes
+	} else if r.Routine {
+		budget = routineBytes
+	}
+	for _, p := range cs.replicas.Partitions.All() {
+		leads := !p.Gone.Load() && p.Raft.IsLeader()
+		unconcerned := r.Change != nil && !concerns(r.Change, p)
+		if !leads || unconcerned || !r.Range.HasStream(p.Stream().ID) {
+			continue
+		}
+		if r.Change != nil {
+			changed, err := Of(p).change(r.Change, &budget)
+			if err != nil {
+				return all, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
+			}
+			all = append(all, changed...)
+			continue
+		}
+		var states, idle []State
+		switch {
+		case r.Name != "":
+			states = Of(p).States(r.Name)
+		case r.Watched:
+			states, idle = Of(p).splitStates(1, nil)
+		default:
+			states, idle = Of(p).splitStates(math.MaxInt, func(name string) bool { return r.Range.HasName(name, r.through) })
+		}
+		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
+		Of(p).countLeft(states, everyone, &budget, &forOldest)
+		Of(p).pace.addProgress(states, time.Now())
+		Of(p).lookAtLeft(states, &forOldest)
+		if r.Watched {
+			Of(p).sampleMatch(states, &forSamples)
+		}
+		all = append(append(all, states...), idle...)
+	}
+	if c := r.Change; c != nil && movesAll(c) {
+		cs.NoteMoved(c.Name, c.Streams)
+	}
+	return all, nil
+}

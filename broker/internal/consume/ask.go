@@ -1,0 +1,155 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/catalog"
+)
+
+// answers is what the nodes have said to a consumersRequest.
+type answers struct {
+	states   []State
+	readers  []Reader
+	answered map[uint64]bool // the groups of the partitions that are covered; only valid if the request changes nothing
+	through  string          // see api.ConsumerPage
+}
+
+// described returns the states with the members of Kafka groups. A deposed leader may have answered besides the new one, so
+// it keeps only the state that has got further.
+func (a *answers) described() (all []api.ConsumerState) {
+	type place struct {
+		replica.Key
+		name string
+	}
+	all = slices.Grow(all, len(a.states))
+	index := make(map[place]int, len(a.states))
+	for i := range a.states {
+		s := a.states[i].ConsumerState
+		s.Readers = a.states[i].Unwatched
+		at := place{replica.Key{Stream: a.states[i].StreamID, Number: s.Partition}, s.Name}
+		if j, twice := index[at]; !twice {
+			index[at] = len(all)
+			all = append(all, s)
+		} else if cmp.Or(cmp.Compare(s.High, all[j].High), cmp.Compare(s.Floor, all[j].Floor)) > 0 {
+			all[j] = s
+		}
+	}
+	addReaders(all, a.readers)
+	return all
+}
+
+// askEveryone asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the answers of the others are
+// valid. enough may be nil. If it returns true after an answer, the call does not wait for the other nodes.
+func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (got answers, err error) {
+	answered := make(map[uint64]bool)
+	got.answered = answered
+	state := cs.Catalog.State()
+	if !request.Routine {
+		request.Stamp = StampOf(state)
+	}
+	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(state), peer.AskConsumers, request) {
+		if r.Err != nil {
+			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
+			continue
+		}
+		if last := len(r.Reply) - 1; last >= 0 && r.Reply[last].Leads != nil {
+			got.readers = append(got.readers, r.Reply[last].Coordinated...)
+			if through := r.Reply[last].Through; through != "" {
+				got.through = min(cmp.Or(got.through, through), through)
+			}
+			for _, group := range r.Reply[last].Leads {
+				answered[group] = true
+			}
+		}
+		got.states = slices.Grow(got.states, len(r.Reply))
+		for _, s := range r.Reply {
+			s.Stream = state.Streams[s.StreamID]
+			if s.Stream != nil {
+				got.states = append(got.states, s)
+			}
+		}
+		if enough != nil && enough(answered) {
+			break
+		}
+	}
+	return got, err
+}
+
+// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name is
+// empty. It also returns the partitions that did not answer, which may have it too.
+func (cs *Consumers) Consumers(ctx context.Context, name string) ([]api.ConsumerState, []api.SilentPartition) {
+	page := cs.Page(ctx, api.ConsumerRange{Name: name})
+	return page.States, page.Silent
+}
+
+// askPatiently asks all nodes. If all nodes answer and none leads a partition, that partition is usually new or
+// changes its leader. It then asks again, for up to peer.StatusTime in all.
+func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest, streams []*catalog.Stream) (answers, []api.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	found, silent, err := cs.describe(ctx, request, streams)
+	for wait := 10 * time.Millisecond; err == nil && len(silent) > 0; wait = min(2*wait, peer.StatusTime/8) {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return found, silent
+		}
+		foundNow, silentNow, err := cs.describe(ctx, request, streams)
+		if err != nil {
+			break // the previous round has the answers of all nodes
+		}
+		found = foundNow
+		silent = silentNow
+	}
+	return found, silent
+}
+
+// Routine is Consumers for all of them, but asks once and reads less. More of its numbers of records are upper limits.
+func (cs *Consumers) Routine(ctx context.Context) (found []api.ConsumerState, silent []api.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	got, silent, _ := cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living()) // silent says more than the error
+	return got.described(), silent
+}
+
+// OfStream is Routine for one stream. It waits only for the leaders of that stream, and reports whether all answered.
+func (cs *Consumers) OfStream(ctx context.Context, st *catalog.Stream) (found []api.ConsumerState, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	all := func(answered map[uint64]bool) bool {
+		return !slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return !answered[p.Group] })
+	}
+	got, _ := cs.askEveryone(ctx, consumersRequest{Routine: true}, all)
+	return slices.DeleteFunc(got.described(), func(c api.ConsumerState) bool { return c.Stream.ID != st.ID }), all(got.answered)
+}
+
+// describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
+// error names the nodes that did not answer; the other results are valid with it.
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*catalog.Stream) (got answers, silent []api.SilentPartition, err error) {
+	got, err = cs.askEveryone(ctx, r, nil)
+	return got, cs.unanswered(streams, got.answered), err
+}
+
+// unanswered returns the partitions of streams that still exist, except those of the answered groups.
+func (cs *Consumers) unanswered(streams []*catalog.Stream, answered map[uint64]bool) (silent []api.SilentPartition) {
+	state := cs.Catalog.State()
+	for _, st := range streams {
+		if now := state.Streams[st.ID]; now == nil || now.Deleted != 0 {
+			continue
+		}
+		for i, p := range st.Partitions {
+			if !answered[p.Group] {
+				silent = append(silent, api.SilentPartition{Stream: st, Partition: uint32(i)})
+			}
+		}
+	}
+	return silent
+}

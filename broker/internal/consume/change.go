@@ -1,0 +1,151 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base/api"
+	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/broker/internal/consume/external"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// ChangeConsumer changes a consumer in its partitions; see engine.Caller.ChangeConsumer.
+func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
+	got, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
+	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {
+		return nil, external.CannotPause(change.Name)
+	}
+	if errors.Is(err, raft.ErrNoPeer) && env.ToWire(err) == nil { // a refusal by another node says more
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+			Message: "a node that may lead a partition of the consumer does not answer: repeat the call"}
+	}
+	return got.described(), err
+}
+
+// Preview returns what a seek would do in the partitions that some servers lead, as far as they answer.
+func (cs *Consumers) Preview(ctx context.Context, servers []raft.ServerID, change api.ConsumerChange) (all []api.ConsumerState) {
+	change.Check = true
+	for r := range peer.AskAll[[]State](ctx, cs.peers, servers, peer.AskConsumers, consumersRequest{Name: change.Name, Change: &change}) {
+		for _, s := range r.Reply {
+			s.Stream = cs.Catalog.State().Streams[s.StreamID]
+			if s.Stream != nil {
+				all = append(all, s.ConsumerState)
+			}
+		}
+	}
+	return all
+}
+
+// CheckRoom returns an error if full disks would keep a partition of the stream from storing a change.
+func (cs *Consumers) CheckRoom(st *catalog.Stream, c *api.ConsumerChange) error {
+	for n := range uint32(len(st.Partitions)) {
+		changed := !c.Check && coversPartition(c, n)
+		if err := cs.peers.CheckRoom(st, n); changed && err != nil {
+			return env.Concerning(err, wire.About{Consumer: c.Name})
+		}
+	}
+	return nil
+}
+
+// NoteMoved is called at all nodes when an operator has moved or removed a consumer, and so has dealt with its failures.
+func (cs *Consumers) NoteMoved(name string, streams []uint64) {
+	cs.Failures.Forget(func(f *diagnose.Cause) bool {
+		own := f.Consumer == name && f.Kind != diagnose.Rewound
+		outdated := own || f.Kind == diagnose.Matched
+		return outdated && slices.Contains(streams, f.Stream)
+	})
+}
+
+func concerns(c *api.ConsumerChange, p *replica.Partition) bool {
+	return slices.Contains(c.Streams, p.Stream().ID) && coversPartition(c, p.Number)
+}
+
+func coversPartition(c *api.ConsumerChange, n uint32) bool {
+	return c.Partition == nil || *c.Partition == n
+}
+
+// movesAll reports whether a change moves or removes a consumer in all partitions of its streams.
+func movesAll(c *api.ConsumerChange) bool {
+	moves := c.Reject == nil && c.PauseUntil == nil
+	return moves && !c.Check && c.Partition == nil
+}
+
+// change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
+// none if the partition has no consumer that the change concerns.
+func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
+	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
+		return nil, err
+	}
+	refused := func() bool { return !c.Check && !c.IsLocal() && a.inCatalog(c.Name) }
+	if refused() {
+		return nil, errImported(c.Name)
+	}
+	changed, err := a.changeClaimed(c, budget)
+	if err == nil && refused() { // the import may have missed the change
+		return nil, errImported(c.Name)
+	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
+		if c.PauseUntil != nil {
+			return changed, a.pauseExternal(c.Name, *c.PauseUntil)
+		}
+		a.consumers.idle.use(time.Now(), c.Name)
+		a.consumers.OnConsumerChange(changed[0].StreamID, c.Name)
+	}
+	return changed, err
+}
+
+func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found []State, err error) {
+	defer a.Claim(c.Name)()
+	found = a.States(c.Name)
+	if len(found) == 0 {
+		return nil, nil
+	}
+	if c.Authorized != nil && !slices.ContainsFunc(c.Authorized, found[0].Scope().Equal) {
+		return nil, nil
+	}
+	switch s := &found[0]; {
+	case c.Reject != nil:
+		err = a.reject(s, c)
+	case c.PauseUntil != nil && c.Check:
+	case c.PauseUntil != nil:
+		err = a.pause(s.Name, *c.PauseUntil)
+	case c.Remove && !c.Check:
+		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
+	case !c.Remove:
+		err = a.seek(s, c, budget)
+	}
+	return found, err
+}
+
+// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
+// members end.
+func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
+	err := a.Command(func(out *consumers.Commands) {
+		if now := a.state.Consumer(name); now != nil {
+			delete(a.fences, name) // a Kafka commit that is under way must not undo the change
+			add(now, out)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.currentGroupLocked(name)
+	a.followsLocked(name)
+	return nil
+}
+
+func errMoved(name string) error {
+	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was moved: consume again", name)}
+}

@@ -1,0 +1,44 @@
+package consume
+
+import "time"
+
+// ExpireConsumers removes the consumers outside the catalog that had no members for as long as they say. An election
+// restarts that time.
+func (cs *Consumers) ExpireConsumers(now time.Time) {
+	for _, p := range cs.replicas.Partitions.All() {
+		Of(p).expire(now)
+	}
+}
+
+func (a *Partition) expire(now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.forgetCommitsLocked(now)
+	if !a.leads || a.part.Stream().RefusesConsumers() != nil {
+		a.unused = nil
+		return
+	}
+	unused := make(map[uint64]time.Time)
+	for c := range a.state.All() {
+		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
+			g.noteSkippedLocked()
+		}
+		inUse := a.groups[c.Name] != nil || a.uses[c.Name] != nil || c.PausedUntil > now.UnixMilli()
+		if c.Config.Expire == 0 || inUse || a.inCatalogLocked(c) {
+			continue
+		}
+		since, known := a.unused[c.ID]
+		if !known {
+			since = now
+			if c.Note != "" {
+				since = now.Add(doorPatience)
+			}
+		}
+		unused[c.ID] = since
+		if now.Sub(since) >= c.Config.Expire {
+			a.commands.Remove(c.ID)
+		}
+	}
+	a.unused = unused
+	a.flushLocked()
+}

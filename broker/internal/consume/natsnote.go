@@ -1,0 +1,63 @@
+package consume
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/replica/streamnotes"
+	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/interop/importnames"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ofDoor reports whether a door has made the consumer.
+func ofDoor(st *catalog.Stream, c *consumers.Consumer) bool { return doorNote(st, c) != "" }
+
+// doorNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
+func doorNote(st *catalog.Stream, c *consumers.Consumer) string {
+	if c.Note != "" || c.Definition != 0 {
+		return c.Note
+	}
+	_, name, dotted := strings.Cut(c.Name, ".")
+	if note := streamnotes.NATSConsumers.Of(name).In(st.Notes); note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
+		return note
+	}
+	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
+		for name, note := range streamnotes.NATSConsumers.All(st.Notes) {
+			if importnames.ConsumerName(st.Name, name) == c.Name {
+				return note
+			}
+		}
+	}
+	return ""
+}
+
+// deliverSubject returns the subject to which a NATS consumer pushes its records, or "".
+func deliverSubject(note string) string {
+	if !strings.Contains(note, `"deliver_subject"`) {
+		return ""
+	}
+	return notedSettings(note).DeliverTo
+}
+
+// externalSettings are the settings of a NATS consumer that this package needs.
+type externalSettings struct {
+	Name       string    `json:"name"`
+	DeliverTo  string    `json:"deliver_subject"`
+	PauseUntil time.Time `json:"pause_until"`
+}
+
+// notedSettings decodes the JSON with which the note of a NATS consumer ends.
+func notedSettings(note string) externalSettings {
+	var settings struct {
+		Config externalSettings `json:"config"`
+	}
+	if json.Unmarshal([]byte(note), &settings) != nil { // the name of the consumer stands before them
+		_, note, _ = strings.Cut(note, " ")
+		_ = json.Unmarshal([]byte(note), &settings) // the front end does not run a consumer whose settings it cannot read
+	}
+	return settings.Config
+}
