@@ -90,7 +90,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 			return nil, err
 		}
 		if r.Count {
-			return []State{{OfDoor: new(len(Of(p).Notes()))}}, nil
+			return []State{{NATSCount: new(len(Of(p).Notes()))}}, nil
 		}
 		return Of(p).States(""), nil
 	}

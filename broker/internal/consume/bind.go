@@ -61,7 +61,7 @@ func (a *Partition) stepLocked(name string) step {
 	switch {
 	case c == nil && s.reads:
 		return s
-	case c == nil, ofDoor(st, c):
+	case c == nil, ofNATS(st, c):
 		return step{}
 	case c.Revision > table.Last:
 		return step{need: newerCatalog}
@@ -80,13 +80,13 @@ func (a *Partition) stepLocked(name string) step {
 	s.floor = c.Floor
 	s.end = c.End()
 	s.owns = s.to == owner
-	needsNoReader := c.Dormant || local
+	mayStayUnread := c.Dormant || local
 	switch deleted := table.Deleted(name, id); {
 	case deleted && !s.reads:
 		s.need = removing
 	case deleted:
 		s.fresh = true
-	case !s.reads && needsNoReader:
+	case !s.reads && mayStayUnread:
 		s.need = nothing
 	case s.to == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
 		s.need = removing
@@ -139,7 +139,7 @@ func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
 // the notes of a redrive. A native member brings the last two into it.
 func (a *Partition) localLocked(c *consumers.Consumer) bool {
 	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && a.groups[c.Name] == nil
-	foreign := a.ofKafkaLocked(c) || ofDoor(a.part.Stream(), c)
+	foreign := a.ofKafkaLocked(c) || ofNATS(a.part.Stream(), c)
 	staysOut := redrive || foreign
 	return c.Definition == 0 && staysOut
 }

@@ -96,7 +96,7 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 		return nil, errImported(c.Name)
 	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
 		if c.PauseUntil != nil {
-			return changed, a.pauseExternal(c.Name, *c.PauseUntil)
+			return changed, a.pauseNATS(c.Name, *c.PauseUntil)
 		}
 		a.consumers.idle.use(time.Now(), c.Name)
 		a.consumers.OnConsumerChange(changed[0].StreamID, c.Name)

@@ -26,8 +26,8 @@ type State struct {
 	Through     string   `json:",omitempty"` // see api.ConsumerPage
 	Coordinated []Reader `json:",omitempty"`
 
-	// OfDoor is how many consumers a door has stored. It is only in the answer to Count, which has nothing else.
-	OfDoor *int `json:",omitempty"`
+	// NATSCount is how many consumers a door has stored. It is only in the answer to Count, which has nothing else.
+	NATSCount *int `json:"OfDoor,omitempty"`
 
 	ID      uint64             `json:"-"` // of the consumer
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
@@ -105,8 +105,8 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			}
 		}
 		a.describeCommitLocked(&s)
-		if ofDoor(p.Stream(), c) {
-			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
+		if ofNATS(p.Stream(), c) {
+			s.addNATS(storedScope(p.Stream(), c), a.uses[c.Name])
 		} else {
 			s.delays = c.Config.Kind == wire.KindQueue
 		}

@@ -31,7 +31,7 @@ func (a *Partition) expire(now time.Time) {
 		if !known {
 			since = now
 			if c.Note != "" {
-				since = now.Add(doorPatience)
+				since = now.Add(natsPatience)
 			}
 		}
 		unused[c.ID] = since

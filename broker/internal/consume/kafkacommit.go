@@ -160,14 +160,14 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	c := a.state.Consumer(r.Name)
 	answer.Has = storedScope(st, c)
 	otherKind := c != nil && c.Config.Kind != wire.KindPositions
-	ofNATS := c != nil && ofDoor(st, c)
+	isNATS := c != nil && ofNATS(st, c)
 	changesUnderMembers := r.Action != fetchOffset && a.groups[r.Name] != nil
 	switch {
 	case !a.leads, c == nil && a.inheriting:
 		return a.part.NotLeader()
 	case st.RefusesConsumers() != nil:
 		return st.RefusesConsumers()
-	case otherKind, ofNATS, changesUnderMembers:
+	case otherKind, isNATS, changesUnderMembers:
 		return errTaken(r.Name)
 	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+

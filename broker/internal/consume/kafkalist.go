@@ -34,7 +34,7 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		st := a.part.Stream()
 		a.mu.Lock()
 		for _, c := range a.namedLocked(name) {
-			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofDoor(st, c) {
+			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofNATS(st, c) {
 				done[k] = true
 				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, Definition: c.Definition,
 					Name: c.Name, Config: c.Config})

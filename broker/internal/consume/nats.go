@@ -59,23 +59,23 @@ func (a *Partition) Notes() map[string]string {
 	defer a.mu.Unlock()
 	notes := make(map[string]string)
 	for c := range a.state.All() {
-		if ofDoor(st, c) {
+		if ofNATS(st, c) {
 			notes[c.Name] = c.Note
 		}
 	}
 	return notes
 }
 
-// CountOfDoor asks the leader of a stream with one partition how many consumers the door has stored there.
-func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *catalog.Stream) (int, error) {
+// CountNATS asks the leader of a stream with one partition how many consumers the door has stored there.
+func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stream) (int, error) {
 	var found []State
 	if err := replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID, Count: true}, &found); err != nil {
 		return 0, err
 	}
-	if len(found) != 1 || found[0].OfDoor == nil {
+	if len(found) != 1 || found[0].NATSCount == nil {
 		return 0, errors.New("the answer of the leader has no count of consumers")
 	}
-	return *found[0].OfDoor, nil
+	return *found[0].NATSCount, nil
 }
 
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
@@ -145,11 +145,11 @@ func (a *Partition) Restart(name string, id, offset uint64) (uint64, error) {
 	return a.idOf(name)
 }
 
-// externalMember stands for the clients of such a door among the members of a consumer.
-const externalMember = "(NATS)"
+// natsMember stands for the clients of such a door among the members of a consumer.
+const natsMember = "(NATS)"
 
-// doorPatience is how much longer than Config.Expire a door has to begin to run its consumer. Then the door decides when the consumer ends.
-const doorPatience = time.Minute
+// natsPatience is how much longer than Config.Expire a door has to begin to run its consumer. Then the door decides when the consumer ends.
+const natsPatience = time.Minute
 
 // Watch has descriptions of a consumer include its use, until stop.
 func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
@@ -168,8 +168,8 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 	}
 }
 
-// addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
-func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
+// addNATS corrects the description of a consumer of a door. use is nil if the door does not run it.
+func (s *State) addNATS(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
 	s.Config.Filters = uses.Reads
 	s.DeliverTo = uses.DeliverTo
 	onlyHeld := s.failure != nil && s.failure.Reason == ""
@@ -186,7 +186,7 @@ func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use])
 		silence += max(consumers.DefaultAckWait, s.Config.AckWait)
 	}
 	if time.Since(u.Used) < silence {
-		s.Members = append(s.Members, externalMember)
+		s.Members = append(s.Members, natsMember)
 	}
 	if u.Failure.Deliveries > 0 && u.Failure.Offset >= s.Floor {
 		s.failure = &u.Failure

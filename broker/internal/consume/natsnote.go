@@ -13,11 +13,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ofDoor reports whether a door has made the consumer.
-func ofDoor(st *catalog.Stream, c *consumers.Consumer) bool { return doorNote(st, c) != "" }
+// ofNATS reports whether a door has made the consumer.
+func ofNATS(st *catalog.Stream, c *consumers.Consumer) bool { return natsNote(st, c) != "" }
 
-// doorNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
-func doorNote(st *catalog.Stream, c *consumers.Consumer) string {
+// natsNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
+func natsNote(st *catalog.Stream, c *consumers.Consumer) string {
 	if c.Note != "" || c.Definition != 0 {
 		return c.Note
 	}
@@ -43,17 +43,17 @@ func deliverSubject(note string) string {
 	return notedSettings(note).DeliverTo
 }
 
-// externalSettings are the settings of a NATS consumer that this package needs.
-type externalSettings struct {
+// natsSettings are the settings of a NATS consumer that this package needs.
+type natsSettings struct {
 	Name       string    `json:"name"`
 	DeliverTo  string    `json:"deliver_subject"`
 	PauseUntil time.Time `json:"pause_until"`
 }
 
 // notedSettings decodes the JSON with which the note of a NATS consumer ends.
-func notedSettings(note string) externalSettings {
+func notedSettings(note string) natsSettings {
 	var settings struct {
-		Config externalSettings `json:"config"`
+		Config natsSettings `json:"config"`
 	}
 	if json.Unmarshal([]byte(note), &settings) != nil { // the name of the consumer stands before them
 		_, note, _ = strings.Cut(note, " ")

@@ -16,7 +16,7 @@ import (
 // NATS consumer has its pause in its settings, where NATS clients see and change it.
 func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 	until := c.PausedUntil
-	if note := doorNote(st, c); strings.Contains(note, `"pause_until"`) {
+	if note := natsNote(st, c); strings.Contains(note, `"pause_until"`) {
 		until = notedSettings(note).PauseUntil.UnixMilli()
 	}
 	if until <= nowMs() {
@@ -30,19 +30,19 @@ func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 func (a *Partition) pause(name string, until int64) error {
 	defer a.Changed(name)
 	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if c.PausedUntil != until && !ofDoor(a.part.Stream(), c) {
+		if c.PausedUntil != until && !ofNATS(a.part.Stream(), c) {
 			out.Pause(name, until)
 		}
 	})
 }
 
-// pauseExternal is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.
-func (a *Partition) pauseExternal(name string, until int64) error {
+// pauseNATS is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.
+func (a *Partition) pauseNATS(name string, until int64) error {
 	st := a.part.Stream()
 	note := ""
 	a.mu.Lock()
 	if c := a.state.Consumer(name); c != nil {
-		note = doorNote(st, c)
+		note = natsNote(st, c)
 	}
 	a.mu.Unlock()
 	if note == "" {
@@ -52,7 +52,7 @@ func (a *Partition) pauseExternal(name string, until int64) error {
 	if until != 0 {
 		end = time.UnixMilli(until)
 	}
-	return a.consumers.PauseExternal(st.Name, notedSettings(note).Name, end)
+	return a.consumers.PauseNATS(st.Name, notedSettings(note).Name, end)
 }
 
 // pauseCheck is how often a paused group looks whether its pause has ended. The end is a time of the wall clock, which

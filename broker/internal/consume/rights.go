@@ -21,7 +21,7 @@ func storedScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 		return nil
 	}
 	s := ScopeOf(&c.Config)
-	if note := doorNote(st, c); note != "" {
+	if note := natsNote(st, c); note != "" {
 		if env.CoversAll(st, s.Reads) { // it reads only this stream, so rights on the stream's subjects suffice
 			s.Reads = st.AllSubjects()
 		}

@@ -91,7 +91,7 @@ func (g *group) admitLocked(m *Member) {
 			r.claiming = append(r.claiming, m)
 			return
 		}
-	} else if !ofDoor(a.part.Stream(), g.consumer) {
+	} else if !ofNATS(a.part.Stream(), g.consumer) {
 		m.listing.ticket = rand.Uint64() | 1
 	}
 	m.claims.refuseRest()

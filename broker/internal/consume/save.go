@@ -109,7 +109,7 @@ func (a *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer
 		s.PausedUntil = 0
 	}
 	var settings struct{ Config struct{ Name string } }
-	if note := doorNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
+	if note := natsNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
 		s.Note = settings.Config.Name + " " + note
 	}
 	return s, storedScope(st, c)

@@ -20,7 +20,7 @@ type View struct {
 	Scope       scope.Consumer
 	PausedUntil int64 `json:",omitempty"` // 0 unless it is paused now
 	Since       int64 `json:",omitempty"`
-	OfDoor      bool  `json:",omitempty"`
+	OfNATS      bool  `json:"OfDoor,omitempty"`
 	Kafka       bool  `json:",omitempty"` // only Kafka clients use it
 	Rejoining   bool  `json:",omitempty"` // the members of the last leader may be on their way
 	Live        bool  `json:",omitempty"` // it has Members
@@ -49,7 +49,7 @@ func (a *Partition) viewLocked(name string) *View {
 		return nil
 	}
 	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *storedScope(st, c), PausedUntil: pausedUntil(st, c),
-		Since: c.Since, OfDoor: ofDoor(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
+		Since: c.Since, OfNATS: ofNATS(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
 	if g := a.groups[name]; g != nil {
 		v.Members = slices.Clone(g.members)
 		v.Live = len(g.members) > 0

@@ -308,7 +308,7 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 			return errOtherKind(name, v.Config.Kind)
 		case changes != "" && x.who.Intent == scope.ToCreate:
 			return errWouldChange(name, changes)
-		case v.OfDoor:
+		case v.OfNATS:
 			return errOfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
 			return errOtherFilters(x.q, v.Config.Filters)

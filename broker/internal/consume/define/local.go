@@ -15,7 +15,7 @@ import (
 
 // natsConsumer returns the NATS consumer that a partition has under a name, or nil.
 func natsConsumer(a *consume.Partition, name string) *consume.View {
-	if v := a.View(name); v != nil && v.OfDoor {
+	if v := a.View(name); v != nil && v.OfNATS {
 		return v
 	}
 	return nil
@@ -92,7 +92,7 @@ func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q 
 		return err
 	}
 	switch {
-	case v.OfDoor:
+	case v.OfNATS:
 		return checkNATS(v, q, who)
 	case v.Kafka:
 		return errOfKafka(q.Consumer)

@@ -543,7 +543,7 @@ func (s *Server) countConsumers(ctx context.Context, st *catalog.Stream) int {
 	if p, err := s.replicas.FindLed(st.ID, 0); err == nil { // account info asks for every stream, so this must be cheap
 		return len(consume.Of(p).Notes())
 	}
-	if n, err := consume.CountOfDoor(ctx, s.replicas, st); err == nil {
+	if n, err := consume.CountNATS(ctx, s.replicas, st); err == nil {
 		return n
 	}
 	return len(jsapi.KeptConsumers(st))

@@ -162,7 +162,7 @@ func TestQuestionOutlastsAnElection(t *testing.T) {
 		}
 		leader.cutPower()
 		w.succeeds("question", 5*time.Second, func(ctx context.Context) error {
-			_, err := consume.CountOfDoor(ctx, m.node().Replicas, m.node().Catalog.State().Stream("a"))
+			_, err := consume.CountNATS(ctx, m.node().Replicas, m.node().Catalog.State().Stream("a"))
 			return err
 		})
 		w.heal()
