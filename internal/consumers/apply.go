@@ -33,7 +33,7 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			note := d.string()
 			if d.err == nil {
 				if c := s.Consumer(name); c != nil {
-					c.Binding = Binding{} // the door takes it over
+					c.Binding = Binding{} // the NATS front end takes it over
 				}
 				s.configure(name, offset, config)
 				s.byName[name].Note = note

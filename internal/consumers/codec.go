@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ErrFormat means that this program cannot read a command or a snapshot. A newer program wrote it, or it is damaged.
+// ErrFormat means that this build cannot read a command or a snapshot. A newer one wrote it, or it is corrupt.
 var ErrFormat = errors.New("consumers: unknown format")
 
 // decoder reads fields from the front of b. After the first error, all further fields are zero.

@@ -78,8 +78,8 @@ func (c *Commands) Failed(id uint64, f *Failure) {
 // Seek has the consumer begin again at an offset.
 func (c *Commands) Seek(id, offset uint64) { c.numbers(opSeek, id, offset) }
 
-// Commit sets the floor of a consumer with positions, forward or back, and its Metadata. If there is no consumer with this name, it makes one
-// without filters. It does nothing to a queue.
+// Commit sets the floor of a consumer group, forward or back, and its Metadata. If there is no consumer with this name,
+// it makes one without filters. It does nothing to a queue.
 func (c *Commands) Commit(name string, offset uint64, metadata string) {
 	c.begin(opCommit)
 	c.b = appendString(binary.AppendUvarint(appendString(c.b, name), offset), metadata)
@@ -103,7 +103,7 @@ func (c *Commands) Fence(revision uint64) { c.numbers(opFence, revision) }
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
-// Grant notes that a member gets the partition of a consumer with positions: all unfinished records count as delivered to it.
+// Grant notes that a member gets the partition of a consumer group: all unfinished records count as delivered to it.
 func (c *Commands) Grant(id uint64, member string) {
 	c.Failed(id, &Failure{Count: math.MaxUint64, Reason: member})
 }

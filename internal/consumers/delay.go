@@ -1,10 +1,11 @@
 package consumers
 
-// A record may have a time before which no worker gets it. Nothing of that is replicated, and the queue does not remember it for a record that
-// waits for an earlier one of its key. So the caller calls Delay whenever it has read such a record, and before Take.
+// A record may have a time before which no worker gets it. Nothing of that is replicated, and the queue does not
+// remember it for a record that waits for an earlier one of its key. So the caller calls Delay whenever it has read such
+// a record, and before Take.
 
-// Delay keeps a record that was offered from the workers until due, which is delay after it was stored. It does nothing if the record is finished,
-// was given out, or waits for an earlier one of its key. more is as in Offer.
+// Delay keeps a record that was offered from the workers until due, which is delay after it was stored. It does nothing
+// if the record is finished, was given out, or waits for an earlier one of its key. more is as in Offer.
 func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 	if due <= now {
 		return q.wanted > 0
@@ -19,7 +20,8 @@ func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 
 func (r *record) delayed(now int64) bool { return r.deliveries == 0 && r.due > now }
 
-// Recheck has the caller read the delayed records of r again, because some may not exist any more. It returns whether there are any.
+// Recheck has the caller read the delayed records of r again, because some may not exist any more. It returns whether
+// there are any.
 func (q *Queue) Recheck(r Range, now int64) (some bool) {
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; i++ {
 		if q.live[i].delayed(now) {

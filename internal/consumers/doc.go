@@ -2,16 +2,16 @@
 //
 //	State  what a partition remembers of its consumers. It is replicated: every replica applies the same commands
 //	Queue  which worker of a queue has which records. Only the leader has it, in memory
-//	Owner  which member of a consumer with positions reads a partition. Every leader gets the same answer
+//	Owner  which member of a consumer group reads a partition. Every leader gets the same answer
 //
 // # Progress
 //
 // A consumer has a floor: it has finished with all records below that offset. Above the floor, the state has the ranges of records that are
-// done, and the records that failed: how often they were delivered, and when they may be delivered next. A consumer with positions only has
+// done, and the records that failed: how often they were delivered, and when they may be delivered next. A consumer group only has
 // a floor. What workers hold at the moment is not replicated: they claim it from the next leader. That one knows whom to expect
 // from the roster, which a queue has as its Mark: a little-endian u64 for the ticket of each worker, and then the byte 0xff.
 //
-// A consumer with positions also has one failure that covers all its unfinished records. Its Reason names the member that last got the partition.
+// A consumer group also has one failure that covers all its unfinished records. Its Reason names the member that last got the partition.
 //
 // # Commands
 //
@@ -25,10 +25,10 @@
 //	  5 remove    | ID
 //	  6 lost      | ID | Offset | Length | Count      counts records of this range that retention has deleted
 //	  7 told      | ID | Offset                       notes that a member knows of the lost records below this offset
-//	  8 noted     | Name string | Offset | Config | Note string     configures, and sets the settings of a door
-//	  9 mark      | ID | Mark string                  sets the counters of a door
-//	 10 numbered  | ID | Number | Failure             notes a failure, with a door's number of the first delivery
-//	 11 commit    | Name string | Offset | Metadata string     makes a consumer with positions, or sets its floor; it keeps its ID
+//	  8 noted     | Name string | Offset | Config | Note string     configures, and sets the settings of the NATS front end
+//	  9 mark      | ID | Mark string                  sets the counters of the NATS front end
+//	 10 numbered  | ID | Number | Failure             notes a failure, with the NATS front end's number of the first delivery
+//	 11 commit    | Name string | Offset | Metadata string     makes a consumer group, or sets its floor; it keeps its ID
 //	 12 pause     | Name string | Until, Unix ms      sets the end of its pause; 0: none
 //	 13 since     | Name string | Since, Unix ms      sets where it starts in partitions that still lack it
 //	 14 bind      | Offset | Until | Fresh bool | Name string | Config | Binding     follows the catalog; 1 and 12 then do nothing
@@ -39,7 +39,7 @@
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
 //
 // IDs count up from 1 and are never used again, so a command for a consumer that was removed or has sought does nothing. Commands never
-// fail: what does not fit the state changes nothing. A program that does not know the version or a command stops, instead of ignoring it.
+// fail: what does not fit the state changes nothing. A build that does not know the version or a command stops, instead of ignoring it.
 //
 // # Snapshot
 //
@@ -47,11 +47,11 @@
 //	  ID | Name string | Config | Floor | done ranges: Gap, Count | Failures; their Offset is relative to the end of the one before
 //
 // If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
-// If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer goes on with: Note string | Mark string | the Number of each failure.
-// If a consumer is Committed or has Metadata, Version is 4, and each consumer goes on with: Committed bool | Metadata string.
-// If a consumer has a pause, Version is 5, and each consumer goes on with: Until.
-// If a consumer has Since, Version is 6, and each consumer goes on with: Since.
+// If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer continues with: Note string | Mark string | the Number of each failure.
+// If a consumer is Committed or has Metadata, Version is 4, and each consumer continues with: Committed bool | Metadata string.
+// If a consumer has a pause, Version is 5, and each consumer continues with: Until.
+// If a consumer has Since, Version is 6, and each consumer continues with: Since.
 // If a consumer has or had a Binding, Version is 7, each consumer ends with its Binding, and the snapshot with the number of
 // IDs that were given to such consumers.
-// If there is a fence, Version is 8, and the snapshot goes on with its Revision.
+// If there is a fence, Version is 8, and the snapshot continues with its Revision.
 package consumers

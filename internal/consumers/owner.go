@@ -8,10 +8,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Owners returns which member of a consumer with positions reads each partition: members[Owners(…)[i]] reads partitions[i]. Every node
+// Owners returns which member of a consumer group reads each partition: members[Owners(…)[i]] reads partitions[i]. Every node
 // gets the same answer from the same lists. Their order does not matter. members must not be empty.
 //
-// Each member gets as many partitions as the others, or one more. When a member comes or goes, few partitions move between the others.
+// Each member gets as many partitions as the others, or one more. When a member comes or goes, few partitions move
+// between the others.
 func Owners(members []string, partitions []wire.PartitionRef) []int {
 	hashes := make([]uint64, len(members))
 	byName := make([]int, len(members))

@@ -14,11 +14,12 @@ const (
 	// DefaultBackoff is the delay after a failed delivery if the queue does not say it.
 	DefaultBackoff = time.Second
 
-	// MaxOpen is how many records of a partition may be with workers, or wait for a retry or for their delay. Until some are done, the queue
-	// takes no later ones.
+	// MaxOpen is how many records of a partition may be with workers, or wait for a retry or for their delay. Until some
+	// are done, the queue takes no later ones.
 	MaxOpen = 1 << 16
-	// MaxRuns is how many runs of records may wait for an earlier record of their key. A run is any number of records with one key and
-	// consecutive offsets. The limit bounds the memory of the queue, and the ranges in the replicated state.
+	// MaxRuns is how many runs of records may wait for an earlier record of their key. A run is any number of records
+	// with one key and consecutive offsets. The limit bounds the memory of the queue, and the ranges in the replicated
+	// state.
 	MaxRuns = 1 << 19
 	// skipEvery is how many records that the queue does not want are passed before that is noted in the state.
 	skipEvery = 1 << 16
@@ -26,8 +27,8 @@ const (
 	restWaits = 4
 )
 
-// Queue decides which worker gets which records of one partition. It begins at the floor of its consumer, and learns of records by Offer.
-// Times are Unix ms. A Queue is not safe for concurrent use.
+// Queue decides which worker gets which records of one partition. It begins at the floor of its consumer, and learns of
+// records by Offer. Times are Unix ms. A Queue is not safe for concurrent use.
 //
 // Methods with a *Commands append to it what the state has to remember. The caller replicates that.
 type Queue struct {
@@ -153,8 +154,8 @@ func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 	}
 }
 
-// Next returns the offset from which the caller has to read, to give out records. ok is false if there is nothing to do before Wake, or until a
-// worker has room or there are later records.
+// Next returns the offset from which the caller has to read, to give out records. ok is false if there is nothing to do
+// before Wake, or until a worker has room or there are later records.
 func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 	q.wanted = q.room(now)
 	if q.wanted == 0 {
@@ -195,8 +196,8 @@ func (q *Queue) restWorker(w *Worker, now int64) {
 	q.wakeAt(w.rest)
 }
 
-// Offer tells the queue of the next record that it wants, with the hash of its key; 0: none. Offsets must ascend. A record that was offered
-// before is ignored. more is false if the workers have no room for records after this one.
+// Offer tells the queue of the next record that it wants, with the hash of its key; 0: none. Offsets must ascend. A
+// record that was offered before is ignored. more is false if the workers have no room for records after this one.
 func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	if offset < q.next || q.consumer.Next(offset) != offset {
 		return true
@@ -253,8 +254,8 @@ func (q *Queue) admit(r record) *record {
 	return &q.live[i]
 }
 
-// Left returns the records of r that are not finished and that no worker has, in no order. Of those that were not offered yet, the queue may
-// not want all.
+// Left returns the records of r that are not finished and that no worker has, in no order. Of those that were not
+// offered yet, the queue may not want all.
 func (q *Queue) Left(r Range) []Range {
 	left := q.consumer.Left(max(r.Start, q.next), r.End)
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; i++ {
@@ -268,7 +269,7 @@ func (q *Queue) Left(r Range) []Range {
 	return left
 }
 
-// Pass gives up the records of r that no worker has: retention has deleted them, they are damaged, or an operator skips them.
+// Pass gives up the records of r that no worker has: retention has deleted them, they are corrupt, or an operator skips them.
 func (q *Queue) Pass(r Range, out *Commands) {
 	q.unblock(r, out)
 	q.Exist(r, func(uint64) bool { return false }, out)
@@ -297,8 +298,9 @@ func (q *Queue) Drop(offset uint64, out *Commands) {
 	}
 }
 
-// Exist tells the queue which records of r there are. It gives up the others that could be given out: the stream keeps only the newest records of a
-// key, or they have expired. The caller must call it before each Take, because the end of a record lets the next one of its key follow.
+// Exist tells the queue which records of r there are. It gives up the others that could be given out: the stream keeps
+// only the newest records of a key, or they have expired. The caller must call it before each Take, because the end of a
+// record lets the next one of its key follow.
 func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; {
 		if q.live[i].worker != nil || exists(q.live[i].offset) {
@@ -338,8 +340,8 @@ type Delivery struct {
 	Deliveries uint32 // with this one
 }
 
-// Take gives records of r to one worker, and appends them to into. It returns no worker if none has room or there is no record for it. The
-// workers take turns, and each gets an equal part.
+// Take gives records of r to one worker, and appends them to into. It returns no worker if none has room or there is no
+// record for it. The workers take turns, and each gets an equal part.
 func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) {
 	w, ready, turn := q.pick(now)
 	if w == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// finish removes live[i:j] and notes that they are done, together with the unwanted records around them. The next records of their keys take their
-// place.
+// finish removes live[i:j] and notes that they are done, together with the unwanted records around them. The next
+// records of their keys take their place.
 func (q *Queue) finish(i, j int, out *Commands) {
 	var followers []record
 	done := Range{q.live[i].from, q.live[i].from}
@@ -132,8 +132,8 @@ func (q *Queue) fail(i int, due, now int64, reason string) {
 	}
 }
 
-// lastError is what a worker last said about the oldest record that fails. It may quote the record, and an erasure does not reach the state. So
-// only the leader has it, in memory.
+// lastError is what a worker last said about the oldest record that fails. It may quote the record, and an erasure does
+// not reach the state. So only the leader has it, in memory.
 type lastError struct {
 	offset uint64
 	reason string
@@ -269,8 +269,8 @@ func (q *Queue) Buried(offset uint64, out *Commands) {
 	}
 }
 
-// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are with another worker
-// or wait for one. The outcome counts for those that it has.
+// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are with
+// another worker or wait for one. The outcome counts for those that it has.
 func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Commands) (held bool) {
 	if c.Outcome == wire.OutcomeReturn {
 		q.restWorker(w, now)

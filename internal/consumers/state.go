@@ -13,7 +13,7 @@ const (
 	version = 1
 	// lossVersion is the version of a snapshot in which a consumer has lost records.
 	lossVersion = 2
-	// noteVersion is the version of a snapshot in which a door has noted something.
+	// noteVersion is the version of a snapshot in which the NATS front end has noted something.
 	noteVersion = 3
 	// metadataVersion is the version of a snapshot in which a consumer is Committed.
 	metadataVersion = 4
@@ -64,9 +64,9 @@ type Consumer struct {
 	Lost   uint64 // how many unfinished records retention has deleted
 	Untold Range  // has the lost records of which no member knows yet
 
-	// A door that delivers records by itself keeps these. The state does not look into them.
-	Note string // the door's settings
-	Mark string // the door's counters; a seek drops them
+	// The NATS front end, which delivers records by itself, keeps these. The state does not look into them.
+	Note string // the NATS front end's settings
+	Mark string // the NATS front end's counters; a seek drops them
 
 	Committed bool   // a client has committed an offset since the filters were set
 	Metadata  string // what a client has stored with its last commit; a seek drops it
@@ -87,7 +87,7 @@ type Failure struct {
 	Due           int64  // they may be delivered again at this time, Unix ms
 	Rejected      bool   // they are not delivered again, but become dead letters
 	Reason        string // what the worker said
-	Number        uint64 // a door's number of the first delivery; 0: it has none
+	Number        uint64 // the NATS front end's number of the first delivery; 0: it has none
 }
 
 func (f *Failure) end() uint64 { return f.Offset + f.Count }
@@ -182,7 +182,7 @@ func (c *Consumer) OldestFailure(from uint64) (f Failure, ok bool) {
 // Failures returns the failures, ascending.
 func (c *Consumer) Failures() []Failure { return slices.Clone(c.failed) }
 
-// Holder returns the member that last got the partition of a consumer with positions; "" if it is not known.
+// Holder returns the member that last got the partition of a consumer group; "" if it is not known.
 func (c *Consumer) Holder() string {
 	if f := c.failure(math.MaxUint64 - 1); f != nil {
 		return f.Reason

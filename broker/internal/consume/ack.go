@@ -12,8 +12,9 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. Partition.flush stores that in the
-// log of the partition, and then calls Client.Settled. The error says that the member does not hold the records; it goes on.
+// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. Partition.flush
+// stores that in the log of the partition, and then calls Client.Settled. The error says that the member does not hold
+// the records; it continues.
 func (m *Member) Acknowledge(c *wire.Consumed) error {
 	a := m.of
 	a.mu.Lock()

@@ -28,7 +28,7 @@ type consumersRequest struct {
 	// Redriven names a queue that has no dead letters left. The answer has no states.
 	Redriven *api.Redrive `json:"redriven,omitempty"`
 
-	// Watched leaves out most idle Kafka groups, and InUse names those with members; see idle.go.
+	// Watched leaves out most idle Kafka groups, and InUse names those with members; see kafkaidle.go.
 	Watched bool     `json:"watched,omitempty"`
 	InUse   []string `json:"in_use,omitempty"`
 
@@ -37,7 +37,7 @@ type consumersRequest struct {
 
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
-	// Count, with First, asks only for State.OfDoor.
+	// Count, with First, asks only for State.NATSCount.
 	Count bool `json:"count,omitempty"`
 }
 

@@ -46,8 +46,9 @@ func (a *answers) described() (all []api.ConsumerState) {
 	return all
 }
 
-// askEveryone asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the answers of the others are
-// valid. enough may be nil. If it returns true after an answer, the call does not wait for the other nodes.
+// askEveryone asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the
+// answers of the others are valid. enough may be nil. If it returns true after an answer, the call does not wait for the
+// other nodes.
 func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (got answers, err error) {
 	answered := make(map[uint64]bool)
 	got.answered = answered

@@ -11,8 +11,8 @@ import (
 const (
 	// backlogEvery is how often a node counts for its metrics what consumers have left.
 	backlogEvery = 10 * time.Second
-	// backlogBytes is how many bytes of records the node may read for one such count. Only a consumer that does not read all records of a
-	// stream needs that, and the age of the oldest record that is left.
+	// backlogBytes is how many bytes of records the node may read for one such count. Only a consumer that does not read
+	// all records of a stream needs that, and the age of the oldest record that is left.
 	backlogBytes = 8 << 20
 )
 
@@ -31,8 +31,8 @@ func (cs *Consumers) WatchBacklogs() {
 	}
 }
 
-// countBacklogs counts what the consumers have left in the partitions that this node leads. The consumers with most records left are counted
-// by themselves, and the others together.
+// countBacklogs counts what the consumers have left in the partitions that this node leads. The consumers with most
+// records left are counted by themselves, and the others together.
 func (cs *Consumers) countBacklogs() {
 	budget := int64(backlogBytes)
 	type key struct{ stream, consumer string }

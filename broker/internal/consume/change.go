@@ -81,8 +81,8 @@ func movesAll(c *api.ConsumerChange) bool {
 	return moves && !c.Check && c.Partition == nil
 }
 
-// change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
-// none if the partition has no consumer that the change concerns.
+// change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect.
+// It returns the state with the effect, or none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
 	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
 		return nil, errImported(c.Name)
-	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
+	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the NATS front end may wait for it
 		if c.PauseUntil != nil {
 			return changed, a.pauseNATS(c.Name, *c.PauseUntil)
 		}
@@ -127,8 +127,8 @@ func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found [
 	return found, err
 }
 
-// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
-// members end.
+// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is
+// another one afterwards, its members end.
 func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
 	err := a.Command(func(out *consumers.Commands) {
 		if now := a.state.Consumer(name); now != nil {

@@ -34,7 +34,7 @@ type Consumers struct {
 	catalogChanged chan struct{}
 	lastChanges    atomic.Pointer[tableChanges]
 	uses           lastUses
-	owners         owners                    // of consumers with positions
+	owners         owners                    // of consumer groups
 	pumps          chan struct{}             // holds one item for each queue that reads at present
 	idleSince      atomic.Pointer[time.Time] // see watchProgress
 	idle           idleGroups

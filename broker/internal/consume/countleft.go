@@ -16,13 +16,15 @@ import (
 // countBytes is how many bytes of records a node reads for one list of consumers, to count what they have left.
 const countBytes = 64 << 20
 
-// oldestBytes is how many it reads besides, to find the oldest records that they have left. So one long count does not hide those of all others.
+// oldestBytes is how many it reads besides, to find the oldest records that they have left. So one long count does not
+// hide those of all others.
 const oldestBytes = 16 << 20
 
 // fewLeft is up to how many records the node reads to learn their size. For more, it estimates the size.
 const fewLeft = 1 << 10
 
-// counts remembers how many records the consumers of one partition had left, so that the next count reads only what has changed since.
+// counts remembers how many records the consumers of one partition had left, so that the next count reads only what has
+// changed since.
 type counts struct {
 	mu    sync.Mutex         // held while somebody counts
 	known map[uint64]counted // by the ID of the consumer
@@ -35,8 +37,8 @@ type counted struct {
 	filters []string
 }
 
-// countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an upper limit. The search
-// for the oldest record has a budget of its own.
+// countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an
+// upper limit. The search for the oldest record has a budget of its own.
 func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int64) {
 	p := a.part
 	a.counts.mu.Lock()
@@ -134,8 +136,8 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 	return records, atMost
 }
 
-// recount returns the number of matching records in r. It begins with an earlier count if that saves work. If the budget is used up, the result
-// ends before r does.
+// recount returns the number of matching records in r. It begins with an earlier count if that saves work. If the budget
+// is used up, the result ends before r does.
 func recount(c *scanner, now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
 	overlaps := now.Start <= r.Start && r.Start <= now.End
@@ -158,5 +160,6 @@ func recount(c *scanner, now counted, r consumers.Range) counted {
 	return now
 }
 
-// mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each takes a read.
+// mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each
+// takes a read.
 const mostAged = 100

@@ -8,7 +8,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Nobody can tell afterwards which deleted records matched the filters of a consumer. So the leader counts them before retention deletes them.
+// Nobody can tell afterwards which deleted records matched the filters of a consumer. So the leader counts them before
+// retention deletes them.
 
 // tally is what this node has counted of the records that one consumer has lost.
 type tally struct {
@@ -20,8 +21,8 @@ type tally struct {
 	vague         bool
 }
 
-// CountLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It reads some of them to find
-// out which ones a consumer wants. If that is not enough, it counts too few.
+// CountLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It
+// reads some of them to find out which ones a consumer wants. If that is not enough, it counts too few.
 func (a *Partition) CountLost(from, to storage.Offset) {
 	a.awaitSteps()
 	p := a.part
@@ -68,7 +69,7 @@ func (a *Partition) losesEachOffset(filters []string) bool {
 	return env.CoversAll(st, filters) && st.KeepLatest == 0 && !a.part.HasRemovals()
 }
 
-// describeLossLocked sets how many records a consumer has lost, and whether a program has yet to learn of that.
+// describeLossLocked sets how many records a consumer has lost, and whether an application has yet to learn of that.
 func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
 	_, passed := a.sum(c.Left(0, s.Start)) // nobody has come to these yet
 	t, counted := a.tallies[c.ID]

@@ -105,7 +105,8 @@ func (a *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consu
 	return nil
 }
 
-// loseDead handles a record that was deleted or lost before it became a dead letter. It returns false if no member can be told of that.
+// loseDead handles a record that was deleted or lost before it became a dead letter. It returns false if no member can
+// be told of that.
 func (g *group) loseDead(gap replica.ReadError) (more bool) {
 	a := g.partition
 	a.mu.Lock()
@@ -121,8 +122,8 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 	return true
 }
 
-// publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If the stream has not kept
-// the record, there is nothing to copy. Error: *replica.ReadError if the record cannot be read.
+// publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If
+// the stream has not kept the record, there is nothing to copy. Error: *replica.ReadError if the record cannot be read.
 //
 // Each part of the letter has an ID, so a repetition stores nothing. A seek gives the consumer a new ID, and its records
 // can become dead letters again.

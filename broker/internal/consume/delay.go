@@ -25,8 +25,8 @@ type recheck struct {
 	erasures, settled uint64
 }
 
-// recheckLocked has a queue read its delayed records again if some may be erased, replaced or deleted. Otherwise such a record would hold back
-// the later ones of its key until its time.
+// recheckLocked has a queue read its delayed records again if some may be erased, replaced or deleted. Otherwise such a
+// record would hold back the later ones of its key until its time.
 func (g *group) recheckLocked(now time.Time) {
 	if g.queue == nil {
 		return
@@ -66,8 +66,9 @@ func (s *State) addDelays(d consumers.Delays) {
 	}
 }
 
-// passDelayed reads the records that a queue has left up to the first one that is due, as far as the budget goes, and adds those before it as
-// delayed. The queue itself has not read them if it has no worker with room. It returns the delay of that record.
+// passDelayed reads the records that a queue has left up to the first one that is due, as far as the budget goes, and
+// adds those before it as delayed. The queue itself has not read them if it has no worker with room. It returns the
+// delay of that record.
 func (s *State) passDelayed(c *scanner, now, skew int64) (delay int64) {
 	var d consumers.Delays
 	var keys map[string]bool // of the delayed records

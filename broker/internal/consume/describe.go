@@ -15,7 +15,7 @@ type State struct {
 	StreamID uint64
 
 	Committed bool `json:",omitempty"` // see consumers.Consumer
-	Unwatched bool `json:",omitempty"` // see idle.go
+	Unwatched bool `json:",omitempty"` // see kafkaidle.go
 	Kafka     bool `json:",omitempty"` // only Kafka clients use it
 
 	Definition uint64 `json:",omitempty"` // the ID of the consumer in the catalog; 0: only its partitions know it
@@ -26,7 +26,7 @@ type State struct {
 	Through     string   `json:",omitempty"` // see api.ConsumerPage
 	Coordinated []Reader `json:",omitempty"`
 
-	// NATSCount is how many consumers a door has stored. It is only in the answer to Count, which has nothing else.
+	// NATSCount is how many NATS consumers the partition has. It is only in the answer to Count, which has nothing else.
 	NATSCount *int `json:"OfDoor,omitempty"`
 
 	ID      uint64             `json:"-"` // of the consumer

@@ -1,5 +1,15 @@
-// Package consume runs consumers and queues at the leader of each partition: their members, who gets which record, and dead letters.
+// Package consume runs consumer groups and queues at the leader of each partition: their members, who gets which record,
+// and dead letters.
 //
-// Package define creates and changes consumers in the catalog, which the leaders follow (follow.go).
-// Package consumers has the state and its rules. Member.Acknowledge takes an ack, and Partition.flush stores it in the log of the partition.
+// Package consumers has the replicated state and its rules. Package define creates and changes consumers in the catalog.
+// NATS consumers, Kafka groups and the queues of redrives are local: only their partitions store them.
+//
+//	the catalog          follow.go decides when a leader follows it, and bind.go how
+//	members              member.go and group.go; ack.go stores their acks and commits in the log of the partition
+//	consumer groups      ownership.go, owners.go, recall.go, rejoin.go
+//	queues               queue.go, pump.go, frames.go; roster.go and claims.go after an election
+//	dead letters         deadletter.go, redrive.go; letters.go has their format
+//	operators            ask.go asks all nodes, and answer.go answers with describe.go or change.go
+//	backups and mirrors  save.go, restore.go, mirror.go
+//	other protocols      kafka*.go, nats*.go
 package consume

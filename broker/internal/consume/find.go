@@ -11,7 +11,7 @@ type recordFinder struct {
 	frameBuilder
 	skew int64 // how far the time of queues is ahead of that of records, in ms
 
-	// Look sets these.
+	// look sets these.
 	records []foundRecord
 	bytes   int   // of their keys and values
 	delays  bool  // some of them have a delay

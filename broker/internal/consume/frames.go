@@ -24,8 +24,8 @@ func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 	return raw, err
 }
 
-// build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
-// batch of which the member gets all records travels as it is stored.
+// build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered
+// equally often share a frame. A batch of which the member gets all records travels as it is stored.
 func (f *frameBuilder) build(out []byte, m frameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1

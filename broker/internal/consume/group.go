@@ -21,7 +21,7 @@ type group struct {
 	paused     bool
 	pauseTimer *time.Timer
 
-	// With positions:
+	// A consumer group:
 	owner    *Member   // reads the partition; nil: nobody
 	reserved string    // only the member with this name may get the partition; "": any
 	recalled bool      // the owner has to return it

@@ -16,9 +16,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file is the leader's part of the calls in package kafkaoffsets.
+// This file is the leader's part of the calls in kafkaoffsets.go.
 
-// offsetAction is what an OffsetsRequest does. Nodes send these numbers.
+// offsetAction is what an offsetsRequest does. Nodes send these numbers.
 type offsetAction uint8
 
 // The actions.
@@ -39,7 +39,7 @@ type offsetsRequest struct {
 	Parts  []offsetRequest
 }
 
-// offsetRequest is the part of an OffsetsRequest for one partition.
+// offsetRequest is the part of an offsetsRequest for one partition.
 type offsetRequest struct {
 	Stream    uint64
 	Partition uint32
@@ -48,17 +48,18 @@ type offsetRequest struct {
 	Reads     []string `json:",omitempty"` // the subjects of the stream
 	Ticket    uint64   `json:",omitempty"` // from the last answer
 
-	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has another one.
+	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has
+	// another one.
 	Judged *scope.Consumer `json:",omitempty"`
 }
 
-// offsetAnswer answers an OffsetRequest.
+// offsetAnswer answers an offsetRequest.
 type offsetAnswer struct {
 	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
 	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged, or there is a Ticket
-	Ticket   uint64          `json:",omitempty"` // see fence.go
+	Ticket   uint64          `json:",omitempty"` // see kafkafence.go
 	Changed  string          `json:",omitempty"` // see commitOffsetLocked
 	Err      *wire.Error     `json:",omitempty"`
 }
@@ -100,8 +101,8 @@ func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offse
 	return answers, all.Wait()
 }
 
-// answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has taken over, so the
-// leader confirms that.
+// answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has
+// taken over, so the leader confirms that.
 func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	if err := a.AwaitCatalog(ctx, r.Name); err != nil {
 		return a.part.NotLeader()
@@ -169,7 +170,7 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		return st.RefusesConsumers()
 	case otherKind, isNATS, changesUnderMembers:
 		return errTaken(r.Name)
-	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its programs out
+	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its applications out
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
 			"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.", r.Name, c.Config.Filters, st.Name)}
 	case r.Action == fetchOffset:
@@ -204,14 +205,15 @@ func errTaken(name string) error {
 	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("Tidewire's own clients use the consumer %s. Choose another group.id.", name)}
 }
 
-// fitsCommit reports whether a commit leaves the settings of a consumer as they are. Its client reads the whole stream, and is no member that
-// keeps the consumer from expiring.
+// fitsCommit reports whether a commit leaves the settings of a consumer as they are. Its client reads the whole stream,
+// and is no member that keeps the consumer from expiring.
 func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 	return c.Expire == 0 && env.CoversFilters(c.Filters, reads)
 }
 
-// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the
-// settings that change, and a move back by a client that is in no group, which is how operators reset one.
+// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit
+// log must say: the settings that change, and a move back by a client that is in no group, which is how operators reset
+// one.
 func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest, changed string) string {
 	localMisfit := c != nil && c.Definition == 0 && !fitsCommit(&c.Config, q.Reads)
 	if c == nil || localMisfit {
@@ -261,7 +263,8 @@ func (a *Partition) forgetCommitsLocked(now time.Time) {
 	maps.DeleteFunc(a.fences, func(_ string, f fence) bool { return now.Sub(f.since) > fenceTime })
 }
 
-// describeCommitLocked adds what the last commit says about the clients of a consumer. The members of a group may be on their way to a new coordinator.
+// describeCommitLocked adds what the last commit says about the clients of a consumer. The members of a group may be on
+// their way to a new coordinator.
 func (a *Partition) describeCommitLocked(s *State) {
 	switch last, ok := a.commits[s.Name]; {
 	case !ok:

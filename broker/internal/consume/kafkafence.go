@@ -32,7 +32,7 @@ func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
 	return f.holder == r.Fence && f.number > r.Number
 }
 
-// ticketLocked returns 0 if a request may write, and otherwise its ticket. The requests of older builds have no fence.
+// ticketLocked returns 0 if a request may write, and otherwise its ticket.
 func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 	if _, has := a.fences[r.Name]; !has {
 		a.fenceLocked(r.Name, "", 0)

@@ -2,7 +2,7 @@ package consume
 
 import "context"
 
-// Generation is the generation of a Kafka group for which a coordinator changes offsets. See consume/fence.go.
+// Generation is the generation of a Kafka group for which a coordinator changes offsets. See kafkafence.go.
 type Generation struct {
 	Fence  string // unique to the generation and its coordinator
 	Number uint64 // of the request; the coordinator counts them

@@ -32,7 +32,8 @@ func (a *Partition) Opened() {
 	a.resumeLettersLocked()
 }
 
-// inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.
+// inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has
+// changed its partitions.
 func (a *Partition) inheritLocked() {
 	st := a.part.Stream()
 	mayBeAdded := a.part.Number > 0 && st.MapVersion > 1

@@ -9,8 +9,9 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// Groups returns the consumer groups and queues with a name, or all for "", at least once for each stream. The states have only their
-// settings and State.Kafka, so no leader reads its log. silent has the partitions for which no leader answers.
+// Groups returns the consumer groups and queues with a name, or all for "", at least once for each stream. The states
+// have only their settings and State.Kafka, so no leader reads its log. silent has the partitions for which no leader
+// answers.
 func (cs *Consumers) Groups(ctx context.Context, name string) (found []State, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()

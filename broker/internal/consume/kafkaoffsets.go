@@ -30,7 +30,8 @@ type Offset struct {
 	Err     error  // a *wire.Error with CodeConsumerExists says that other clients use the consumer
 }
 
-// FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
+// FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that
+// gets an Err.
 func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, Generation{}, offsets, who, nil)
 }
@@ -92,12 +93,13 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *catalog.
 // openOffset is an Offset that has no final answer yet.
 type openOffset struct {
 	*Offset
-	judged *scope.Consumer // see OffsetRequest
+	judged *scope.Consumer // see offsetRequest
 	ticket uint64
 }
 
-// atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
-// has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
+// atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that
+// reads the whole stream. If a leader has another one or none, it authorizes the client for that, and asks again.
+// mayMake decides about a new consumer.
 func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()

@@ -15,14 +15,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
+// letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its
+// subject may lack the right to it.
 var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
 	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
 
-// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
-// If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
+// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all
+// of them and half of the value. If its key and its own headers are too large even for that, the parts have halves of a
+// batch with the record.
 //
-// The dead letter of a large record is a large batch. It has parts, of the second kind, only if the key and all headers exceed wire.MaxBatch.
+// The dead letter of a large record is a large batch. It has parts, of the second kind, only if the key and all headers
+// exceed wire.MaxBatch.
 const (
 	partHeader  = "Tidewire-Part"
 	firstPart   = "1/2"
@@ -43,11 +46,12 @@ func originHeaders(rec *wire.Record, stream string, partition uint32, consumer s
 		number("Tidewire-Deliveries", uint64(d.Deliveries)), textHeader("Tidewire-Reason", d.Reason)}
 }
 
-// letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
+// letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them,
+// if there is one.
 func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
-		// A record has Headers if it was a dead letter before, and was published again. Its times are over with the letter.
+		// A record has letterHeaders if it was a dead letter before, and was published again. Its times are over with the letter.
 		if name := string(h.Name); !letterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
 			own = append(own, h)
 		}
@@ -57,8 +61,9 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 	if _, split := errors.AsType[*wire.TooLargeError](err); !split {
 		return [][]byte{whole}, err
 	}
-	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
-	// or if the stream would keep only the newer part. In the second case, an erasure finds the record's key in a header.
+	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the
+	// record's key takes too much room, or if the stream would keep only the newer part. In the second case, an erasure
+	// finds the record's key in a header.
 	longKey := len(rec.Key) > wire.MaxBatch/4
 	compacts := to != nil && to.KeepLatest != 0
 	ownKeys := longKey || compacts

@@ -19,7 +19,8 @@ const (
 	fewestRecords = 10
 )
 
-// lookAtLeft sets the oldest unfinished record of the consumers that do not keep up, and how well their next records could be spread.
+// lookAtLeft sets the oldest unfinished record of the consumers that do not keep up, and how well their next records
+// could be spread.
 func (a *Partition) lookAtLeft(all []State, budget *int64) {
 	for i := range all {
 		s := &all[i]
@@ -58,7 +59,8 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 	}
 }
 
-// addFailure adds what the state knows of the oldest record. If that could not be read, it may be erased, and an error may quote it.
+// addFailure adds what the state knows of the oldest record. If that could not be read, it may be erased, and an error
+// may quote it.
 func (s *State) addFailure(mayBeErased bool) {
 	f := s.failure
 	if f == nil {

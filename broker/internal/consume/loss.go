@@ -11,9 +11,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Retention deletes records whether consumers have finished them or not. When a consumer comes to such records, the state counts them, and one
-// member gets OFFSET_RANGE. The state keeps the range until a member confirms that its program knows of it. So a member that ends before
-// that does not take the news with it.
+// Retention deletes records whether consumers have finished them or not. When a consumer comes to such records, the
+// state counts them, and one member gets OFFSET_RANGE. The state keeps the range until a member confirms that its
+// application knows of it. So a member that ends before that does not take the news with it.
 
 // noteLostLocked counts unfinished records of a consumer that retention has deleted. They lie in r. The caller finishes them.
 func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, count uint64) {
@@ -34,7 +34,8 @@ func (a *Partition) sum(ranges []consumers.Range) (all consumers.Range, count ui
 	return all, count
 }
 
-// passLostLocked counts the unfinished records below the start of the log, when somebody chooses a new place for the consumer. No member has to be told.
+// passLostLocked counts the unfinished records below the start of the log, when somebody chooses a new place for the
+// consumer. No member has to be told.
 func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
 	if lost, count := a.sum(c.Left(0, start)); count > 0 {
 		a.noteLostLocked(c, lost, count)
@@ -42,7 +43,8 @@ func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
 	}
 }
 
-// Lose gives up the deleted records of r, while the member owns the partition. It returns the error that tells the client, or nil.
+// Lose gives up the deleted records of r, while the member owns the partition. It returns the error that tells the
+// client, or nil.
 func (m *Member) Lose(r consumers.Range) *wire.Error {
 	a := m.of
 	a.mu.Lock()
@@ -79,7 +81,7 @@ func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
 	}
 }
 
-// retellLocked tells a member of lost records that no program knows of, unless one that was told is still there.
+// retellLocked tells a member of lost records that no application knows of, unless one that was told is still there.
 func (g *group) retellLocked() {
 	g.retellTombstonesLocked()
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
@@ -116,7 +118,7 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 		About: a.part.About("").Or(wire.About{Consumer: g.consumer.Name})}
 }
 
-// notedLocked takes a member's word that its program knows of the lost records below an offset.
+// notedLocked takes a member's word that its application knows of the lost records below an offset.
 func (g *group) notedLocked(m *Member, below uint64) {
 	g.partition.tombstones[g.consumer.ID].noted(m, below)
 	if g.told == m {
@@ -124,8 +126,8 @@ func (g *group) notedLocked(m *Member, below uint64) {
 	}
 }
 
-// noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants. Otherwise they would count as
-// lost when retention deletes them.
+// noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants.
+// Otherwise they would count as lost when retention deletes them.
 func (g *group) noteSkippedLocked() {
 	out := &g.partition.commands
 	if g.queue != nil {

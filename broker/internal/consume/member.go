@@ -18,8 +18,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Client is the client of a member. Any goroutine calls its methods, some with Partition.mu. They do not block, and the client gets
-// their messages in the order of the calls.
+// Client is the client of a member. Any goroutine calls its methods, some with Partition.mu. They do not block, and the
+// client gets their messages in the order of the calls.
 type Client interface {
 	// Deliver sends one or more DELIVER frames of a queue, and takes over frames. The client then calls Member.Delivered.
 	Deliver(frames []byte, records uint64)
@@ -31,7 +31,7 @@ type Client interface {
 	Grant(at uint64)
 	// Recall asks for the partition. The client then calls Member.Returned, and Member.CheckRecall until then.
 	Recall()
-	// Warn sends an error after which the member goes on.
+	// Warn sends an error after which the member continues.
 	Warn(err *wire.Error)
 	// Reconfigured says that the consumer has other settings. The client then calls Member.Authorize and
 	// Member.AdoptSettings.
@@ -66,7 +66,7 @@ type Member struct {
 	group    *group
 	gone     bool // the group has ended the member
 	received uint64
-	had      uint64 // with positions: before it joined again, it may have got the records below this offset
+	had      uint64 // in a consumer group: before it joined again, it may have got the records below this offset
 	settling bool   // it stands in Partition.settling
 	worker   consumers.Worker
 	inFlight int                 // how many records the worker may hold
@@ -85,8 +85,8 @@ type Member struct {
 	claims  claims
 }
 
-// Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It authorizes the
-// client again, because the consumer may have changed since Prepare.
+// Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It
+// authorizes the client again, because the consumer may have changed since Prepare.
 func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -196,8 +196,8 @@ func (m *Member) AddCredit(c wire.Credit) {
 	}
 }
 
-// Delivered says that so many bytes from Client.deliver are with the client. With parked, the queue gives the member nothing until a
-// call without it.
+// Delivered says that so many bytes from Client.deliver are with the client. With parked, the queue gives the member
+// nothing until a call without it.
 func (m *Member) Delivered(bytes int, parked bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()

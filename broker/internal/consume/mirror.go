@@ -34,7 +34,8 @@ type MirrorRequest struct {
 	Compare  bool        `json:",omitempty"` // Names are all that the source has
 	Names    []string    `json:",omitempty"`
 	Consumed offsets.Set `json:",omitempty"` // only with Compare; see SavedPage
-	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader spares those with another scope by now.
+	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader spares those with another
+	// scope by now.
 	Remove []OtherConsumer `json:",omitempty"`
 	// Replace has consumers from MirrorOutcome.InTheWay that the client may change.
 	Replace []OtherConsumer `json:",omitempty"`

@@ -18,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A door that delivers records by itself has no members. It only keeps the state of its consumers here.
+// The NATS front end delivers records by itself, so it has no members. It only keeps the state of its consumers here.
 
 // Stored returns the consumer with this name.
 func (a *Partition) Stored(name string) (s external.Stored, ok bool) {
@@ -52,7 +52,7 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 		Note: c.Note, Mark: c.Counters(), Failures: c.Failures()}, true
 }
 
-// Notes returns the Note of each consumer of the door, by the consumer's name. It is empty if the catalog has the settings.
+// Notes returns the Note of each NATS consumer, by the consumer's name. It is empty if the catalog has the settings.
 func (a *Partition) Notes() map[string]string {
 	st := a.part.Stream()
 	a.mu.Lock()
@@ -66,7 +66,7 @@ func (a *Partition) Notes() map[string]string {
 	return notes
 }
 
-// CountNATS asks the leader of a stream with one partition how many consumers the door has stored there.
+// CountNATS asks the leader of a stream with one partition how many NATS consumers it has.
 func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stream) (int, error) {
 	var found []State
 	if err := replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID, Count: true}, &found); err != nil {
@@ -78,8 +78,8 @@ func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stre
 	return *found[0].NATSCount, nil
 }
 
-// Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
-// there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
+// Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings
+// change. If id is not 0, there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
 	defer a.Changed(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
@@ -107,7 +107,7 @@ func (a *Partition) idOf(name string) (uint64, error) {
 	return 0, external.ErrMoved
 }
 
-// commandFor is Edit for a consumer that must still have an ID. Error: external.ErrMoved.
+// commandFor is edit for a consumer that must still have an ID. Error: external.ErrMoved.
 func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consumer, *consumers.Commands)) error {
 	moved := external.ErrMoved
 	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
@@ -145,10 +145,11 @@ func (a *Partition) Restart(name string, id, offset uint64) (uint64, error) {
 	return a.idOf(name)
 }
 
-// natsMember stands for the clients of such a door among the members of a consumer.
+// natsMember stands for NATS clients among the members of a consumer.
 const natsMember = "(NATS)"
 
-// natsPatience is how much longer than Config.Expire a door has to begin to run its consumer. Then the door decides when the consumer ends.
+// natsPatience is how much longer than Config.Expire the front end has to begin to run a consumer. It then decides when
+// the consumer ends.
 const natsPatience = time.Minute
 
 // Watch has descriptions of a consumer include its use, until stop.
@@ -168,7 +169,7 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 	}
 }
 
-// addNATS corrects the description of a consumer of a door. use is nil if the door does not run it.
+// addNATS corrects the description of a NATS consumer. use is nil if the NATS front end does not run it.
 func (s *State) addNATS(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
 	s.Config.Filters = uses.Reads
 	s.DeliverTo = uses.DeliverTo

@@ -13,10 +13,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ofNATS reports whether a door has made the consumer.
+// ofNATS reports whether a NATS client has created the consumer.
 func ofNATS(st *catalog.Stream, c *consumers.Consumer) bool { return natsNote(st, c) != "" }
 
-// natsNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
+// natsNote returns the note with the settings of a NATS consumer, from the partition or from the catalog. It is empty
+// for other consumers.
 func natsNote(st *catalog.Stream, c *consumers.Consumer) string {
 	if c.Note != "" || c.Definition != 0 {
 		return c.Note

@@ -19,7 +19,7 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
 		}
-		if mark, ok := external.DecodeMark(c.Mark); ok { // a program may still fetch its dead letters
+		if mark, ok := external.DecodeMark(c.Mark); ok { // an application may still fetch its dead letters
 			one.Left = offsets.Union(one.Left, mark.GivenUp())
 		}
 		all = append(all, one)
@@ -35,7 +35,8 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 	return all
 }
 
-// PassRemoved finishes the removed records of [from, to) for all consumers, so that they do not count as lost when the log start passes them.
+// PassRemoved finishes the removed records of [from, to) for all consumers, so that they do not count as lost when the
+// log start passes them.
 func (a *Partition) PassRemoved(from, to uint64) error {
 	a.awaitSteps()
 	return a.Command(func(out *consumers.Commands) {

@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// owners remembers who owns the partitions of consumers with several members: the partitions of one stream ask one after the other.
+// owners remembers who owns the partitions of consumers with several members: the partitions of one stream ask one after
+// the other.
 type owners struct {
 	mu    sync.Mutex
 	known map[string]*owned // by the name of the consumer

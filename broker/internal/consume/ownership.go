@@ -6,10 +6,10 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// joinPositionsLocked adds a member to a consumer with positions. It returns whether the client must forget how far it had read.
+// joinPositionsLocked adds a member to a consumer group. It returns whether the client must forget how far it had read.
 //
-// A member that joins again may continue after the last record that its program got, but only if no other member has had the partition since.
-// That one may have repeated older records, and then the later ones have to follow once more.
+// A member that joins again may continue after the last record that its application got, but only if no other member has
+// had the partition since. That one may have repeated older records, and then the later ones have to follow once more.
 func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	g.awaitHolderLocked()
 	g.balanceLocked()
@@ -28,8 +28,8 @@ func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	return true
 }
 
-// grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when the commits of the
-// earlier owner have arrived.
+// grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when
+// the commits of the earlier owner have arrived.
 func (g *group) grantLocked(m *Member) {
 	g.owner = m
 	g.recalled = false

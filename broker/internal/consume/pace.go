@@ -91,7 +91,8 @@ func (p *pace) lastLocked(id uint64) (s consumerSample, known bool) {
 	return s, known
 }
 
-// addProgress sets the speed, the idle times and the time of the last loss of consumers whose unfinished records have been counted.
+// addProgress sets the speed, the idle times and the time of the last loss of consumers whose unfinished records have
+// been counted.
 func (p *pace) addProgress(all []State, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

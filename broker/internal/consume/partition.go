@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Partition is the consumers of one partition. Every replica has their state, which it gets through Raft. Only the leader has groups: the
-// members that are connected, and what they do.
+// Partition is the consumers of one partition. Every replica has their state, which it gets through Raft. Only the
+// leader has groups: the members that are connected, and what they do.
 //
 // Loops and other goroutines call it. It never blocks, and calls nothing that may need mu while it holds mu.
 type Partition struct {
@@ -42,7 +42,7 @@ type Partition struct {
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
 	earlier  earlierHolders
 	tallies  map[uint64]tally                         // by the ID of the consumer
-	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name
+	uses     map[string]*atomic.Pointer[external.Use] // of NATS consumers, by name
 	commits  map[string]lastCommit                    // by the name of the consumer
 	fences   map[string]fence                         // by the name of the consumer
 

@@ -26,7 +26,7 @@ func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 }
 
 // pause pauses a consumer until a time, or resumes it with 0. The caller has claimed its name. For a NATS consumer it
-// does nothing; see pauseExternal.
+// does nothing; see pauseNATS.
 func (a *Partition) pause(name string, until int64) error {
 	defer a.Changed(name)
 	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {

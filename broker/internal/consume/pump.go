@@ -111,7 +111,8 @@ func (p *pump) run(g *group) (more bool) {
 	return true
 }
 
-// errNothing stands for a read below the high watermark that did not get on. That should not happen; the queue tries again later, and does not spin.
+// errNothing stands for a read below the high watermark that did not get on. That should not happen; the queue tries
+// again later, and does not spin.
 var errNothing = errors.New("there are no records below the high watermark")
 
 // nextLocked returns where to read next. If there is nothing to give out, it notes what will wake the queue, and ends the pump.
@@ -174,7 +175,8 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	return 0, false
 }
 
-// giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
+// giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream
+// has not kept them.
 func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 	a := g.partition
 	p.offer(g, end)

@@ -18,7 +18,8 @@ const damageRetry = time.Second
 // joinQueueLocked adds a worker to a queue.
 func (g *group) joinQueueLocked(m *Member) {
 	if g.queue == nil {
-		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the older one would come again.
+		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the
+		// older one would come again.
 		g.queue = consumers.NewQueue(g.consumer)
 		g.pumping = true
 		g.afterLocked(func() {
@@ -90,7 +91,7 @@ func (m *Member) pauseLocked() {
 	}
 }
 
-// unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
+// unreadable handles an error of reading. It returns whether the pump continues. Otherwise the queue tries again later.
 func (g *group) unreadable(err error, claimant *Member) (more bool) {
 	a := g.partition
 	a.mu.Lock()

@@ -14,12 +14,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It stands in the partitions
-// with the letters, so it is replicated with them. If a consumer with another filter has that name, such as that of another team's queue NAME, a
-// hash of the subject of the letters follows NAME.
+// The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It
+// stands in the partitions with the letters, so it is replicated with them. If a consumer with another filter has that
+// name, such as that of another team's queue NAME, a hash of the subject of the letters follows NAME.
 //
-// A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
-// ID, and does not publish it twice.
+// A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive
+// finds the record by its ID, and does not publish it twice.
 const (
 	// redriveNotes is how many letters are published before that is noted.
 	redriveNotes = 64
@@ -144,7 +144,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			}
 		}
 		switch gap := replica.Unread(err); {
-		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1): // one redrive reports the loss, and the next one goes on
+		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1): // one redrive reports the loss, and the next one continues
 			if failed := notes.upTo(gap.End); failed != nil {
 				return failed
 			}

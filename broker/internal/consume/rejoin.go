@@ -7,9 +7,9 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// After an election, the members of a consumer join the new leader one after the other. If the first one got the partition, it would have to return
-// it a moment later, and a program that commits in batches keeps it for its whole session time. So the partition stays with its last holder until the
-// others have had time to join.
+// After an election, the members of a consumer join the new leader one after the other. If the first one got the
+// partition, it would have to return it a moment later, and an application that commits in batches keeps it for its
+// whole session time. So the partition stays with its last holder until the others have had time to join.
 
 const (
 	// rejoinTime is how long after the first member the others may join.

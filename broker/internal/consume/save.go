@@ -105,7 +105,7 @@ func (a *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer
 		return nil, nil
 	}
 	s := saved.Of(c)
-	if s.PausedUntil <= nowMs() { // older builds cannot read a backup with a pause
+	if s.PausedUntil <= nowMs() { // it has ended
 		s.PausedUntil = 0
 	}
 	var settings struct{ Config struct{ Name string } }

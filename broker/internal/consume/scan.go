@@ -35,8 +35,9 @@ func (c *scanner) count(r consumers.Range) (n, until uint64) {
 	return n, until
 }
 
-// oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one within the budget, it
-// returns the time of an earlier record; 0 if there is none. For a record in the object store, it returns the time of the last one in its object.
+// oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one
+// within the budget, it returns the time of an earlier record; 0 if there is none. For a record in the object store, it
+// returns the time of the last one in its object.
 func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
 	if len(ranges) > 0 && ranges[0].Start < uint64(c.part.Raft.LocalStart()) { // a count does not read the object store
 		if chunk := c.part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
@@ -57,8 +58,8 @@ func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
 	return ms
 }
 
-// read calls visit for each run with records of r: when the broker received it, and how many of them match. It ends when visit returns
-// false or the budget is used up, and returns where that was.
+// read calls visit for each run with records of r: when the broker received it, and how many of them match. It ends when
+// visit returns false or the budget is used up, and returns where that was.
 func (c *scanner) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
 	return c.runs(r, chunk, func(run replica.Run, within consumers.Range) bool {
 		n, err := c.inRun(run, within)
@@ -138,8 +139,8 @@ func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 	return n, nil
 }
 
-// each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. rec is
-// only valid during the call.
+// each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record
+// cannot be read. rec is only valid during the call.
 func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
 	more := true
 	for _, r := range ranges {

@@ -9,12 +9,13 @@ import (
 // previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
 const previewBytes = 512 << 20
 
-// keepsFinished reports whether a seek to an offset only skips records. After any other seek, all records from that offset on come again.
+// keepsFinished reports whether a seek to an offset only skips records. After any other seek, all records from that
+// offset on come again.
 func keepsFinished(kind wire.ConsumerKind, from, to uint64) bool {
 	return kind == wire.KindQueue && to > from
 }
 
-// seek has a consumer go on elsewhere.
+// seek has a consumer continue elsewhere.
 func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err error) {
 	s.To, err = a.part.Resolve(c.Start)
 	if err != nil {
@@ -63,7 +64,7 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 	a.commands.Done(c.ID, consumers.Range{End: to})
 	switch g := a.groups[c.Name]; {
 	case g == nil:
-	case g.queue == nil || g.queue.CountHeld(to) > 0: // its program may not have begun with the record
+	case g.queue == nil || g.queue.CountHeld(to) > 0: // its application may not have begun with the record
 		g.endLocked(errMoved(c.Name))
 	default:
 		g.queue.Pass(consumers.Range{End: to}, &a.commands)

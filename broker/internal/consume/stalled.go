@@ -4,9 +4,9 @@ import (
 	"time"
 )
 
-// WatchProgress notes since when the owners of partitions have not finished any of the records that they have. Such a program may hang while
-// its connection lives. Then nobody else reads the partition, so an operator has to know. It also has queues forget delayed records that
-// are gone.
+// WatchProgress notes since when the owners of partitions have not finished any of the records that they have. Such an
+// application may hang while its connection lives. Then nobody else reads the partition, so an operator has to know. It
+// also has queues forget delayed records that are gone.
 func (cs *Consumers) WatchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range cs.replicas.Partitions.All() {

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Stamp says how new the catalog of a node was. The zero value stands for any catalog before format 21.
+// Stamp says how new the catalog of a node was. The zero value stands for any catalog.
 type Stamp struct {
 	Index storage.Index
 	Last  uint64 // see definitions.History
@@ -29,7 +29,8 @@ func (cs *Consumers) CatchUp(ctx context.Context, to Stamp) error {
 		return nil
 	}
 	err := cs.Catalog.Confirm(ctx)
-	if table := cs.Catalog.State().Consumers; table == nil || table.Last < to.Last {
+	table := cs.Catalog.State().Consumers // nil while the node joins or migrates
+	if table == nil || table.Last < to.Last {
 		return cmp.Or(err, raft.ErrNotLeader)
 	}
 	return nil

@@ -116,7 +116,7 @@ func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothi
 // A stream can get more partitions while clients use it:
 //
 //   - The nodes start them like those of a new stream. Subscriptions read them from their first record.
-//   - Members of consumers learn of them, and begin with the first record (consume/inherit.go).
+//   - Members of consumers learn of them, and begin with the first record (consume/follow.go, consume/kafkainherit.go).
 //   - Clients that publish to the stream are told (grown).
 //
 // What a client has sent before stays in its partition. So a producer that sends a batch again sends it where the first copy may be.

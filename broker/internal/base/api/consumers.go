@@ -22,7 +22,7 @@ type ConsumerChange struct {
 	Streams    []uint64 // only in these streams
 	Partition  *uint32  // only in this partition of the streams; nil: in all
 	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
-	// by now. Older nodes send none.
+	// by now.
 	Authorized []scope.Consumer `json:",omitempty"`
 }
 
@@ -53,7 +53,7 @@ type ConsumerState struct {
 	Stream            *catalog.Stream `json:",omitzero"`
 	Partition         uint32          `json:",omitzero"`
 	Members           []string        `json:",omitzero"`
-	Owner             string          `json:",omitzero"`  // with positions
+	Owner             string          `json:",omitzero"`  // of a consumer group
 	Stalled           time.Duration   `json:",omitzero"`  // the owner has had records for so long and finished none of them; 0: it makes progress; or MembersPaused
 	Floor             uint64          `json:",omitzero"`  // all records below it are finished
 	Above             uint64          `json:",omitzero"`  // finished records above Floor
@@ -61,18 +61,18 @@ type ConsumerState struct {
 	Start, High       uint64          `json:",omitzero"`  // of the partition
 	Left              uint64          `json:",omitzero"`  // unfinished records that match the filters
 	AtMost            bool            `json:",omitzero"`  // Left is an upper limit
-	Counted           bool            `json:",omitzero"`  // false if an older node has sent this; then Left is not known
+	Counted           bool            `json:",omitzero"`  // Left is known; nodes of 0.3.0 check that
 	Bytes             uint64          `json:",omitzero"`  // about how many are unfinished
 	Oldest            int64           `json:",omitzero"`  // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
 	Speed             float64         `json:",omitzero"`  // records a second that it finishes, with those that its filters leave out
 	Idle              time.Duration   `json:",omitzero"`  // it has had unfinished records for so long and finished none
 	To                uint64          `json:",omitzero"`  // after a move: the new position
-	Moved             *Moved          `json:",omitempty"` // after a move; nil if an older node has sent this
+	Moved             *Moved          `json:",omitempty"` // after a move
 	Rejected          *Rejected       `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
 	Lost              uint64          `json:",omitzero"`  // unfinished records that retention has deleted
 	Full              bool            `json:",omitzero"`  // a queue takes no later records until some are finished
 
-	// The fields below are those of adminv1.ConsumerPartition. Older nodes do not send them.
+	// The fields below are those of adminv1.ConsumerPartition.
 	OldestRecord *UnfinishedRecord `json:",omitempty"`
 	PositionIdle time.Duration     `json:",omitempty"`
 	Crowding     float64           `json:",omitempty"`
@@ -86,13 +86,12 @@ type ConsumerState struct {
 	OldestDelay  int64             `json:",omitempty"` // ms
 	LongestDelay int64             `json:",omitempty"` // ms
 
-	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
+	DeliverTo string `json:",omitempty"` // the subject of a push consumer
 
 	Readers bool `json:"-"` // some Members are in a Kafka group; without Members, see Unwatched
 }
 
 // MembersPaused is ConsumerState.Stalled if the owner of the partition has paused it, or all workers of a queue have.
-// Older nodes take it for 0.
 const MembersPaused time.Duration = -1
 
 // Scope returns what the consumer reads and writes.
@@ -114,7 +113,7 @@ type UnfinishedRecord struct {
 type Moved struct {
 	Repeated, Skipped uint64
 	AtMost            bool // the numbers are upper limits
-	Excepted          bool `json:",omitempty"` // the node has followed ConsumerChange.Except
+	Excepted          bool `json:",omitempty"` // the node has followed ConsumerChange.Except, which 0.3.0 ignores
 }
 
 // Unfinished returns the number of records that the consumer has left, with those that its filters leave out.

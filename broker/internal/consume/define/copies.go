@@ -115,7 +115,7 @@ const reachedAnother = "its filters reached a stream of another consumer with it
 
 // narrowStale limits stale copies to the streams that they own, so that they collide with no future stream. A copy is stale
 // if it overlaps another one and reaches its stream, because a member with its filters would have changed that one too.
-// Usually the application has narrowed its filters since. That follows only for the copies of an upgrade: backups can be of
+// Usually the application has narrowed its filters since. That follows only for the copies of a migration: backups can be of
 // different times, and clients may rely on a consumer that is in the catalog.
 func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners map[uint64]*definitions.Consumer) {
 	narrowed := make(map[*definitions.Consumer][]string)
@@ -129,7 +129,7 @@ func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners 
 				stale = stale || definitions.Overlap(c.Config.Filters, owner.Config.Filters)
 			}
 		}
-		if ofUpgrade := c.ID == 0 && !c.Restored; stale && ofUpgrade {
+		if ofMigration := c.ID == 0 && !c.Restored; stale && ofMigration {
 			narrowed[c] = within(c.Config.Filters, own)
 		}
 	}

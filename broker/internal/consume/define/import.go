@@ -47,7 +47,7 @@ func (d *Definer) tendStrays() {
 	d.Pause(strayRetry)
 }
 
-// unsurveyed returns the streams that have not reported their copies since the upgrade.
+// unsurveyed returns the streams that have not reported their copies since the migration.
 func unsurveyed(state *catalog.State) []*catalog.Stream {
 	if len(state.Consumers.Unsurveyed) == 0 {
 		return nil
@@ -55,7 +55,7 @@ func unsurveyed(state *catalog.State) []*catalog.Stream {
 	return where(state.Living(), func(st *catalog.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.HoldsCopies() })
 }
 
-// awaitImport returns a retriable error while a stream that has been down since the upgrade may have the consumer of q.
+// awaitImport returns a retriable error while a stream that has been down since the migration may have the consumer of q.
 func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.Applicant) error {
 	if len(unsurveyed(d.Catalog.State())) == 0 {
 		return nil

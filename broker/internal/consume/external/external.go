@@ -1,5 +1,5 @@
-// Package external is what package consume and a door that delivers records by itself say to each other about a consumer. It has only types,
-// names and the encoding of Mark.
+// Package external has what package consume and the NATS front end tell each other about a consumer, and the encoding of
+// Mark. That front end delivers records by itself.
 package external
 
 import (
@@ -18,29 +18,29 @@ type Stored struct {
 	ID       uint64
 	From, To uint64          // all records below From are finished, and none from To on
 	Open     []uint64        // the unfinished ones in between
-	Untold   consumers.Range // records that retention has deleted, and of which no program knows
+	Untold   consumers.Range // records that retention has deleted, and of which no application knows
 }
 
-// Kept is Stored, with what the door has stored beside it.
+// Kept is Stored, with what the NATS front end has stored beside it.
 type Kept struct {
 	Stored
 	Left       []consumers.Range // Open, with the offsets that a recovery has skipped
 	Kind       wire.ConsumerKind
 	Scope      *scope.Consumer // nil if the log does not tell
 	Note, Mark string
-	Failures   []consumers.Failure // a door also stores one, without a Reason, for a record that a client holds
+	Failures   []consumers.Failure // the NATS front end also stores one, without a Reason, for a record that a client holds
 }
 
-// Progress is what a consumer of a door has done since the door last stored it.
+// Progress is what a NATS consumer has done since the NATS front end last stored it.
 type Progress struct {
 	Done     []consumers.Range
 	Failures []consumers.Failure
 	Mark     string
 	Lost     subjectindex.Loss // records that retention has deleted; Done has them too
-	Told     uint64            // a program knows of the lost records below this offset; 0: nothing new
+	Told     uint64            // an application knows of the lost records below this offset; 0: nothing new
 }
 
-// Use is what a door says about a consumer that it runs.
+// Use is what the NATS front end says about a consumer that it runs.
 type Use struct {
 	Used      time.Time         // when a client was last there
 	Failure   consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
@@ -48,7 +48,7 @@ type Use struct {
 	Halted    string            // why it may deliver nothing; empty: it may
 }
 
-// ErrMoved means that somebody has moved or removed a consumer of a door.
+// ErrMoved means that somebody has moved or removed a NATS consumer.
 var ErrMoved = errors.New("nats: the consumer was moved")
 
 // CannotPause returns the error for an attempt to pause a Kafka group.

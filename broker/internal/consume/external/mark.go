@@ -7,10 +7,10 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// Mark is what the partition keeps of a door's consumer beside ranges and failures. It is stored as uvarints, in the order of its fields. Each
-// offset of Spent is stored minus the one before.
+// Mark is what the partition keeps of a NATS consumer beside ranges and failures. It is stored as uvarints, in the order
+// of its fields. Each offset of Spent is stored minus the one before.
 type Mark struct {
-	Positions [5]uint64     // the counters of the door
+	Positions [5]uint64     // the counters of the NATS front end
 	Older     offsets.Range // has the records that were given up and are not in Spent, and others
 	Spent     []uint64      // the newest records that have used up their deliveries; ascending
 }
@@ -29,7 +29,7 @@ func (m Mark) Encode() string {
 	return string(b)
 }
 
-// DecodeMark undoes Encode. It returns false for other text, such as the empty mark of an older version.
+// DecodeMark undoes Encode. It returns false for other text, such as an empty mark.
 func DecodeMark(s string) (m Mark, ok bool) {
 	var all []uint64
 	for b := []byte(s); len(b) > 0; {

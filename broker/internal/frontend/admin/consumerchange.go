@@ -223,8 +223,7 @@ func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRe
 	return new(adminv1.DeleteConsumerResponse), nil
 }
 
-// DeleteStreamConsumer implements adminv1.ConsumerServiceServer. It is a method of its own, because an older node would
-// ignore a new field of DeleteConsumer, and remove the consumer from all streams.
+// DeleteStreamConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) DeleteStreamConsumer(ctx context.Context, r *adminv1.DeleteStreamConsumerRequest) (*adminv1.DeleteStreamConsumerResponse, error) {
 	n, err := s.find(ctx, r.Consumer, r.Stream, toChange)
 	if err != nil {

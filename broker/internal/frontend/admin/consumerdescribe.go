@@ -65,7 +65,7 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		if c.Queue != nil && !sameSettings(first, config) {
 			c.SettingsDiffer = true
 		}
-		c.Filters = withFilters(c.Filters, config.Filters) // programs may have used the same name for different streams
+		c.Filters = withFilters(c.Filters, config.Filters) // applications may have used the same name for different streams
 		lag := &adminv1.Lag{Records: st.Left, AtMost: st.AtMost, Bytes: st.Bytes}
 		if st.Oldest != 0 && lag.Records > 0 {
 			lag.Oldest = timestamppb.New(time.UnixMilli(st.Oldest))
