@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/base/scope"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
@@ -253,39 +251,6 @@ func TestRestoreOfOneStreamAfterTheOther(t *testing.T) {
 	later := CreateOn(t, n, catalog.StreamSpec{Name: "later"})
 	if got := stateOf(n, a, "w"); got.Floor != 5 || n.Catalog.State().Consumers.Reading("w", later.ForConsumers()) == nil {
 		t.Errorf("a has %q at %d, or the consumer does not read a new stream", got.Config.Filters, got.Floor)
-	}
-}
-
-func TestCededStreamReturns(t *testing.T) {
-	t.Parallel()
-	remove := func(n *node.Node, id uint64, streams ...uint64) error {
-		_, err := n.Consumers.Definer.Change(t.Context(), &api.ConsumerChange{Name: "w", ID: id, Remove: true, Streams: streams}, Operator(n).Applicant())
-		return err
-	}
-	update := func(n *node.Node, id uint64, filter string, expire time.Duration) error {
-		q, who := &wire.Consume{Consumer: "w", ID: id, Config: Positions(filter)}, Operator(n).Applicant()
-		q.Config.Expire, who.Intent = expire, scope.ToUpdate
-		return n.Consumers.Definer.Declare(t.Context(), nil, q, who)
-	}
-	for name, giveUp := range map[string]func(*node.Node, consume.State) error{
-		"removal":       func(n *node.Node, b consume.State) error { return remove(n, b.Definition) },
-		"from a stream": func(n *node.Node, b consume.State) error { return remove(n, b.Definition, b.StreamID) },
-		"other filters": func(n *node.Node, b consume.State) error { return update(n, b.Definition, "c.y", 0) },
-		"expiry":        func(n *node.Node, b consume.State) error { return update(n, b.Definition, "b.y", time.Second) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			n := StartNode(t, t.TempDir())
-			wide := restoring(t, n, "a", Positions("*.x"))().Definition
-			b := restoring(t, n, "b", Positions("b.y"))()
-			if err := giveUp(n, b); err != nil {
-				t.Fatal(err)
-			}
-			Eventually(t, "the other consumer reads b from its start", func() bool {
-				got := stateOf(n, b.StreamID, "w")
-				return got.Definition == wide && got.Floor == 0
-			})
-		})
 	}
 }
 

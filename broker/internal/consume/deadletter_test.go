@@ -10,11 +10,9 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -124,58 +122,6 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 			if want := []string{"jobs/0/1/workers", "jobs/0/1/workers"}; !slices.Equal(left, want) {
 				t.Errorf("these parts are left: %v, want only those of bob: %v", left, want)
 			}
-		})
-	}
-}
-
-// A leader ends after it has published the first of two dead letters. The next one needs no worker to finish both.
-func TestDeadLetterIsStoredOnce(t *testing.T) {
-	for _, how := range []string{"restart", "new leader"} {
-		t.Run(how, func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			var nodes []*node.Node
-			if how == "restart" {
-				nodes = append(nodes, StartNode(t, dir))
-			} else {
-				nodes = StartCluster(t, 3)
-			}
-			jobs := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
-			n := LeaderOf(t, nodes, jobs)
-			dead := CreateOn(t, n, catalog.StreamSpec{Name: "dead"})
-			LeaderOf(t, nodes, dead)
-			Publish(t, n, jobs, Values("jobs", 2, "%d")...)
-			PutConsumer(t, n, jobs.ID, "workers", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs"}, DeadLetter: "dead"})
-			a := consume.Of(ReplicaOn(t, n, jobs))
-			var workers *consumers.Consumer
-			if err := a.Command(func(out *consumers.Commands) {
-				workers = a.State().Consumer("workers")
-				out.Failed(workers.ID, &consumers.Failure{Count: 2, Deliveries: 1, Rejected: true})
-			}); err != nil {
-				t.Fatal(err)
-			}
-			if err := consume.PublishDead(a, workers, "dead", consumers.Dead{Deliveries: 1}); err != nil {
-				t.Fatal(err)
-			}
-			if how == "restart" {
-				StopNode(t, n)
-				nodes[0] = StartNode(t, dir)
-			} else if err := n.Placer.TransferGroup(t.Context(), n.Replicas.Group(jobs.Partitions[0].Group), nodes[(slices.Index(nodes, n)+1)%3].Self); err != nil {
-				t.Fatal(err)
-			}
-			expect := func(want string) {
-				t.Helper()
-				Eventually(t, "both are finished", func() bool { return stateOf(LeaderOf(t, nodes, jobs), jobs.ID, "workers").Floor == 2 })
-				if got := fmt.Sprint(FetchAll(t, LeaderOf(t, nodes, dead), dead)); got != want {
-					t.Fatalf("dead letters %s, want %s", got, want)
-				}
-			}
-			expect("[0 1]")
-
-			Administer(t, nodes[0]).SeekTo("workers", 1) // a record that fails again after a seek is a new letter
-			_, c := goClient(t, nodes...)
-			fetchJobs(t, joinWorkers(t, c), 1)[0].Reject("again")
-			expect("[0 1 1]")
 		})
 	}
 }

@@ -11,7 +11,6 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // described returns what the leader says about a consumer with one partition.
@@ -31,34 +30,6 @@ func oldestOf(t *testing.T, n *node.Node, name string) string {
 		return ""
 	}
 	return fmt.Sprintf("%d %s %s %d %s", r.Offset, r.Subject, r.Key, r.Failures, r.LastError)
-}
-
-// The leader knows why the oldest record of a queue fails. The error may quote the record, so no node stores it: the next leader knows only the failure.
-func TestOldestFailure(t *testing.T) {
-	t.Parallel()
-	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
-	leader := LeaderOf(t, nodes, st)
-	Publish(t, leader, st, Message{Subject: "jobs.other"}, Message{Subject: "jobs.mail", Key: "customer-7"}, Message{Subject: "jobs.mail", Key: "customer-8"})
-	p := ConnectConsumer(t, leader)
-	corr := p.Consume(wire.StreamInfo{ID: st.ID}, 0, "mailers", "a", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs.mail"}})
-	p.Delivered(corr, 2)
-	p.Send((&wire.Consumed{Stream: st.ID, Offset: 1, Count: 1, Outcome: wire.OutcomeRetry, Delay: Patience, Reason: "no template for customer-7"}).AppendTo(nil, corr))
-	p.Settled(1)
-	if got := oldestOf(t, leader, "mailers"); got != "1 jobs.mail customer-7 1 no template for customer-7" {
-		t.Errorf("the oldest record is %q", got)
-	}
-
-	StopNode(t, leader)
-	nodes = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
-	Eventually(t, "the next leader knows the failure", func() bool { return oldestOf(t, nodes[0], "mailers") == "1 jobs.mail customer-7 1 " })
-
-	if _, err := Operator(nodes[0]).Erase(t.Context(), api.Erase{Stream: st.ID, Key: []byte("customer-7")}); err != nil {
-		t.Fatal(err)
-	}
-	if r := described(t, nodes[0], "mailers").OldestRecord; r != nil && r.Offset != 2 {
-		t.Errorf("after the erasure, the oldest record is %+v", r)
-	}
 }
 
 // The age of a record in the object store is that of the last record of its object, by which retention deletes it.

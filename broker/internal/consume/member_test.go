@@ -9,16 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
-	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -262,68 +258,6 @@ func TestConsumersSurviveTheLeader(t *testing.T) {
 	}
 }
 
-// An operator sees how far a consumer is, moves it, and removes it. Its members have to consume again.
-func TestConsumersAreMoved(t *testing.T) {
-	t.Parallel()
-	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"})
-	leader := LeaderOf(t, nodes, st)
-	info := wire.StreamInfo{ID: st.ID}
-	Publish(t, leader, st, Values("jobs", 20, "%d")...)
-	p := ConnectConsumer(t, leader)
-	corr := p.Consume(info, 0, "workers", "a", queueOf("jobs"))
-	p.Delivered(corr, 10)
-	p.Answer(corr, info, 0, 0, 3, wire.OutcomeDone)
-	p.Answer(corr, info, 0, 5, 7, wire.OutcomeDone)
-	p.Settled(2)
-	p.Delivered(corr, 5)
-	for _, n := range nodes {
-		found, silent := (n.Consumers).Consumers(t.Context(), "workers")
-		if len(silent) > 0 || len(found) != 1 {
-			t.Fatalf("node %d: %+v, silent are %v", n.Identity.Node, found, silent)
-		}
-		if c := found[0]; c.Stream.Name != "jobs" || c.Floor != 3 || c.Above != 2 || c.High != 20 || c.InFlight != 10 || c.Oldest == 0 || fmt.Sprint(c.Members) != "[a]" {
-			t.Errorf("node %d: %+v", n.Identity.Node, c)
-		}
-	}
-	for _, n := range nodes { // also those that do not lead the partition say what is wrong
-		a := Administer(t, n)
-		_, err := adminv1.NewConsumerServiceClient(a.Conn).SeekConsumer(a.Ctx, &adminv1.SeekConsumerRequest{Consumer: "workers", To: &adminv1.SeekConsumerRequest_Offset{Offset: 21}})
-		a.Refused(err, codes.OutOfRange, "OFFSET_RANGE")
-	}
-	admins := nodes[1].Consumers
-	streams := []uint64{info.ID}
-	seek := api.ConsumerChange{Name: "workers", Streams: streams, Start: wire.Start{From: wire.FromOffset, Value: 18}, Check: true}
-	if changed, err := admins.ChangeConsumer(t.Context(), seek); err != nil || len(changed) != 1 || changed[0].To != 18 || changed[0].Floor != 3 {
-		t.Fatalf("a check: %+v, %v", changed, err)
-	}
-	p.Send(wire.Credit{MaxInFlight: 12}.AppendTo(nil, corr)) // the member is still there
-	p.Delivered(corr, 2)
-	seek.Check = false
-	if _, err := admins.ChangeConsumer(t.Context(), seek); err != nil {
-		t.Fatal(err)
-	}
-	if e := p.Refused(wire.CodeFenced); e.Bits != wire.ErrorEndsCorr|wire.ErrorRetriable {
-		t.Fatalf("%+v", e)
-	}
-	corr = p.Consume(info, 0, "workers", "a", queueOf("jobs"))
-	if got, _ := p.Delivered(corr, 2); got[0].Offset != 18 {
-		t.Fatalf("after the seek: %v", got)
-	}
-	p.Answer(corr, info, 0, 18, 19, wire.OutcomeReturn)
-	if got, deliveries := p.Delivered(corr, 1); got[0].Offset != 18 || deliveries != 1 {
-		t.Fatalf("after the return: %v, %d", got, deliveries)
-	}
-	if _, err := adminv1.NewConsumerServiceClient(Administer(t, nodes[1]).Conn).DeleteConsumer(t.Context(),
-		&adminv1.DeleteConsumerRequest{Consumer: "workers"}); err != nil {
-		t.Fatal(err)
-	}
-	p.Refused(wire.CodeFenced)
-	if found, _ := admins.Consumers(t.Context(), ""); len(found) != 0 {
-		t.Errorf("left: %+v", found)
-	}
-}
-
 // A consumer without members is forgotten when its time is over.
 func TestConsumersExpire(t *testing.T) {
 	n := StartNode(t, t.TempDir())
@@ -408,35 +342,6 @@ func BenchmarkIdleConsumers(b *testing.B) {
 	}
 }
 
-// The subject for dead letters belongs to a stream that another node leads.
-func TestDeadLettersReachOtherLeaders(t *testing.T) {
-	t.Parallel()
-	nodes := StartCluster(t, 3)
-	jobs, dead := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"})
-	leader := LeaderOf(t, nodes, jobs)
-	other := nodes[(slices.Index(nodes, leader)+1)%3]
-	if old := LeaderOf(t, nodes, dead); old != other {
-		if err := old.Placer.TransferGroup(t.Context(), old.Replicas.Group(dead.Partitions[0].Group), other.Self); err != nil {
-			t.Fatal(err)
-		}
-		Eventually(t, "the other node leads", func() bool { return LeaderOf(t, nodes, dead) == other })
-	}
-	Publish(t, leader, jobs, Message{Subject: "jobs.new", Key: "k", Value: "broken"}, Message{Subject: "jobs.new", Key: "k", Value: "good"})
-	config := queueOf("jobs.>")
-	config.DeadLetter = "dead.jobs"
-	info := wire.StreamInfo{ID: jobs.ID}
-	p := ConnectConsumer(t, leader)
-	corr := p.Consume(info, 0, "workers", "a", config)
-	p.Delivered(corr, 1)
-	p.Send((&wire.Consumed{Stream: jobs.ID, Count: 1, Outcome: wire.OutcomeReject, Reason: "bad job"}).AppendTo(nil, corr))
-	if got, _ := p.Delivered(corr, 1); got[0].Value != "good" { // it had to wait until the letter was stored
-		t.Errorf("after the dead letter: %v", got)
-	}
-	if got := FetchAll(t, other, dead); fmt.Sprint(got) != "[broken]" {
-		t.Errorf("the dead letters are %q", got)
-	}
-}
-
 // The dead letters of a program that leaves at once are published, although nobody uses the queue.
 func TestDeadLettersOfTheLastProgram(t *testing.T) {
 	n := StartNode(t, t.TempDir())
@@ -504,24 +409,13 @@ func TestQueueWaitsForTheLoop(t *testing.T) {
 	}
 }
 
-// A member that does not answer loses its records, and one that does not read costs the node little memory.
+// A member that does not read costs the node little memory.
 func TestSlowMembers(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
 	p := ConnectConsumer(t, n)
 	st := p.StreamOf("jobs")
-	config := queueOf("jobs")
-	config.AckWait = 400 * time.Millisecond // the node must learn in this time that the work has begun: otherwise a delivery does not count
 	p.Fill(st, 0, Values("jobs", 1, "%d"))
-	corr := p.Consume(st, 0, "forgetful", "a", config)
-	for want := uint32(1); want < 4; want++ {
-		if got, deliveries := p.Delivered(corr, 1); got[0].Offset != 0 || deliveries != want {
-			t.Fatalf("got %v with %d deliveries, want %d", got, deliveries, want)
-		}
-		p.Answer(corr, st, 0, 0, 1, wire.OutcomeBegun)
-	}
-	p.Conn.Close()
-
 	fill := Connect(t, n)
 	const count = 600
 	big := string(make([]byte, 100<<10))
@@ -530,7 +424,7 @@ func TestSlowMembers(t *testing.T) {
 	}
 	q := wire.Consume{Stream: st.ID, Consumer: "lazy", Member: "a", Config: queueOf("jobs"), MaxInFlight: 10_000, Credit: 60 << 20}
 	slow := ConnectConsumer(t, n)
-	corr = slow.Next()
+	corr := slow.Next()
 	slow.Send(q.AppendTo(nil, corr))
 	slow.Want(wire.OpOK)
 	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]

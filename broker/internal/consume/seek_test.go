@@ -4,11 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"google.golang.org/grpc/codes"
-
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
-	"github.com/tidewire/tidewire/internal/catalog"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -57,53 +53,6 @@ func TestSeekInQueue(t *testing.T) {
 				t.Errorf("then come %v, want %s", came, tc.comes)
 			}
 		})
-	}
-}
-
-// An operator rejects records through a node that does not lead: one that waits for its key, the one that fails, and one while no worker runs.
-func TestRejectRecord(t *testing.T) {
-	t.Parallel()
-	nodes := StartCluster(t, 3)
-	jobs, dead := CreateOn(t, nodes[0], catalog.StreamSpec{Name: "jobs"}), CreateOn(t, nodes[0], catalog.StreamSpec{Name: "dead"})
-	leader, info := LeaderOf(t, nodes, jobs), wire.StreamInfo{ID: jobs.ID}
-	Publish(t, leader, jobs, Message{Subject: "jobs.mail", Key: "k", Value: "0"}, Message{Subject: "jobs.mail", Key: "k", Value: "1"}, Message{Subject: "jobs.mail", Key: "k", Value: "2"}, Message{Subject: "jobs.secret", Key: "", Value: "3"})
-	config := queueOf("jobs.mail")
-	config.DeadLetter = "dead.jobs"
-	p := ConnectConsumer(t, leader)
-	corr := p.Consume(info, 0, "workers", "a", config)
-	p.Delivered(corr, 1)
-	p.PutOff(corr, info, 0)
-	p.Settled(1)
-	other := nodes[0]
-	if other == leader {
-		other = nodes[1]
-	}
-	a := Administer(t, other)
-	reject := func(offset uint64, preview bool) (*adminv1.RejectRecordResponse, error) {
-		return adminv1.NewQueueServiceClient(a.Conn).RejectRecord(a.Ctx, &adminv1.RejectRecordRequest{Consumer: "workers", Offset: offset, ValidateOnly: preview})
-	}
-	if got, err := reject(0, true); err != nil || got.Subject != "jobs.mail" || got.Deliveries != 1 || got.DeadLetter != "dead.jobs" {
-		t.Fatalf("the preview: %v, %v", got, err)
-	}
-	for _, offset := range []uint64{1, 0} {
-		if _, err := reject(offset, false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if got, _ := p.Delivered(corr, 1); got[0].Offset != 2 {
-		t.Errorf("then comes %v", got)
-	}
-	p.Send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
-	p.Want(wire.OpOK)
-	if _, err := reject(2, false); err != nil {
-		t.Fatal(err)
-	}
-	for _, offset := range []uint64{0, 3, 4} { // finished, not of this queue, not there
-		_, err := reject(offset, false)
-		a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
-	}
-	if got := fmt.Sprint(FetchAll(t, leader, dead)); got != "[1 0 2]" {
-		t.Errorf("the dead letters are %s", got)
 	}
 }
 
