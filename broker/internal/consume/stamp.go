@@ -17,7 +17,7 @@ type Stamp struct {
 
 // StampOf returns the stamp of a catalog.
 func StampOf(state *catalog.State) Stamp {
-	if state.Consumers == nil {
+	if state.Consumers == nil { // the node joins or migrates
 		return Stamp{}
 	}
 	return Stamp{state.Index, state.Consumers.Last}
