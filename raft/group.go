@@ -74,7 +74,7 @@ type Group struct {
 	ctx        context.Context // ends with the group; context.Cause returns the reason
 	end        context.CancelCauseFunc
 	background sync.WaitGroup // snapshots, barriers and transfers; see goBackground
-	snapshots  atomic.Int32   // state of snapshotSoon: 0 idle, 1 running, 2 running and asked for another snapshot
+	snapshots  atomic.Int32   // the state of snapshotSoon
 }
 
 // StartGroup starts the group. If the log is empty, it first writes the entry that names the voters,
@@ -97,9 +97,18 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	}
 	g.ctx, g.end = context.WithCancelCause(context.Background())
 	g.logs = &logStore{
-		log: cfg.Log, rule: cfg.rule, commit: g.commitIndex, rolled: g.snapshotSoon, beforeWrite: g.sendEarly, afterWrite: g.wrote,
-		applied: func() storage.Index { return storage.Index(g.fsm.applied.Load()) },
-		failed:  g.Failed, fail: g.fail, logger: g.logger, single: g.single.Load, damaged: g.damaged,
+		log:         cfg.Log,
+		rule:        cfg.rule,
+		commit:      g.commitIndex,
+		applied:     g.Applied,
+		single:      g.single.Load,
+		beforeWrite: g.sendEarly,
+		afterWrite:  g.wrote,
+		damaged:     g.damaged,
+		fail:        g.fail,
+		failed:      g.Failed,
+		rolled:      g.snapshotSoon,
+		logger:      g.logger,
 	}
 	g.logs.yield.gate = cfg.Bulk
 	if !cfg.Join {
@@ -111,8 +120,15 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 		g.logs.writes = new(writeTimes)
 	}
 	g.fsm = &fsm{
-		machine: cfg.Machine, header: g.logs.header, entry: g.logs.entry, rule: cfg.rule,
-		failed: g.Failed, fail: g.fail, configured: g.membersCommitted, moved: g.push, skipped: g.skipped,
+		machine:    cfg.Machine,
+		header:     g.logs.header,
+		entry:      g.logs.entry,
+		rule:       cfg.rule,
+		failed:     g.Failed,
+		fail:       g.fail,
+		configured: g.membersCommitted,
+		moved:      g.push,
+		skipped:    g.skipped,
 	}
 	g.snaps = &snapshotStore{log: cfg.Log, fail: g.fail}
 	if cfg.ready != nil {
@@ -159,8 +175,11 @@ func (g *Group) checkState() (empty bool, err error) {
 		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves that there were
 		// entries (Stable.RecordEntries). If the log was cut before its first entry, it is not lost: the ballot records what it held.
 		alone := !g.cfg.Join && len(g.cfg.Voters) == 1
-		noted := vote.Missing != (rpc.Position{}) && !(alone && vote.Missing.Index == rpc.UnknownIndex)
-		if !noted && (vote.VoteTerm > 0 || vote.Term > 1 && !g.cfg.Join) {
+		tornAlone := alone && vote.Missing.Index == rpc.UnknownIndex
+		noted := vote.Missing != (rpc.Position{}) && !tornAlone
+		laterTerm := vote.Term > 1 && !g.cfg.Join
+		hadEntries := vote.VoteTerm > 0 || laterTerm
+		if hadEntries && !noted {
 			return false, &LogLostError{Group: g.cfg.ID}
 		}
 		return true, nil
@@ -172,7 +191,8 @@ func (g *Group) checkState() (empty bool, err error) {
 	if len(snaps) > 0 {
 		newest := snaps[len(snaps)-1]
 		lastTerm = max(lastTerm, newest.Term)
-		if newest.Index > b.Last && (hasEntries || b.First != newest.Index+1) {
+		emptyAfterIt := !hasEntries && b.First == newest.Index+1
+		if newest.Index > b.Last && !emptyAfterIt {
 			return false, &LogLostError{Group: g.cfg.ID, Last: b.Last, Expected: newest.Index}
 		}
 	} else if b.First > 1 {
@@ -302,7 +322,13 @@ func (g *Group) OnlyVoter() bool { return g.onlyVoter.Load() }
 
 // Alone reports whether the group certainly has no other replica, not even a learner.
 func (g *Group) Alone() bool {
-	return g.single.Load() || !g.Repairing() && g.OnlyVoter() && g.learners.Load() == nil && !g.lacks()
+	if g.single.Load() {
+		return true
+	}
+	if g.Repairing() {
+		return false
+	}
+	return g.OnlyVoter() && g.learners.Load() == nil && !g.lacks()
 }
 
 // Propose replicates data and applies it on every replica. data must not be empty, and the caller must not change it afterwards. While
@@ -415,26 +441,41 @@ func (g *Group) commitIndex() storage.Index {
 // stalled reports whether the current write or sync has taken so long that this node must not send heartbeats.
 func (g *Group) stalled() bool { return g.cfg.Log.WriteAge() > g.cfg.DiskStall }
 
+// These are the states of Group.snapshots.
+const (
+	snapshotIdle = iota
+	snapshotRunning
+	snapshotAgain // one is running, and another one must follow
+)
+
 // snapshotSoon takes a snapshot in the background. Requests during a snapshot lead
 // to one more snapshot. raft's main goroutine calls it when a segment is full.
 func (g *Group) snapshotSoon() {
 	for {
-		switch n := g.snapshots.Load(); {
-		case n == 2:
+		switch g.snapshots.Load() {
+		case snapshotAgain:
 			return
-		case n == 1:
-			if g.snapshots.CompareAndSwap(1, 2) {
+		case snapshotRunning:
+			if g.snapshots.CompareAndSwap(snapshotRunning, snapshotAgain) {
 				return
 			}
-		case g.snapshots.CompareAndSwap(0, 1):
-			g.goBackground(func() {
-				for again := true; again; again = !g.snapshots.CompareAndSwap(1, 0) {
-					g.snapshots.Store(1)
-					if r := g.current(); r != nil && g.Failed() == nil {
-						g.takeSnapshot(r)
-					}
-				}
-			})
+		case snapshotIdle:
+			if g.snapshots.CompareAndSwap(snapshotIdle, snapshotRunning) {
+				g.goBackground(g.takeSnapshots)
+				return
+			}
+		}
+	}
+}
+
+// takeSnapshots takes snapshots until nobody has asked for another one.
+func (g *Group) takeSnapshots() {
+	for {
+		g.snapshots.Store(snapshotRunning)
+		if r := g.current(); r != nil && g.Failed() == nil {
+			g.takeSnapshot(r)
+		}
+		if g.snapshots.CompareAndSwap(snapshotRunning, snapshotIdle) {
 			return
 		}
 	}
@@ -446,10 +487,11 @@ func (g *Group) takeSnapshot(r *run) {
 	before := g.cfg.Log.Snapshots()
 	began := time.Now()
 	err := r.raft.Snapshot().Error()
-	if g.cfg.Observer != nil && !errors.Is(err, hraft.ErrNothingNewToSnapshot) && !errors.Is(err, hraft.ErrRaftShutdown) {
+	needless := errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrRaftShutdown)
+	if g.cfg.Observer != nil && !needless {
 		g.cfg.Observer.Snapshot(time.Since(began), err)
 	}
-	if err != nil && !errors.Is(err, hraft.ErrNothingNewToSnapshot) && !errors.Is(err, hraft.ErrRaftShutdown) {
+	if err != nil && !needless {
 		g.logger.Warn("no snapshot was taken", zap.Error(err))
 	}
 	if err != nil || !g.cfg.Compact || len(before) == 0 {

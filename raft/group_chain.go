@@ -131,9 +131,11 @@ func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, from storag
 		if err != nil {
 			return chain{}, 0, err
 		}
-		if c, err = rule.chainAfter(e.Term, e.Payload); errors.Is(err, errKeepsChain) {
+		c, err = rule.chainAfter(e.Term, e.Payload)
+		if errors.Is(err, errKeepsChain) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return chain{}, 0, fmt.Errorf("raft: index %d, which holds %d records: %w", i, h.Records, err)
 		}
 		return c, 0, nil

@@ -33,7 +33,10 @@ func never() bool { return false }
 func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries func() bool) error {
 	g.expectReaders()
 	var answer rpc.ConfirmResponse
-	again := func(err error) bool { return g.ctx.Err() == nil && (ctx.Err() == nil || !errors.Is(err, ctx.Err())) } // Retry adds ctx's error
+	again := func(err error) bool {
+		causedByCtx := ctx.Err() != nil && errors.Is(err, ctx.Err()) // after any other error, Retry adds that of ctx
+		return g.ctx.Err() == nil && !causedByCtx
+	}
 	err := g.atLeader(ctx, again, noLeader, func(ctx context.Context, leader ServerID) (err error) {
 		if leader == g.cfg.Server {
 			answer.Applied, err = g.confirmHere(ctx, request)

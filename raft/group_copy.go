@@ -21,30 +21,33 @@ import (
 // copyLog copies the entries [from, to] of a server whose log ends in a term. Both logs are the same before from.
 func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.Index) error {
 	g := s.group
-	log := s.group.cfg.Log
+	log := g.cfg.Log
 	same := from - 1 // the logs are the same up to here
 	for from <= to {
 		a := s.ask(server, rpc.SurveyRequest{From: from, To: to + 1})
-		if a != nil && a.End.Term == term && from < a.First && !a.Leads {
+		// With the same last term, all answers are about the log of one leader.
+		sameLog := a != nil && a.End.Term == term
+		if sameLog && from < a.First && !a.Leads {
 			return s.skipToSnapshot(server, a.First-1, same)
 		}
-		// With the same last term, all answers are about the log of one leader.
-		if a == nil || a.End.Term != term || len(a.Entries) == 0 || a.End.Below(endOf(log)) && a.Committed < to {
+		outdated := sameLog && a.End.Below(endOf(log)) && a.Committed < to
+		if !sameLog || len(a.Entries) == 0 || outdated {
 			return fmt.Errorf("raft: %s cannot send entry %d of group %d now", server, from, g.cfg.ID)
 		}
 		entries := a.List()
-		for ; len(entries) > 0 && from <= log.Bounds().Last; entries, from = entries[1:], from+1 {
+		for len(entries) > 0 && from <= log.Bounds().Last {
 			own, err := log.Header(from)
-			if errors.Is(err, storage.ErrCorrupt) {
-				continue // the next readable entry decides
-			}
-			if err != nil {
+			if err != nil && !errors.Is(err, storage.ErrCorrupt) {
 				return err
 			}
-			if own.Term != entries[0].Term {
-				break
+			if err == nil { // after a corrupt entry, the next readable one decides
+				if own.Term != entries[0].Term {
+					break
+				}
+				same = from
 			}
-			same = from
+			entries = entries[1:]
+			from++
 		}
 		var err error
 		switch {
@@ -69,12 +72,15 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error {
 	g := s.group
 	_, blob, err := s.askSnapshot(server, last)
-	switch end := endOf(g.cfg.Log); {
-	case blob == nil:
+	if blob == nil {
 		return err
-	case g.holds(blob.index, blob.term):
+	}
+	end := endOf(g.cfg.Log)
+	if g.holds(blob.index, blob.term) {
 		return g.saveSnapshot(blob)
-	case end.Index > same && (end.Term != blob.term || end.Index >= blob.index):
+	}
+	leadsToSnapshot := end.Term == blob.term && end.Index < blob.index
+	if end.Index > same && !leadsToSnapshot {
 		if err := g.truncate(same + 1); err != nil {
 			return err
 		}
@@ -110,7 +116,8 @@ func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) e
 func (g *Group) needsCopy(req *hraft.AppendEntriesRequest) bool {
 	chainLost := g.logs.chainLost.Load()
 	return slices.ContainsFunc(req.Entries, func(l *hraft.Log) bool {
-		return l.Type == hraft.LogCommand && (len(l.Data) == 0 || l.Term <= chainLost) && !g.matches(l.Index, l.Term)
+		offsetsUnknown := len(l.Data) == 0 || l.Term <= chainLost
+		return l.Type == hraft.LogCommand && offsetsUnknown && !g.matches(l.Index, l.Term)
 	})
 }
 

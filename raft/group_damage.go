@@ -27,9 +27,8 @@ func (g *Group) prepare() (boot *snapshotBlob, hole bool, err error) {
 			return nil, false, err
 		}
 		g.members.Store(&found.newest)
-		// growing lasts for one start: after that, the log names the new server. A new replica may have been alone once.
-		single = !g.growing.Swap(false) && !found.hidden && len(found.newest.Servers) == 1 && onlyVoter(found.newest, g.cfg.Server) &&
-			(!g.lacks() || g.torn() && !g.cfg.Joining())
+		growing := g.growing.Swap(false) // it lasts for one start: after that, the log names the new server
+		single = !growing && g.onlyMember(found)
 		hole = found.hole
 	}
 	g.single.Store(single)
@@ -39,7 +38,21 @@ func (g *Group) prepare() (boot *snapshotBlob, hole bool, err error) {
 		}
 	}
 	boot, damage, err := g.replay()
-	return boot, !single && (hole || damage != nil && !g.logs.lost.has(damage.EndIndex-1)), err
+	if damage != nil && !g.logs.lost.has(damage.EndIndex-1) {
+		hole = true
+	}
+	return boot, hole && !single, err
+}
+
+// onlyMember reports whether the log proves that this server is the only one of the group.
+func (g *Group) onlyMember(found foundMembers) bool {
+	if found.hidden || len(found.newest.Servers) != 1 || !onlyVoter(found.newest, g.cfg.Server) {
+		return false
+	}
+	if !g.lacks() {
+		return true
+	}
+	return g.torn() && !g.cfg.Joining() // a new replica may have been alone once
 }
 
 // damaged is called with the error of a damaged entry that this replica cannot skip. If this replica leads, a follower needs the entry, so
@@ -56,13 +69,16 @@ func (g *Group) damaged(err error) {
 	g.logger.Error("an entry is needed but corrupt", zap.Error(err))
 	g.goBackground(func() {
 		if g.cfg.Compact { // nobody else repairs a log without readers
-			if done, err := g.Repair(g.ctx, damage, nil); err == nil && (len(done.Left) == 0 || g.logs.lost.has(damage.FirstIndex)) {
+			done, err := g.Repair(g.ctx, damage, nil)
+			resolved := len(done.Left) == 0 || g.logs.lost.has(damage.FirstIndex)
+			if err == nil && resolved {
 				g.reported.Store(0)
 				return
 			}
 		}
 		for _, m := range g.Members() {
-			if m.Voter && m.Server != g.cfg.Server && m.Matched >= damage.EndIndex && g.answers(m) {
+			otherVoter := m.Voter && m.Server != g.cfg.Server
+			if otherVoter && m.Matched >= damage.EndIndex && g.answers(m) {
 				err := g.Transfer(g.ctx, m.Server)
 				if err == nil {
 					return
@@ -108,7 +124,8 @@ func (g *Group) readMembers() (found foundMembers, err error) {
 	for last := log.Bounds().Last; next <= last; next++ {
 		e, err := log.Header(next)
 		if err == nil && hraft.LogType(e.Type) == hraft.LogConfiguration {
-			if e, err = log.Entry(next); err == nil {
+			e, err = log.Entry(next)
+			if err == nil {
 				configuration = e.Payload
 				found.hidden = false
 			}
@@ -118,7 +135,8 @@ func (g *Group) readMembers() (found foundMembers, err error) {
 		case !errors.Is(err, storage.ErrCorrupt):
 			return found, err
 		case !g.logs.lost.has(next):
-			found.hole, found.hidden = true, true
+			found.hole = true
+			found.hidden = true
 		}
 		if err != nil && next == 1 {
 			configuration = g.logs.first

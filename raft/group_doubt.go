@@ -78,7 +78,8 @@ func (g *Group) mayElect(end rpc.Position) error {
 			}
 		}
 	}
-	if g.awaitsFirstLeader() || g.lacks() && end.Below(needed) {
+	mayLack := func() bool { return g.lacks() && end.Below(needed) }
+	if g.awaitsFirstLeader() || mayLack() {
 		return fmt.Errorf("%w: no vote in group %d for a log that may lack entries", ErrRefused, g.cfg.ID)
 	}
 	return nil
@@ -136,8 +137,12 @@ func (g *Group) compareEnds(r *run) {
 	end := endOf(g.cfg.Log)
 	canLead := true
 	for _, id := range s.answered() {
-		if a := s.answers[id]; end.Below(a.End) || end == a.End && !canLead {
-			best, end, canLead = id, a.End, hasVote(a.Members, id) && hasVote(g.Members(), id)
+		a := s.answers[id]
+		winsTie := end == a.End && !canLead
+		if end.Below(a.End) || winsTie {
+			best = id
+			end = a.End
+			canLead = hasVote(a.Members, id) && hasVote(g.Members(), id)
 		}
 	}
 	if best == g.cfg.Server {
@@ -171,7 +176,9 @@ func (s *survey) speaksForGroup() bool {
 			}
 		}
 	}
-	return gone == 0 || g.torn() && 2*gone < voters || s.some(func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.Missing()) })
+	onlyTorn := g.torn() && 2*gone < voters
+	hasMissing := func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.Missing()) }
+	return gone == 0 || onlyTorn || s.some(hasMissing)
 }
 
 // doubts is what a replica in doubt knows about the others.

@@ -53,7 +53,8 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 		switch {
 		case len(list) == 0:
 			if from < a.First {
-				ambiguous, settled = true, settled || a.Settled > a.Start
+				ambiguous = true
+				settled = settled || a.Settled > a.Start
 			}
 			if a.Next > from {
 				next = min(next, a.Next)
@@ -66,7 +67,9 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 		case f.group.cfg.Log.Remains(from).Resembles(list[0]):
 			entries = list[:1]
 		default: // nobody needs a no-op or a barrier
-			ambiguous = ambiguous || h.mayHold(list[0]) && len(list[0].Payload) > 0
+			if h.mayHold(list[0]) && len(list[0].Payload) > 0 {
+				ambiguous = true
+			}
 			next = from + 1
 		}
 		return len(entries) > 0
@@ -74,14 +77,17 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	if len(entries) > 0 {
 		return entries, entries[len(entries)-1].Index + 1
 	}
-	if e, left := f.splice(h, from); e != nil {
+	e, left := f.splice(h, from)
+	if e != nil {
 		return []storage.Entry{*e}, from + 1
-	} else if left {
+	}
+	if left {
 		next = from + 1 // the next entry may have remains too
 	}
 	f.confirmed = f.confirmed || knownLost
 	if !knownLost {
-		f.unsure, f.settled = f.unsure || !complete || ambiguous, f.settled || settled
+		f.unsure = f.unsure || !complete || ambiguous
+		f.settled = f.settled || settled
 	}
 	return nil, next
 }
@@ -95,10 +101,15 @@ func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, left bool)
 	}
 	for n, remains := range all {
 		e, ok := remains.Splice(all)
-		if ok && e.Index == i && (n == 0 || i <= h.agreed(f.group.committed(), f.answers[f.answered()[n-1]])) {
-			return &e, true
+		own := n == 0
+		if ok && e.Index == i {
+			if own || i <= h.agreed(f.group.committed(), f.answers[f.answered()[n-1]]) {
+				return &e, true
+			}
 		}
-		left = left || n > 0 && len(remains) > 0
+		if !own && len(remains) > 0 {
+			left = true
+		}
 	}
 	return nil, left
 }

@@ -142,7 +142,9 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if req != nil {
-		f.appending, f.refuses, f.broke = false, err != nil, rpc.ConnectionBroke(err)
+		f.appending = false
+		f.refuses = err != nil
+		f.broke = rpc.ConnectionBroke(err)
 		if err != nil || !resp.Success {
 			f.closePipelineLocked()
 		}

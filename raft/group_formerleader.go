@@ -57,7 +57,7 @@ func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 // askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so.
 func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
 	g := s.group
-	term := s.group.cfg.Stable.Missing().Term
+	term := g.cfg.Stable.Missing().Term
 	onlyTorn := g.torn() && !g.cfg.Joining() // a new replica has forgotten its terms too
 	if !onlyTorn || a.End.Term != term || r.vouched.Load() != nil {
 		return

@@ -34,7 +34,7 @@ func (t *transport) sendHeartbeat(ctx context.Context, f *follower, req *hraft.A
 // before it grants a vote.
 func (r *run) deliverHeartbeat(request any) (any, error) {
 	t := r.trans
-	g := r.trans.group
+	g := t.group
 	req := request.(*hraft.AppendEntriesRequest)
 	if t.rests() {
 		t.wake()
@@ -46,7 +46,8 @@ func (r *run) deliverHeartbeat(request any) (any, error) {
 		if !errors.Is(err, ErrDiskStalled) {
 			return response, err
 		}
-		if g.cfg.Log.WriteAge() > 0 && !g.stalled() && g.Leader() == ServerID(req.ID) && r.raft.CurrentTerm() == req.Term {
+		writing := g.cfg.Log.WriteAge() > 0 && !g.stalled()
+		if writing && g.Leader() == ServerID(req.ID) && r.raft.CurrentTerm() == req.Term {
 			return &hraft.AppendEntriesResponse{Term: req.Term, LastLog: r.raft.LastIndex(), Success: true}, nil
 		}
 	}

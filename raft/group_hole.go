@@ -31,7 +31,8 @@ func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	case after.Index <= damage.EndIndex && hraft.LogType(after.Type) != hraft.LogConfiguration: // Recover begins a term with that
 		h.last = after.Term
 	}
-	if damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start && readableBefore(log, damage.FirstIndex).Index+1 == damage.FirstIndex {
+	oneWithRecords := damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start
+	if oneWithRecords && readableBefore(log, damage.FirstIndex).Index+1 == damage.FirstIndex {
 		h.highest = h.lowest
 	}
 	if h.lowest == h.highest {
@@ -62,7 +63,9 @@ func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.In
 
 // mayHold reports whether an entry of another log can be one of the hole.
 func (h *hole) mayHold(e storage.Entry) bool {
-	return e.Term >= h.lowest && e.Term <= h.highest && e.Base >= h.Start && e.Base+storage.Offset(e.Records) <= h.End
+	termFits := e.Term >= h.lowest && e.Term <= h.highest
+	offsetsFit := e.Base >= h.Start && e.Base+storage.Offset(e.Records) <= h.End
+	return termFits && offsetsFit
 }
 
 // readableFrom returns the header of the first readable entry from i on, or else the index and term of the log's end.
@@ -73,7 +76,8 @@ func readableFrom(log *storage.Log, i storage.Index) storage.Entry {
 			i = damage.EndIndex
 			continue
 		}
-		if end := endOf(log); err != nil {
+		if err != nil {
+			end := endOf(log)
 			return storage.Entry{Index: end.Index, Term: end.Term}
 		}
 		return e

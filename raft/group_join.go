@@ -22,11 +22,12 @@ import (
 
 // noteLeadersEnd is called with each append. The first ones to an empty log ask whether it ends where the leader's does.
 func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
-	if req.PrevLogEntry == 0 || !g.cfg.Joining() || endOf(g.cfg.Log) != (rpc.Position{}) || req.Term < g.cfg.Stable.Term() {
+	if req.PrevLogEntry == 0 || !g.joinsEmpty() || req.Term < g.cfg.Stable.Term() {
 		return nil
 	}
 	first := g.cfg.Stable.Missing() == rpc.Position{}
-	if err := g.cfg.Stable.RecordMissing(rpc.Position{Term: storage.Term(req.PrevLogTerm), Index: storage.Index(req.PrevLogEntry)}); err != nil {
+	end := rpc.Position{Term: storage.Term(req.PrevLogTerm), Index: storage.Index(req.PrevLogEntry)}
+	if err := g.cfg.Stable.RecordMissing(end); err != nil {
 		g.fail(err)
 		return err
 	}
@@ -36,9 +37,14 @@ func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
 	return nil
 }
 
+// joinsEmpty reports whether this replica is new, and has no entry yet.
+func (g *Group) joinsEmpty() bool {
+	return g.cfg.Joining() && endOf(g.cfg.Log) == rpc.Position{}
+}
+
 // awaitsFirstLeader reports whether this replica is new, and does not know yet where the leader's log ends.
 func (g *Group) awaitsFirstLeader() bool {
-	return g.cfg.Joining() && endOf(g.cfg.Log) == rpc.Position{} && g.cfg.Stable.Missing() == rpc.Position{}
+	return g.joinsEmpty() && g.cfg.Stable.Missing() == rpc.Position{}
 }
 
 // checkFirstLeader returns an error if this replica is new and has no term yet, unless the sender of a request proves

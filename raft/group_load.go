@@ -25,7 +25,8 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 			l.Data, err = t.payload(l)
 		}
 		size += len(l.Data)
-		if err == nil && (i == 0 || size <= rpc.MaxAppendBytes || len(l.Data) <= smallEntryBytes) {
+		fits := i == 0 || size <= rpc.MaxAppendBytes || len(l.Data) <= smallEntryBytes
+		if err == nil && fits {
 			continue
 		}
 		if i == 0 {
@@ -73,7 +74,8 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 	}
 	for i := from; inMemory && i <= last && err == nil; i++ {
 		var e storage.Entry
-		if e, err = g.cfg.Log.Entry(i); err == nil {
+		e, err = g.cfg.Log.Entry(i)
+		if err == nil {
 			err = add(e)
 		}
 	}

@@ -134,12 +134,14 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 		if !g.IsLeader() {
 			return "", g.notLeader()
 		}
-		var best Member  // a new leader has not heard from all other voters yet
-		unheard := false // a leader that is new has not heard all others yet
+		var best Member
+		unheard := false // a new leader has not heard from all other voters yet
 		for _, m := range g.Members() {
+			wanted := to == "" || m.Server == to
+			better := best.Server == "" || m.Matched > best.Matched
 			switch {
-			case !m.Voter || m.Server == g.cfg.Server || to != "" && m.Server != to:
-			case g.answers(m) && (best.Server == "" || m.Matched > best.Matched):
+			case !m.Voter || m.Server == g.cfg.Server || !wanted:
+			case g.answers(m) && better:
 				best = m
 			case m.Contact.IsZero():
 				unheard = true
@@ -270,7 +272,9 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 		return g.changeMember(gone[0].Server, removeServer), false
 	}
 	pair := has%2 == 1 && missing > 1 && len(surplus) == 0
-	if len(ready) > 0 && (!pair || len(ready) > 1) && answering+1 >= (has+1)/2+1 {
+	awaitsSecond := pair && len(ready) < 2
+	keepsQuorum := answering+1 >= (has+1)/2+1
+	if len(ready) > 0 && !awaitsSecond && keepsQuorum {
 		return g.changeMember(ready[0].Server, (*hraft.Raft).AddVoter), false
 	}
 	if missing > 0 {
@@ -299,6 +303,9 @@ func (g *Group) nearEnd(matched, last storage.Index) bool {
 	return matched+storage.Index(g.cfg.MaxAppendEntries) >= last
 }
 
+// memberChange has the signature of hraft.Raft.AddVoter.
+type memberChange func(*hraft.Raft, hraft.ServerID, hraft.ServerAddress, uint64, time.Duration) hraft.IndexFuture
+
 func removeServer(r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after uint64, timeout time.Duration) hraft.IndexFuture {
 	return r.RemoveServer(id, after, timeout)
 }
@@ -308,7 +315,7 @@ func demoteVoter(r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after 
 }
 
 // changeMember returns a function that makes one change and waits until it is committed.
-func (g *Group) changeMember(id ServerID, change func(*hraft.Raft, hraft.ServerID, hraft.ServerAddress, uint64, time.Duration) hraft.IndexFuture) func(context.Context) error {
+func (g *Group) changeMember(id ServerID, change memberChange) func(context.Context) error {
 	return func(ctx context.Context) error {
 		r := g.current()
 		if r == nil {

@@ -39,7 +39,8 @@ func Recover(log *storage.Log, stable *Stable, server ServerID, command []byte) 
 	}
 	if command != nil {
 		b.Last++
-		if err := log.Append([]storage.Entry{{Index: b.Last, Term: term, Type: uint8(hraft.LogCommand), Records: 1, Payload: command}}, b.CommitHint); err != nil {
+		e := storage.Entry{Index: b.Last, Term: term, Type: uint8(hraft.LogCommand), Records: 1, Payload: command}
+		if err := log.Append([]storage.Entry{e}, b.CommitHint); err != nil {
 			return err
 		}
 	}

@@ -67,8 +67,14 @@ func (p *pipeline) far() bool { return p != nil && p.lane.RoundTrip() >= farRoun
 
 // hasRoom reports whether the pipeline is open and may send another append.
 func (p *pipeline) hasRoom() bool {
-	return p != nil && !p.loading && (len(p.sent) < rpc.NearAppends ||
-		p.far() && len(p.sent) < farAppends && p.bytes < pipelineBytes && !p.lane.Crowded())
+	if p == nil || p.loading {
+		return false
+	}
+	if len(p.sent) < rpc.NearAppends {
+		return true
+	}
+	withinLimits := len(p.sent) < farAppends && p.bytes < pipelineBytes
+	return p.far() && withinLimits && !p.lane.Crowded()
 }
 
 // noteSent records the entries of the newest append.
@@ -103,7 +109,8 @@ func (f *follower) closePipelineLocked() {
 	if f.pipeline != nil {
 		f.pipeline.cancel()
 		f.credit.spent -= int64(f.pipeline.bytes) // the same entries must not wait for the throttle twice
-		f.pipeline, f.lastSize = nil, f.pipeline.size
+		f.lastSize = f.pipeline.size
+		f.pipeline = nil
 	}
 }
 
@@ -118,10 +125,19 @@ func (s *followers) closePipelines(match func(hraft.ServerID) bool) {
 	}
 }
 
+// replicatingRun returns the current run if it leads a group of several servers, and otherwise nil.
+func (g *Group) replicatingRun() *run {
+	r := g.current()
+	if r == nil || g.single.Load() || r.raft.State() != hraft.Leader {
+		return nil
+	}
+	return r
+}
+
 // sendEarly sends entries that this replica is about to write, if it leads. raft's main goroutine calls it, so the answer
 // of State holds until StoreLogs returns. It does not block.
 func (g *Group) sendEarly(logs []*hraft.Log) {
-	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader && mayGoEarly(logs) {
+	if r := g.replicatingRun(); r != nil && mayGoEarly(logs) {
 		r.trans.fill(logs, logs[len(logs)-1].Index)
 	}
 }
@@ -129,7 +145,7 @@ func (g *Group) sendEarly(logs []*hraft.Log) {
 // wrote is called when entries are durable on this replica.
 func (g *Group) wrote(logs []*hraft.Log) {
 	var roundTrip time.Duration
-	if r := g.current(); r != nil && !g.single.Load() && r.raft.State() == hraft.Leader {
+	if r := g.replicatingRun(); r != nil {
 		r.led.note(logs[len(logs)-1])
 		g.logs.yield.caughtUp()
 		if far := r.trans.fill(nil, logs[len(logs)-1].Index); far {
@@ -147,8 +163,10 @@ func (t *transport) quorumRoundTrip() time.Duration {
 	defer t.followers.mu.Unlock()
 	times := make([]time.Duration, 1, 8) // the first is the leader's
 	for id, f := range t.followers.byServer {
-		if f.pipeline != nil && len(f.pipeline.sent) < farAppends && !t.group.isLearner(ServerID(id)) &&
-			(f.pipeline.far() || time.Since(f.current) < currentFor) { // a near follower that lags does not help
+		if f.pipeline == nil || len(f.pipeline.sent) >= farAppends || t.group.isLearner(ServerID(id)) {
+			continue
+		}
+		if f.pipeline.far() || time.Since(f.current) < currentFor { // a near follower that lags does not help
 			times = append(times, f.pipeline.lane.RoundTrip())
 		}
 	}
@@ -162,8 +180,9 @@ func (t *transport) quorumRoundTrip() time.Duration {
 // mayGoEarly reports whether the entries are commands that fit into one request. Changes of membership wait for the
 // leader's disk.
 func mayGoEarly(logs []*hraft.Log) bool {
-	return !slices.ContainsFunc(logs, func(l *hraft.Log) bool { return l.Type != hraft.LogCommand }) &&
-		len(logs) <= rpc.MaxAppendEntries && (len(logs) == 1 || rpc.PayloadBytes(logs) <= rpc.MaxAppendBytes)
+	onlyCommands := !slices.ContainsFunc(logs, func(l *hraft.Log) bool { return l.Type != hraft.LogCommand })
+	bytesFit := len(logs) == 1 || rpc.PayloadBytes(logs) <= rpc.MaxAppendBytes
+	return onlyCommands && len(logs) <= rpc.MaxAppendEntries && bytesFit
 }
 
 // fill lets the pipelines send that have not reached entry last, and reports whether any follower is far. writing are the
@@ -190,13 +209,14 @@ func (t *transport) fillLocked(f *follower) {
 	if !p.hasRoom() || p.ctx.Err() != nil || g.Failed() != nil {
 		return
 	}
-	early := len(s.writing) > 0 && s.writing[0].Term == s.term && s.writing[0].Index == uint64(p.end.Index)+1 &&
-		!g.isLearner(ServerID(f.id))
+	writingNext := len(s.writing) > 0 && s.writing[0].Term == s.term && s.writing[0].Index == uint64(p.end.Index)+1
+	early := writingNext && !g.isLearner(ServerID(f.id))
 	if !early && p.end.Index >= g.cfg.Log.Bounds().Last {
 		return
 	}
 	req := t.appendAfter(f, s.term, uint64(g.commitIndex()))
-	req.PrevLogEntry, req.PrevLogTerm = uint64(p.end.Index), uint64(p.end.Term)
+	req.PrevLogEntry = uint64(p.end.Index)
+	req.PrevLogTerm = uint64(p.end.Term)
 	a := &sentAppend{prev: req.PrevLogEntry, commit: req.LeaderCommitIndex}
 	p.sent = append(p.sent, a)
 	f.sentCommit = max(f.sentCommit, min(a.commit, f.matched))
@@ -264,7 +284,8 @@ func (t *transport) answerFromPipeline(f *follower, req *hraft.AppendEntriesRequ
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := f.pipeline
-	if p == nil || p.awaited || len(p.sent) == 0 || p.sent[0].prev != req.PrevLogEntry {
+	beginsAlike := p != nil && len(p.sent) > 0 && p.sent[0].prev == req.PrevLogEntry
+	if !beginsAlike || p.awaited {
 		f.closePipelineLocked()
 		return false
 	}
@@ -278,12 +299,15 @@ func (t *transport) answerFromPipeline(f *follower, req *hraft.AppendEntriesRequ
 	p.awaited = false
 	if err != nil || !resp.Success {
 		f.closePipelineLocked()
-		f.appending, f.broke = false, rpc.ConnectionBroke(err)
+		f.appending = false
+		f.broke = rpc.ConnectionBroke(err)
 		return false
 	}
 	req.Entries = append(req.Entries[:0], &a.last)
 	req.LeaderCommitIndex = a.commit
-	p.sent, p.bytes, p.size = slices.Delete(p.sent, 0, 1), p.bytes-a.bytes, min(p.size+a.bytes, rpc.MaxAppendBytes)
+	p.sent = slices.Delete(p.sent, 0, 1)
+	p.bytes -= a.bytes
+	p.size = min(p.size+a.bytes, rpc.MaxAppendBytes)
 	if !a.current.IsZero() {
 		f.current = a.current
 	}

@@ -56,7 +56,8 @@ func (t *transport) pushLocked(unhurried rpc.SendMode) {
 	commit := uint64(t.group.commitIndex())
 	for _, f := range s.byServer {
 		covered := min(commit, f.matched)
-		if f.appending && !f.pipeline.far() || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
+		answerDue := f.appending && !f.pipeline.far() // a push follows that answer
+		if answerDue || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
 			continue
 		}
 		mode := rpc.SendWithoutBlocking

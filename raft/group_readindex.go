@@ -50,7 +50,7 @@ func (g *Group) readIndex(ctx context.Context) (storage.Index, error) {
 // awaitMajority waits until a majority of the voters has answered, in term, a probe that was sent after the call.
 func (r *run) awaitMajority(ctx context.Context, term uint64) error {
 	t := r.trans
-	g := r.trans.group
+	g := t.group
 	read := t.followers.reads.Add(1)
 	for {
 		probeEnded := t.followers.nextProbeEnd()
@@ -100,13 +100,14 @@ func (s *followers) nextProbeEnd() <-chan struct{} {
 // confirms reports whether f has confirmed a read. If not, it sends f a probe, unless one is outstanding.
 func (r *run) confirms(f *follower, read uint64) bool {
 	t := r.trans
-	s := &r.trans.followers
+	s := &t.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f.confirmed >= read || f.probing || s.byServer[f.id] != f {
 		return f.confirmed >= read
 	}
-	f.probing, f.heartbeats = true, 0 // a group that is being read does not rest
+	f.probing = true
+	f.heartbeats = 0 // a group that is being read does not rest
 	req := t.appendAfter(f, s.term, min(uint64(t.group.commitIndex()), f.matched))
 	ctx := s.ctx
 	covered := s.reads.Load()

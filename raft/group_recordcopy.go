@@ -69,10 +69,12 @@ func (c *recordCopy) resize(took time.Duration, err error) {
 	if lane := c.group.cfg.Peers.Lane(c.group.cfg.ID, c.server); lane != nil {
 		roundTrip = lane.RoundTrip()
 	}
+	linkIdles := took < 6*roundTrip
+	quickAndSmall := took < time.Second/4 && c.bytes < recordsBytes
 	switch {
 	case err != nil || took > max(time.Second, 16*roundTrip):
 		c.bytes = max(c.bytes/2, firstAppendBytes)
-	case took < 6*roundTrip || took < time.Second/4 && c.bytes < recordsBytes:
+	case linkIdles || quickAndSmall:
 		c.bytes = min(2*c.bytes, rpc.MaxRecordsBytes)
 	}
 }

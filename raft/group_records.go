@@ -30,7 +30,8 @@ const recordsBytes = 1 << 20
 
 // recordsHere answers an rpc.RecordsRequest with about that many bytes.
 func (g *Group) recordsHere(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsResponse, error) {
-	if m, ok := g.cfg.Machine.(recordMachine); ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) { // what it has there may never be committed
+	m, ok := g.cfg.Machine.(recordMachine)
+	if ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) { // what it has there may never be committed
 		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
 	}
 	reader := g.cfg.Log.Reader(r.From)
@@ -169,7 +170,8 @@ func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, i
 func (g *Group) snapshotRequests(req *hraft.InstallSnapshotRequest) func() any {
 	infos := g.cfg.Log.Snapshots()
 	b := g.cfg.Log.Bounds()
-	if b.Settled <= b.Start && (len(infos) == 0 || uint64(infos[0].Index) >= req.LastLogIndex) {
+	atLogStart := len(infos) == 0 || uint64(infos[0].Index) >= req.LastLogIndex
+	if b.Settled <= b.Start && atLogStart {
 		return func() any { return req }
 	}
 	return func() any {

@@ -46,7 +46,8 @@ func (g *Group) repairOffline(r *run, change func(*survey) error) {
 func (g *Group) changeOffline(change func(*survey) error) {
 	g.repairing.Lock()
 	defer g.repairing.Unlock()
-	switch err := change(g.newSurvey(g.ctx)); {
+	err := change(g.newSurvey(g.ctx))
+	switch {
 	case errors.Is(err, storage.ErrFailed):
 		g.fail(err)
 	case err != nil && g.ctx.Err() == nil:
@@ -69,7 +70,8 @@ func (g *Group) closeHoles() {
 					}
 					g.cfg.Damaged(damage)
 				}
-				if closed, err = s.closeHole(damage); closed || err != nil {
+				closed, err = s.closeHole(damage)
+				if closed || err != nil {
 					damage = nil
 				}
 				closed = closed && err == nil
@@ -98,8 +100,13 @@ func (g *Group) shrunk(damage *storage.CorruptError) bool {
 // retry calls attempt, with growing pauses, until it returns true or ctx ends. It logs for whom the replica waits.
 func (g *Group) retry(ctx context.Context, attempt func() bool) {
 	var told []ServerID
-	for began, pause := time.Now(), 20*time.Millisecond; !attempt() && sleep(ctx, pause); pause = min(2*pause, time.Second) {
-		if _, unheard := g.Doubt(); time.Since(began) > surveyTime && len(unheard) > 0 && !slices.Equal(unheard, told) && g.Leader() == "" {
+	began := time.Now()
+	pause := 20 * time.Millisecond
+	for !attempt() && sleep(ctx, pause) {
+		pause = min(2*pause, time.Second)
+		_, unheard := g.Doubt()
+		isNews := len(unheard) > 0 && !slices.Equal(unheard, told)
+		if isNews && time.Since(began) > surveyTime && g.Leader() == "" {
 			told = unheard
 			g.logger.Warn("the log is corrupt or its last write is torn, so this replica waits for nodes that may have a good copy: "+
 				"start them, or replace them if their disks are lost", zap.Any("nodes", unheard))
@@ -131,13 +138,17 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
 	if g.cfg.Full() { // there is no room to rewrite the segment
 		f.unsure = f.fill(damage, func(storage.Entry) error { return errEnough }) != nil || f.unsure
-	} else if done, err := f.repair(damage, nil); errors.Is(err, storage.ErrSequence) {
-		f.unsure = true // the header of a corrupt last entry was wrong
-	} else if err != nil {
-		return false, err
-	} else if len(done.Filled) > 0 {
-		log.Info("corrupt entries were fetched from another node, and are good now")
-		return true, nil
+	} else {
+		done, err := f.repair(damage, nil)
+		switch {
+		case errors.Is(err, storage.ErrSequence):
+			f.unsure = true // the header of a corrupt last entry was wrong
+		case err != nil:
+			return false, err
+		case len(done.Filled) > 0:
+			log.Info("corrupt entries were fetched from another node, and are good now")
+			return true, nil
+		}
 	}
 	if blob := s.snapshotWithin(damage); blob != nil {
 		log.Info("the replica takes the state after corrupt entries from another node")
@@ -199,7 +210,7 @@ func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.
 			return false
 		case from > a.End.Index:
 			return true
-		case from >= a.First && (len(a.Entries) == 0 || isLost(a.List()[0])):
+		case from >= a.First && lacksFirst(a):
 			return false
 		case from < a.First && !hasVote(a.Members, server) && !a.Leads: // a learner never sends its snapshot
 			return false
@@ -212,6 +223,11 @@ func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.
 		from = a.Next
 	}
 	return true
+}
+
+// lacksFirst reports whether an answer has no good copy of the first entry that was asked for.
+func lacksFirst(a *rpc.SurveyResponse) bool {
+	return len(a.Entries) == 0 || isLost(a.List()[0])
 }
 
 // takeSnapshot gets a snapshot that covers a hole from a server, with the entries up to it.
@@ -267,8 +283,10 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 	mayHave := 0
 	for _, m := range s.newestMembers() {
 		a := s.answers[m.Server] // nil for this server, and for one whose disk is lost
-		corrupt := a != nil && a.Next > i && (len(a.Entries) == 0 || isLost(a.List()[0]))
-		synced = synced || corrupt && !a.Torn
+		corrupt := a != nil && a.Next > i && lacksFirst(a)
+		if corrupt && !a.Torn {
+			synced = true
+		}
 		if m.Voter {
 			voters++
 			if a == nil || a.Doubt || corrupt {
@@ -276,7 +294,8 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 			}
 		}
 	}
-	return !synced || voters > 0 && mayHave <= voters/2
+	onlyMinority := voters > 0 && mayHave <= voters/2
+	return !synced || onlyMinority
 }
 
 // truncate removes the entries from one on, and corrupt ones directly before it. The replica is then in doubt.

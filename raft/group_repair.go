@@ -58,7 +58,8 @@ type Repaired struct {
 // those of ctx and pause; ErrClosed; ErrFailed.
 func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause func(bytes int64) error) (Repaired, error) {
 	b := g.cfg.Log.Bounds()
-	deleted := damage.EndIndex <= b.First && (damage.End <= b.Start || damage.End == damage.Start)
+	noRecordsLeft := damage.End <= b.Start || damage.End == damage.Start
+	deleted := damage.EndIndex <= b.First && noRecordsLeft
 	gone := storage.Repaired{First: damage.FirstIndex, EndIndex: damage.EndIndex, Base: damage.Start, End: damage.End}
 	if deleted || damage.FirstIndex > b.Last {
 		return Repaired{Repaired: gone}, nil
@@ -103,7 +104,8 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 
 // stillCorrupt returns what is left of damage; false if the log cannot tell, because the entries are settled.
 func (g *Group) stillCorrupt(damage *storage.CorruptError) (left []*storage.CorruptError, ok bool) {
-	for from, last := damage.FirstIndex, min(damage.EndIndex-1, g.cfg.Log.Bounds().Last); from <= last; {
+	last := min(damage.EndIndex-1, g.cfg.Log.Bounds().Last)
+	for from := damage.FirstIndex; from <= last; {
 		err := g.cfg.Log.Scan(from, last, func(storage.Entry) error { return nil })
 		c, corrupt := errors.AsType[*storage.CorruptError](err)
 		if !corrupt {
@@ -160,10 +162,15 @@ func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage
 	defer context.AfterFunc(g.ctx, cancel)()
 	var progress time.Time // a server that has sent records is worth waiting for
 	c := g.copyRecords(server, from, to)
-	err := c.each(ctx, func(entries []byte) error {
+	addAll := func(entries []byte) error {
 		progress = time.Now()
-		return rpc.EachEntry(entries, func(e storage.Entry) error { add(e); return nil })
-	}, func(err error) bool { return rpc.ConnectionBroke(err) && time.Since(progress) < surveyTime })
+		return rpc.EachEntry(entries, func(e storage.Entry) error {
+			add(e)
+			return nil
+		})
+	}
+	retry := func(err error) bool { return rpc.ConnectionBroke(err) && time.Since(progress) < surveyTime }
+	err := c.each(ctx, addAll, retry)
 	return c.at, err
 }
 
@@ -176,7 +183,10 @@ func (p *Partition) RepairRecords(ctx context.Context, segment storage.SettledSe
 	_, err := p.Rewrite([]storage.SettledSegment{segment}, Thinning{
 		All: true,
 		Keep: func(o storage.Offset, _ *wire.Record) bool {
-			return damage == nil || o >= damage.Start && o < damage.End
+			if damage == nil {
+				return true
+			}
+			return o >= damage.Start && o < damage.End
 		},
 		Damaged: func(c *storage.CorruptError, add func(storage.Entry) error) error {
 			damage = new(*c)

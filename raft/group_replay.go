@@ -22,7 +22,8 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 	state := &snapshotBlob{}
 	if infos := g.cfg.Log.Snapshots(); len(infos) > 0 {
 		var err error
-		if state, err = g.snaps.load(infos[len(infos)-1].Index); err != nil {
+		state, err = g.snaps.load(infos[len(infos)-1].Index)
+		if err != nil {
 			return nil, nil, err
 		}
 	}

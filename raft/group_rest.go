@@ -41,7 +41,10 @@ type leaderRest struct {
 // answerAtRest answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
 func (t *transport) answerAtRest(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) bool {
 	rest := t.restOf(ctx, f, req)
-	if rest == nil || !rpc.IsHeartbeat(req) && !rest.Alive() {
+	if rest == nil {
+		return false
+	}
+	if !rpc.IsHeartbeat(req) && !rest.Alive() {
 		return false
 	}
 	if rpc.IsHeartbeat(req) {
@@ -127,7 +130,8 @@ func (g *Group) BeginRest(conn context.Context, req *rpc.RestRequest, ended func
 	}
 	t := r.trans
 	defer t.rest.mu.Unlock()
-	if t.rests() || t.ctx.Err() != nil || g.Failed() != nil || !r.follows(req) {
+	stopping := t.ctx.Err() != nil || g.Failed() != nil
+	if t.rests() || stopping || !r.follows(req) {
 		return false
 	}
 	if g.cfg.Log.WriteAge() > 0 { // the end of the rest would wait for that write, and all heartbeats with it
@@ -150,8 +154,8 @@ func (g *Group) BeginRest(conn context.Context, req *rpc.RestRequest, ended func
 // follows reports whether this replica follows the sender of req, and has its log and its commit index.
 func (r *run) follows(req *rpc.RestRequest) bool {
 	_, leader := r.raft.LeaderWithID()
-	return r.raft.State() == hraft.Follower && string(leader) == string(req.ID) && r.raft.CurrentTerm() == req.Term &&
-		r.raft.LastIndex() == req.Last && r.raft.CommitIndex() == req.Last
+	sameLeader := r.raft.State() == hraft.Follower && string(leader) == string(req.ID) && r.raft.CurrentTerm() == req.Term
+	return sameLeader && r.raft.LastIndex() == req.Last && r.raft.CommitIndex() == req.Last
 }
 
 // rests reports whether this replica rests as a follower.

@@ -139,7 +139,8 @@ type guardedStable struct {
 func (s guardedStable) SetUint64(key []byte, v uint64) error {
 	err := s.group.Failed()
 	if err == nil {
-		if err = s.group.storeBallot(func() error { return s.Stable.SetUint64(key, v) }); err == nil {
+		err = s.group.storeBallot(func() error { return s.Stable.SetUint64(key, v) })
+		if err == nil {
 			return nil
 		}
 		s.group.fail(err)
@@ -221,14 +222,13 @@ func (g *Group) followLeadership(r *run) {
 		case leader := <-r.notify:
 			gain++
 			lose()
-			if !leader {
-				r.trans.followers.lost(uint64(term))
-			}
 			if leader {
 				r.electionEnded()
 				term = storage.Term(r.raft.CurrentTerm())
 				g.reported.Store(0)
 				ask()
+			} else {
+				r.trans.followers.lost(uint64(term))
 			}
 		case res := <-r.barriers:
 			switch {

@@ -79,7 +79,8 @@ func (s *followers) firstOutline(f *follower) storage.Offset {
 func (t *transport) sendOutline(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
 	if outline := t.group.outline(req, t.followers.firstOutline(f)); outline != nil {
 		var a rpc.OutlineResponse
-		switch err := t.call(ctx, f.id, outline, &a, nil); {
+		err := t.call(ctx, f.id, outline, &a, nil)
+		switch {
 		case errors.Is(err, ErrRefused):
 			a.Resume = SeedEnd
 		case err != nil:
@@ -110,11 +111,14 @@ func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *
 			continue
 		}
 		e, err := g.cfg.Log.Header(storage.Index(l.Index))
-		if err != nil || e.Records > 0 && e.Base < first {
+		if err != nil {
 			return nil
 		}
 		if e.Records == 0 {
 			continue // the batches of a void entry have no offsets, so no Seed has them
+		}
+		if e.Base < first {
+			return nil
 		}
 		if o.To == 0 {
 			o.From = e.Base
@@ -174,15 +178,23 @@ func (s *seeding) complete(ctx context.Context, o *rpc.OutlineRequest) (req *hra
 func (g *Group) deliverEntries(req *hraft.AppendEntriesRequest, seeded int) (any, error) {
 	response, err := g.Deliver(req)
 	s := g.seeding.Load()
-	if a, _ := response.(*hraft.AppendEntriesResponse); s == nil || err != nil || !a.Success || len(req.Entries) == 0 {
+	if s == nil || err != nil || len(req.Entries) == 0 {
 		return response, err
+	}
+	if !response.(*hraft.AppendEntriesResponse).Success {
+		return response, nil
 	}
 	for _, l := range req.Entries {
 		s.appended.Add(int64(len(l.Data)))
 	}
 	s.seeded.Add(int64(seeded))
 	// The commit index of a new leader may be too low until it has committed an entry of its own term.
-	if last, term := rpc.LastOf(req); term == req.Term && last >= req.LeaderCommitIndex && g.seeding.CompareAndSwap(s, nil) && (s.asked.Load() || s.settled.Load()) {
+	last, term := rpc.LastOf(req)
+	caughtUp := term == req.Term && last >= req.LeaderCommitIndex
+	if !caughtUp || !g.seeding.CompareAndSwap(s, nil) {
+		return response, nil
+	}
+	if s.asked.Load() || s.settled.Load() {
 		g.logger.Info("the replica has caught up",
 			zap.Int64("bytes_from_backup", s.seeded.Load()), zap.Int64("bytes_from_leader", s.appended.Load()-s.seeded.Load()))
 	}

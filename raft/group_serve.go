@@ -95,7 +95,8 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
-		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
+		vote.RPCHeader = g.asVoter(r.RPCHeader, end)
+		request = &vote
 		deliver = run.trans.deliverVote
 	case *hraft.RequestPreVoteRequest:
 		vote := *r
@@ -103,7 +104,8 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := g.mayElect(end); err != nil {
 			return nil, err
 		}
-		vote.RPCHeader, request = g.asVoter(r.RPCHeader, end), &vote
+		vote.RPCHeader = g.asVoter(r.RPCHeader, end)
+		request = &vote
 		deliver = run.deliverPreVote
 	case *hraft.TimeoutNowRequest:
 		if err := g.mayCampaign(); err != nil && g.cfg.Stable.Term() == 0 { // it would get a term without a leader
@@ -148,13 +150,16 @@ func (g *Group) published(entries []*hraft.Log) bool {
 func (g *Group) capped(r *hraft.AppendEntriesRequest) *hraft.AppendEntriesRequest {
 	last, _ := rpc.LastOf(r)
 	applied := uint64(g.Applied())
-	if r.LeaderCommitIndex <= last && (len(r.Entries) == 0 || r.Entries[0].Index > applied) {
+	hasApplied := len(r.Entries) > 0 && r.Entries[0].Index <= applied
+	if r.LeaderCommitIndex <= last && !hasApplied {
 		return r
 	}
 	c := *r
 	c.LeaderCommitIndex = min(r.LeaderCommitIndex, last)
-	for ; len(c.Entries) > 0 && c.Entries[0].Index <= applied; c.Entries = c.Entries[1:] {
-		c.PrevLogEntry, c.PrevLogTerm = c.Entries[0].Index, c.Entries[0].Term
+	for len(c.Entries) > 0 && c.Entries[0].Index <= applied {
+		c.PrevLogEntry = c.Entries[0].Index
+		c.PrevLogTerm = c.Entries[0].Term
+		c.Entries = c.Entries[1:]
 	}
 	return &c
 }

@@ -79,7 +79,8 @@ func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	if b[4] != snapshotVersion {
 		return nil, &VersionError{What: "snapshot", Version: b[4], Reads: snapshotVersion}
 	}
-	body, sum := b[:len(b)-4], binary.LittleEndian.Uint32(b[len(b)-4:])
+	body := b[:len(b)-4]
+	sum := binary.LittleEndian.Uint32(b[len(b)-4:])
 	if got := crc32.Checksum(body, castagnoli); got != sum {
 		return nil, rpc.Malformed("snapshot", "checksum %08x, computed %08x", sum, got)
 	}
@@ -95,7 +96,8 @@ func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	if !ok {
 		return nil, rpc.Malformed("snapshot", "the configuration extends past the end")
 	}
-	if content, rest, ok = cut(rest); !ok || len(rest) != 0 {
+	content, rest, ok = cut(rest)
+	if !ok || len(rest) != 0 {
 		return nil, rpc.Malformed("snapshot", "there are bytes after the body")
 	}
 	var err error

@@ -74,7 +74,8 @@ func (s *snapshotStore) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, err
 	}
 	blob := s.boot.Load()
 	if blob == nil {
-		if blob, err = s.load(storage.Index(index)); err != nil {
+		blob, err = s.load(storage.Index(index))
+		if err != nil {
 			return nil, nil, err
 		}
 	}

@@ -34,7 +34,8 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	a.End = rpc.Position{Term: b.LastTerm, Index: b.Last}
 	a.First = b.First
 	a.Fresh = b.Last == 0 || g.cfg.Joining()
-	a.Start, a.Settled = b.Start, b.Settled
+	a.Start = b.Start
+	a.Settled = b.Settled
 	after := readableFrom(g.cfg.Log, req.To)
 	a.After = rpc.Position{Term: after.Term, Index: after.Index}
 	entries, err := g.entriesHere(req, b.Last)
@@ -183,7 +184,9 @@ func (s *survey) newestMembers() []Member {
 	members := s.group.Members()
 	end := endOf(s.group.cfg.Log)
 	for _, id := range s.answered() {
-		if a := s.answers[id]; len(a.Members) > 0 && (end.Below(a.End) || len(members) == 0) {
+		a := s.answers[id]
+		better := end.Below(a.End) || len(members) == 0
+		if len(a.Members) > 0 && better {
 			members = a.Members
 			end = a.End
 		}

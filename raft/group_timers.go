@@ -64,15 +64,17 @@ func (s *timers) votesDue(after time.Duration) bool {
 // setTimers makes a change, and gives raft the timeouts that follow from it. It does not block.
 func (r *run) setTimers(change func(*timers)) {
 	t := r.trans
-	s := &r.trans.timers
+	s := &t.timers
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(s)
 	old := r.raft.ReloadableConfig()
 	next := old
-	next.HeartbeatTimeout, next.ElectionTimeout = t.group.cfg.HeartbeatTimeout, t.electionTimeout()
+	next.HeartbeatTimeout = t.group.cfg.HeartbeatTimeout
+	next.ElectionTimeout = t.electionTimeout()
 	if s.resting || t.group.single.Load() {
-		next.HeartbeatTimeout, next.ElectionTimeout = singleTimeout, singleTimeout
+		next.HeartbeatTimeout = singleTimeout
+		next.ElectionTimeout = singleTimeout
 	}
 	if next == old {
 		return

@@ -174,7 +174,8 @@ func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.App
 	}
 	for {
 		// raft first sends its newest entries, to find out where the follower's log ends. A Seed lacks those.
-		if continues := t.followers.appendBegan(f, req); continues && t.mayHaveSeed(f, req) {
+		continues := t.followers.appendBegan(f, req)
+		if continues && t.mayHaveSeed(f, req) {
 			err = t.sendOutline(ctx, f, req, resp)
 		} else {
 			err = t.call(ctx, f.id, req, resp, nil)
@@ -184,7 +185,8 @@ func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.App
 			t.openPipeline(f)
 		}
 		t.push()
-		if err == nil || len(req.Entries) == 0 || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
+		resend := err != nil && len(req.Entries) > 0 && t.awaitsReturn(f, err)
+		if !resend || !sleep(ctx, resendAfter) {
 			return err
 		}
 		t.followers.shortenAfterBreak(f, req)
@@ -258,7 +260,8 @@ func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, re
 	request := t.group.snapshotRequests(req)
 	for { // a newer snapshot would not fit the records that the follower has fetched so far
 		err := t.call(ctx, id, request(), resp, bytes.NewReader(snapshot))
-		if !rpc.ConnectionBroke(err) || !t.awaitsReturn(f, err) || !sleep(ctx, resendAfter) {
+		resend := rpc.ConnectionBroke(err) && t.awaitsReturn(f, err)
+		if !resend || !sleep(ctx, resendAfter) {
 			return err
 		}
 	}

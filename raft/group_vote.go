@@ -42,7 +42,12 @@ func (g *Group) Electing() bool {
 		return true
 	}
 	r := g.current()
-	return g.Leader() == "" && (int64(time.Since(g.began)) < g.votes.until.Load() || r != nil && r.trans.timers.votesDue(0))
+	if g.Leader() != "" {
+		return false
+	}
+	justVoted := int64(time.Since(g.began)) < g.votes.until.Load()
+	votesDue := r != nil && r.trans.timers.votesDue(0)
+	return justVoted || votesDue
 }
 
 // storeBallot runs and measures a write of the term or the vote.
@@ -75,7 +80,8 @@ func (t *transport) deliverVote(request any) (any, error) {
 	for errors.Is(err, ErrDiskStalled) && g.votes.storesSlowly() && g.outranks(rival) {
 		response, err = t.deliver(request)
 	}
-	switch r, ok := response.(*hraft.RequestVoteResponse); {
+	r, ok := response.(*hraft.RequestVoteResponse)
+	switch {
 	case ok && r.Granted:
 		g.votes.term.Store(rival.Term)
 		g.votes.until.Store(int64(time.Since(g.began) + winnerWithin))
@@ -136,7 +142,10 @@ func (g *Group) undecided(term uint64) bool {
 func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	mine := endOf(g.cfg.Log)
 	theirs := rpc.Position{Term: storage.Term(rival.LastLogTerm), Index: storage.Index(rival.LastLogIndex)}
-	return theirs.Below(mine) || theirs == mine && g.cfg.Server < ServerID(rival.ID)
+	if theirs == mine {
+		return g.cfg.Server < ServerID(rival.ID)
+	}
+	return theirs.Below(mine)
 }
 
 // standNext begins the next election, if the one of a term is still open after standAfter. The candidate may have a shorter log than this

@@ -33,7 +33,7 @@ func (w *witness) note(server ServerID, term, index uint64) {
 			w.of = make(map[ServerID]*Synced)
 		}
 		w.of[ServerID(strings.Clone(string(server)))] = &Synced{term, index} // the clone keeps server off the heap
-	case term > s.Term || term == s.Term && index > s.Index:
+	case term > s.Term, term == s.Term && index > s.Index:
 		*s = Synced{term, index}
 	}
 }
@@ -67,5 +67,6 @@ func (g *Group) Forgot(s Synced) bool {
 		return false
 	}
 	last := g.cfg.Log.Bounds().Last // before the term, which rises before a leader truncates the log
-	return last > 0 && last < storage.Index(s.Index) && g.cfg.Stable.Term() <= s.Term && g.current() == r
+	shorter := last > 0 && last < storage.Index(s.Index)
+	return shorter && g.cfg.Stable.Term() <= s.Term && g.current() == r
 }

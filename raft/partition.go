@@ -406,7 +406,7 @@ func (p *Partition) Close() {
 	p.mu.Lock()
 	p.closed = true
 	p.flushLocked() // submits batches that were enqueued without a flush
-	for p.open != nil || len(p.full) > 0 || len(p.inFlight) > 0 {
+	for !p.isIdleLocked() {
 		p.idle.Wait()
 	}
 	p.mu.Unlock()
@@ -418,7 +418,7 @@ func (p *Partition) Close() {
 func (p *Partition) leadership(leading bool, term storage.Term) {
 	p.mu.Lock()
 	if leading {
-		if len(p.inFlight) > 0 || p.open != nil || len(p.full) > 0 {
+		if !p.isIdleLocked() {
 			// Raft resolves the barrier's future after the futures of all earlier entries, so none can be left.
 			panic(fmt.Sprintf("raft: group %d leads in term %d with %d entries of an older term", p.cfg.ID, term, len(p.inFlight)))
 		}

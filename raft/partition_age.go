@@ -128,9 +128,10 @@ func (p *Partition) MarkAge(now time.Time) {
 func (p *Partition) dueMark(now time.Time) *proposedMark {
 	ahead := func() bool { return p.state.time > now.Add(aheadAfter).UnixMilli() }
 	p.mu.Lock()
-	needsNone := p.term == 0 || !ahead() && p.state.ages.last().End == 0
+	leads := p.term != 0
+	usesMarks := ahead() || p.state.ages.last().End != 0
 	p.mu.Unlock()
-	if needsNone { // nearly all partitions, and LogStart costs more than the rest
+	if !leads || !usesMarks { // nearly all partitions, and LogStart costs more than the rest
 		return nil
 	}
 	start := p.LogStart()
@@ -138,7 +139,9 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	defer p.mu.Unlock()
 	last := p.state.ages.last()
 	unmarked := p.state.end > max(last.End, start) && ahead()
-	if p.term == 0 || !unmarked && last.End <= start {
+	hasMarked := last.End > start
+	concerned := unmarked || hasMarked
+	if p.term == 0 || !concerned {
 		return nil
 	}
 	m := &proposedMark{entryfmt.AgeMark{End: last.End}, time.Now()}
@@ -151,7 +154,9 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 		return m
 	}
 	// The uptime limits the pause too. Otherwise the stopwatch of a node that restarts every day would stand still.
-	if pause := min((m.At-last.At)/markShare, max(w.read.Sub(w.began), time.Minute).Milliseconds()); m.At-w.reading <= pause {
+	uptime := max(w.read.Sub(w.began), time.Minute)
+	pause := min((m.At-last.At)/markShare, uptime.Milliseconds())
+	if m.At-w.reading <= pause {
 		return nil
 	}
 	return m

@@ -16,11 +16,9 @@ type ageMarks struct {
 	stamp   int64              // no marked record has a later time
 }
 
-// These limits are part of the state machine.
-const (
-	// agePrecision bounds the state: an age may be too low by this share of it. A year takes about 2,500 marks.
-	agePrecision = 128
-)
+// agePrecision bounds the state: an age may be too low by this share of it. A year takes about 2,500 marks. The limit is
+// part of the state machine.
+const agePrecision = 128
 
 // coarsen rounds the reading of a mark up, the further the older it is, and returns its age. The age pauses before each
 // step instead of falling, so a record that has expired stays expired.
@@ -80,7 +78,8 @@ func (s *partitionState) mark(m entryfmt.AgeMark) {
 	if m.End <= a.last().End {
 		return
 	}
-	if gap := a.reading - a.last().At; s.frozen() {
+	if s.frozen() {
+		gap := a.reading - a.last().At
 		s.elapsed += min(gap, maxGap)
 		s.ids.advance(gap, func(id *storedID) int64 {
 			age, _ := a.age(id.offset, a.reading)
@@ -108,15 +107,18 @@ func (a *ageMarks) append(b []byte) []byte {
 
 // decode decodes what append has written.
 func (a *ageMarks) decode(d *varints) error {
-	a.stamp, a.reading = d.signed(), int64(d.unsigned())
+	a.stamp = d.signed()
+	a.reading = int64(d.unsigned())
 	n := d.unsigned()
-	if d.bad || uint64(a.reading) > entryfmt.MaxReading || n == 0 || n > uint64(len(d.b)/2) {
+	countFits := n > 0 && n <= uint64(len(d.b)/2)
+	if d.bad || uint64(a.reading) > entryfmt.MaxReading || !countFits {
 		return rpc.Malformed("partition state", "%d age marks up to %d ms in %d bytes", n, a.reading, len(d.b))
 	}
 	for range n {
 		before := a.last()
 		m := entryfmt.AgeMark{End: before.End + storage.Offset(d.unsigned()), At: before.At + int64(d.unsigned())}
-		if d.bad || m.End <= before.End || m.At < before.At || m.At > a.reading {
+		ascends := m.End > before.End && m.At >= before.At
+		if d.bad || !ascends || m.At > a.reading {
 			return rpc.Malformed("partition state", "an impossible age mark")
 		}
 		a.marks = append(a.marks, m)

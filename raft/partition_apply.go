@@ -118,8 +118,8 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.state.advance(h.Time)
 	sums := p.sums
 	for _, r := range p.sequences {
-		var of []batchSum
-		of, sums = sums[:r.batches], sums[r.batches:]
+		of := sums[:r.batches]
+		sums = sums[r.batches:]
 		if !summed {
 			of = nil
 		}
@@ -139,7 +139,8 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 		p.applyIDsLocked(e, h)
 	}
 	p.setEndLocked(e)
-	answer := o != nil && p.to.Failed() == nil // After a failure nothing is acknowledged: the entry's future answers the batches, with an error.
+	// After a failure nothing is acknowledged: the entry's future answers the batches, with an error.
+	answer := o != nil && p.to.Failed() == nil
 	if answer {
 		p.done = append(p.done[:0], o.pendings...)
 		for _, d := range o.waiters { // the entry is no longer in flight, so no more duplicates can join it
@@ -148,7 +149,8 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 				d.pending.Offset = e.Base + storage.Offset(d.at)
 				d.pending.Term = e.Term
 				d.pending.Duplicate = true
-				d.pending.Quorum, d.pending.Voters = quorum, voters
+				d.pending.Quorum = quorum
+				d.pending.Voters = voters
 			}
 			p.done = append(p.done, d.pending)
 		}
@@ -192,8 +194,9 @@ func (p *Partition) addRun(d Descriptor, offset storage.Offset, term storage.Ter
 	r := sequenceRun{d.Producer, d.Epoch, seqRange{d.Sequence, uint64(d.Count), offset, term}, 1}
 	if n := len(p.sequences); n > 0 {
 		last := &p.sequences[n-1]
-		if last.producer == r.producer && last.epoch == r.epoch && last.end() == r.sequence &&
-			last.offset+storage.Offset(last.count) == offset {
+		sameProducer := last.producer == r.producer && last.epoch == r.epoch
+		continues := last.end() == r.sequence && last.offset+storage.Offset(last.count) == offset
+		if sameProducer && continues {
 			last.count += r.count
 			last.batches++
 			return

@@ -39,7 +39,10 @@ func (p *Partition) SettleBookkeeping(allowed int64) (bool, error) {
 			bytes += u.Bookkeeping
 		}
 	}
-	if bytes <= allowed || bytes <= 2*allowed && p.group.sending(last) {
+	if bytes <= allowed {
+		return false, nil
+	}
+	if bytes <= 2*allowed && p.group.sending(last) {
 		return false, nil
 	}
 	return true, p.written("settling entries", p.cfg.Log.Settle(last))

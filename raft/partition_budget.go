@@ -15,7 +15,7 @@ type Budget struct {
 	turns chan struct{} // has a value for each partition that has a turn
 
 	mu     sync.Mutex
-	shares *map[string]int64 // their sum for each client, without zeros; the pointer keeps Budget comparable
+	shares map[string]int64 // their sum for each client, without zeros
 }
 
 // share is what a client has taken while more than half of the budget was in use. Below that, clients are not counted,
@@ -70,13 +70,14 @@ func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.shares == nil {
-		b.shares = &map[string]int64{}
+		b.shares = make(map[string]int64)
 	}
-	sums := *b.shares
-	if held := sums[client]; held > 0 && held+n > 7*(b.Limit()-b.Used()-n) || !b.take(n) {
+	held := b.shares[client]
+	tooMuch := held > 0 && held+n > 7*(b.Limit()-b.Used()-n)
+	if tooMuch || !b.take(n) {
 		return s, false
 	}
-	sums[client] += n
+	b.shares[client] += n
 	return share{client, n}, true
 }
 
@@ -87,10 +88,9 @@ func (b *Budget) give(n int64, shares ...share) {
 		defer b.mu.Unlock()
 	}
 	for _, s := range shares {
-		sums := *b.shares
-		sums[s.client] -= s.bytes
-		if sums[s.client] == 0 {
-			delete(sums, s.client)
+		b.shares[s.client] -= s.bytes
+		if b.shares[s.client] == 0 {
+			delete(b.shares, s.client)
 		}
 	}
 	if b != nil && b.used.Add(-n) < 0 {

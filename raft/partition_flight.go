@@ -79,8 +79,8 @@ func (r flightRange) holds(sequence uint64, b batchSum) bool {
 // submitQueuedLocked seals and submits entries from the queue, as long as there is room and the next entry need not wait for more
 // batches or for its turn. If raft has refused an entry, it submits nothing, because the next entry would be void.
 func (p *Partition) submitQueuedLocked() {
-	for p.term != 0 && p.hasRoomLocked() && !p.anyRefusedLocked() && !p.mustWaitLocked() {
-		if p.open == nil && len(p.full) == 0 || !p.takeTurnLocked() {
+	for p.term != 0 && p.hasRoomLocked() && !p.anyRefusedLocked() {
+		if p.mustWaitLocked() || p.queueEmptyLocked() || !p.takeTurnLocked() {
 			break
 		}
 		o := p.nextLocked()
@@ -90,10 +90,15 @@ func (p *Partition) submitQueuedLocked() {
 			break
 		}
 	}
-	if p.open == nil && len(p.full) == 0 && len(p.inFlight) == 0 {
+	if p.isIdleLocked() {
 		p.idle.Broadcast()
 	}
 }
+
+func (p *Partition) queueEmptyLocked() bool { return p.open == nil && len(p.full) == 0 }
+
+// isIdleLocked reports whether nothing is queued or in flight.
+func (p *Partition) isIdleLocked() bool { return p.queueEmptyLocked() && len(p.inFlight) == 0 }
 
 // nextLocked removes the oldest entry from the queue and returns it.
 func (p *Partition) nextLocked() *outgoing {
@@ -146,7 +151,8 @@ func (p *Partition) sealLocked(o *outgoing) {
 
 // submitLocked gives a sealed entry to raft. It does not block, because Group.submit does not.
 func (p *Partition) submitLocked(o *outgoing) bool {
-	o.refused, o.written = false, false
+	o.refused = false
+	o.written = false
 	o.futures++
 	if err := p.to.submit(o.buf, o); err != nil {
 		o.futures--

@@ -82,7 +82,8 @@ func (w *idWindow) grow() {
 	old := *w
 	w.ring = make([]storedID, max(16, 2*len(old.ring)))
 	w.slots = make(map[wire.ID]uint32, len(w.ring))
-	w.first, w.next = 0, 0
+	w.first = 0
+	w.next = 0
 	for n := old.first; n < old.next; n++ {
 		w.add(*old.at(n))
 	}
@@ -109,7 +110,10 @@ func (w *idWindow) advance(ms int64, age func(*storedID) int64) {
 		return
 	}
 	w.clock += min(ms, maxIDGap.Milliseconds())
-	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() && (w.keep == 0 || age(w.at(w.first)) >= w.keep) {
+	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() {
+		if w.keep != 0 && age(w.at(w.first)) < w.keep {
+			return
+		}
 		w.dropOldest()
 		if w.len() == 0 {
 			*w = idWindow{} // a map never shrinks
@@ -153,13 +157,16 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 	}
 	w.clock = int64(d.unsigned())
 	n := d.unsigned()
-	if d.bad || n == 0 || n > MaxIDs || n > uint64(len(d.b)/(1+1+wire.IDBytes)) {
+	most := min(MaxIDs, uint64(len(d.b)/(1+1+wire.IDBytes)))
+	if d.bad || n == 0 || n > most {
 		return rpc.Malformed("partition state", "%d ids in %d bytes", n, len(d.b))
 	}
 	var s storedID
 	for range n {
-		clock, offset := s.clock+int64(d.unsigned()), s.offset+storage.Offset(d.unsigned())
-		if d.bad || len(d.b) < wire.IDBytes || clock < s.clock || clock > w.clock || offset < s.offset {
+		clock := s.clock + int64(d.unsigned())
+		offset := s.offset + storage.Offset(d.unsigned())
+		inOrder := clock >= s.clock && clock <= w.clock && offset >= s.offset
+		if d.bad || len(d.b) < wire.IDBytes || !inOrder {
 			return rpc.Malformed("partition state", "an impossible id")
 		}
 		s = storedID{id: wire.ID(d.b), offset: offset, clock: clock, time: s.time}
@@ -178,7 +185,7 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 // applyIDsLocked adds the ids of an entry to the window.
 func (p *Partition) applyIDsLocked(e storage.Entry, h entryfmt.Header) {
 	if h.Kind == entryfmt.KindWindow {
-		if p.state.ids.keep == 0 { // until now, the times depended on when the replica had last read a snapshot
+		if p.state.ids.keep == 0 { // without keep, the times depend on when the replica last read a snapshot
 			p.state.ids.estimateTimes(p.state.time)
 		}
 		p.state.ids.keep = entryfmt.Window(e.Payload)
@@ -222,14 +229,19 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	var dup *DuplicateError
 	for i := 0; i < len(ids); i += wire.IDBytes {
 		offset, stamp, ok := p.state.ids.find(wire.ID(ids[i:]))
-		ok = ok && (p.cfg.Lost == nil || !p.cfg.Lost(offset))
-		if ok && (window <= 0 || now-p.StoredAt(offset, stamp, now) < windowMillis(window)) {
-			if dup == nil {
-				dup = new(DuplicateError)
-				dup.Quorum, dup.Voters = p.to.Quorum()
-			}
-			dup.Records = append(dup.Records, DuplicateRecord{Index: uint32(i / wire.IDBytes), Offset: offset})
+		if !ok {
+			continue
 		}
+		lost := p.cfg.Lost != nil && p.cfg.Lost(offset)
+		expired := window > 0 && now-p.StoredAt(offset, stamp, now) >= windowMillis(window)
+		if lost || expired {
+			continue
+		}
+		if dup == nil {
+			dup = new(DuplicateError)
+			dup.Quorum, dup.Voters = p.to.Quorum()
+		}
+		dup.Records = append(dup.Records, DuplicateRecord{Index: uint32(i / wire.IDBytes), Offset: offset})
 	}
 	if dup == nil {
 		return nil

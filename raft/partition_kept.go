@@ -94,7 +94,9 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			records = 0
 			base = offset + storage.Offset(b.Span)
 		default:
-			if kept := binary.LittleEndian.Uint16(out[before+batchCount:]); kept < uint16(b.Count) && len(out)-before >= len(b.Bytes) && !all {
+			kept := binary.LittleEndian.Uint16(out[before+batchCount:])
+			noSmaller := kept < uint16(b.Count) && len(out)-before >= len(b.Bytes)
+			if noSmaller && !all {
 				out = append(out[:before], b.Bytes...)
 				if t.Stuck != nil {
 					t.Stuck(offset)
@@ -164,7 +166,9 @@ func Single(e storage.Entry, at storage.Offset, wanted func(*wire.Record) bool) 
 		if err != nil {
 			return false, err
 		}
-		o.out, err = wire.AppendFiltered(o.out[:0], b, raw, func(r *wire.Record) bool { return offset+storage.Offset(r.OffsetDelta) == at && wanted(r) })
+		o.out, err = wire.AppendFiltered(o.out[:0], b, raw, func(r *wire.Record) bool {
+			return offset+storage.Offset(r.OffsetDelta) == at && wanted(r)
+		})
 		if len(o.out) > 0 {
 			run = &wire.Run{Base: uint64(offset), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: slices.Clone(o.out)}
 		}

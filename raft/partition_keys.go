@@ -132,8 +132,9 @@ func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *
 	if newest.End <= p.LogStart() {
 		newest = Newest{} // retention has removed it
 	}
+	free := newest.End == 0 || newest.Deleted
 	switch {
-	case c.Key == wire.KeyFree && (newest.End == 0 || newest.Deleted):
+	case c.Key == wire.KeyFree && free:
 		return false, nil
 	case c.Key == wire.KeyAt && newest.End > 0 && uint64(newest.End-1) == c.Offset:
 		return false, nil

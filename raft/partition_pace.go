@@ -39,7 +39,8 @@ func (p *Partition) wrote(logs []*hraft.Log, roundTrip time.Duration) {
 		return
 	}
 	for _, o := range p.inFlight {
-		if o.written || !slices.ContainsFunc(logs, func(l *hraft.Log) bool { return len(l.Data) > 0 && &l.Data[0] == &o.buf[0] }) {
+		isEntry := func(l *hraft.Log) bool { return len(l.Data) > 0 && &l.Data[0] == &o.buf[0] }
+		if o.written || !slices.ContainsFunc(logs, isEntry) {
 			continue
 		}
 		took := time.Since(o.sealed)
@@ -60,8 +61,9 @@ func (p *Partition) hasRoomLocked() bool {
 	switch {
 	case len(p.inFlight) < p.cfg.InFlight:
 		return true
-	case !c.far.Load() || len(p.inFlight) >= maxPipelined || p.open == nil && len(p.full) == 0,
-		slices.ContainsFunc(p.inFlight, func(o *outgoing) bool { return !o.written }):
+	case !c.far.Load() || len(p.inFlight) >= maxPipelined || p.queueEmptyLocked():
+		return false
+	case slices.ContainsFunc(p.inFlight, func(o *outgoing) bool { return !o.written }):
 		return false
 	}
 	wait := time.Until(c.next)

@@ -94,11 +94,11 @@ func newProducerTable(limits tableLimits) *producerTable {
 func (t *producerTable) record(id uint64, epoch uint16, r seqRange, ms int64, sums ...batchSum) {
 	p := t.producers[id]
 	switch {
-	case p != nil && (epoch < p.epoch || epoch == p.epoch && r.sequence < p.next):
-		return // no leader proposes this; ignoring it keeps the ranges in order
 	case p == nil:
 		p = &producer{id: id, epoch: epoch}
 		t.producers[id] = p
+	case epoch < p.epoch, epoch == p.epoch && r.sequence < p.next:
+		return // no leader proposes this; ignoring it keeps the ranges in order
 	case epoch > p.epoch:
 		t.ranges -= len(p.kept())
 		p.epoch = epoch
@@ -146,7 +146,9 @@ func (t *producerTable) append(p *producer, r seqRange) {
 func (t *producerTable) expire(ms int64) {
 	cutoff := ms - t.limits.retention.Milliseconds()
 	for p := t.oldest; p != nil; p = t.oldest {
-		if p.last >= cutoff && len(t.producers) <= t.limits.producers && (t.ranges <= t.limits.ranges || p == t.newest) {
+		tooManyProducers := len(t.producers) > t.limits.producers
+		tooManyRanges := t.ranges > t.limits.ranges && p != t.newest
+		if p.last >= cutoff && !tooManyProducers && !tooManyRanges {
 			return
 		}
 		t.unlink(p)
@@ -157,7 +159,8 @@ func (t *producerTable) expire(ms int64) {
 }
 
 func (t *producerTable) link(p *producer) {
-	p.older, p.newer = t.newest, nil
+	p.older = t.newest
+	p.newer = nil
 	if t.newest != nil {
 		t.newest.newer = p
 	} else {
@@ -196,5 +199,6 @@ func (t *producerTable) unlink(p *producer) {
 	} else {
 		t.newest = p.older
 	}
-	p.older, p.newer = nil, nil
+	p.older = nil
+	p.newer = nil
 }

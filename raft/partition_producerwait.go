@@ -50,7 +50,9 @@ func (p *Partition) startWaitLocked(o *outgoing) {
 	if batches < fewBatches {
 		wait /= 2
 	}
-	if batches == 1 || p.pace.far.Load() || len(p.inFlight)+len(p.full) > 0 || int64(len(o.buf))+p.queued > waitBytes || wait < minWait {
+	busy := len(p.inFlight)+len(p.full) > 0 || int64(len(o.buf))+p.queued > waitBytes
+	useless := batches == 1 || p.pace.far.Load() || wait < minWait
+	if busy || useless {
 		return
 	}
 	if c.toSkip > 0 {
@@ -84,13 +86,15 @@ func (p *Partition) endWait() {
 // for more batches. It ends the wait if all expected batches are there.
 func (p *Partition) mustWaitLocked() bool {
 	c := &p.wait
-	switch {
-	case c.expected == 0:
+	if c.expected == 0 {
 		return false
-	case !p.closed && len(p.full) == 0 && (p.open == nil || len(p.open.pendings) < c.expected):
+	}
+	incomplete := p.open == nil || len(p.open.pendings) < c.expected
+	if !p.closed && len(p.full) == 0 && incomplete {
 		return true
 	}
-	c.expected, c.skipped = 0, 0
+	c.expected = 0
+	c.skipped = 0
 	c.timer.Stop()
 	return false
 }

@@ -91,7 +91,9 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	}
 	conditions := pend.If
 	keys := pend.Keys
-	pend.If, pend.Keys = nil, nil // they may refer to bytes that the caller uses again
+	// They may refer to bytes that the caller uses again.
+	pend.If = nil
+	pend.Keys = nil
 	if pend.Producer != 0 {
 		_, pend.sum, _ = firstBatch(b)
 		found, err := p.lookupLocked(pend, conditions)
@@ -337,8 +339,7 @@ func (p *Partition) retryAfterLocked() time.Duration {
 // into a new one if it does not fit. The caller adds the number of records, their ids and the bytes charged.
 func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, ids int) *outgoing {
 	o := p.open
-	if o != nil && (len(o.buf)-entryfmt.HeaderBytes+len(b) > MaxEntryBytes || len(o.pendings) == maxBatches ||
-		o.records+uint64(pend.Count) > maxRecords || len(o.ids)+ids > maxEntryIDs) {
+	if o != nil && !o.takes(len(b), pend.Count, ids) {
 		p.full = append(p.full, o)
 		o = nil
 	}
@@ -366,6 +367,13 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, i
 	o.buf = append(o.buf, b...)
 	p.queued += int64(len(b))
 	return o
+}
+
+// takes reports whether the entry has room for a batch with that many bytes, records and ids.
+func (o *outgoing) takes(bytes int, records uint32, ids int) bool {
+	batchFits := len(o.buf)-entryfmt.HeaderBytes+bytes <= MaxEntryBytes && len(o.pendings) < maxBatches
+	recordsFit := o.records+uint64(records) <= maxRecords && len(o.ids)+ids <= maxEntryIDs
+	return batchFits && recordsFit
 }
 
 // counted returns with how many bytes the batches of an entry count for the queue and the budget.

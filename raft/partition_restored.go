@@ -128,5 +128,7 @@ func (r *restoring) seal() {
 	if r.at > r.base {
 		r.entries = append(r.entries, entryfmt.EncodeRestored(r.base, uint32(r.at-r.base), r.time, r.batches, r.region))
 	}
-	r.base, r.batches, r.region = r.at, 0, r.region[:0] // the entry has a copy
+	r.base = r.at
+	r.batches = 0
+	r.region = r.region[:0] // the entry has a copy
 }

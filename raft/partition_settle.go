@@ -50,7 +50,10 @@ func (p *Partition) SettleBelow(to storage.Offset, patient bool) (bool, error) {
 	}
 	if log.Bounds().First <= last {
 		r := p.group.current()
-		if r == nil || p.group.Failed() != nil || patient && p.group.sending(last) {
+		if r == nil || p.group.Failed() != nil {
+			return false, nil
+		}
+		if patient && p.group.sending(last) {
 			return false, nil
 		}
 		p.group.takeSnapshot(r)

@@ -57,7 +57,8 @@ const maxGap = int64(time.Hour / time.Millisecond)
 
 // advance updates the times with that of an entry with records.
 func (s *partitionState) advance(ms int64) {
-	if s.time != 0 && (ms > s.time || !s.frozen()) {
+	moves := ms > s.time || !s.frozen()
+	if s.time != 0 && moves {
 		s.elapsed += min(max(ms-s.time, 0), maxGap)
 		s.ids.advance(max(ms-s.time, 0), func(id *storedID) int64 { return max(s.time, ms) - id.time })
 	}
@@ -162,7 +163,8 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 		}
 	}
 	if b[0] >= attachedVersion && len(d.b) > 0 {
-		s.attached, d.b = d.b, nil
+		s.attached = d.b
+		d.b = nil
 	} else if b[0] == attachedVersion {
 		return nil, rpc.Malformed("partition state", "the state of the attachment is missing")
 	}
@@ -179,7 +181,9 @@ func decodeProducer(d *varints) (*producer, error) {
 	p.next = d.unsigned()
 	p.last = d.signed()
 	n := d.unsigned()
-	if d.bad || p.id == 0 || epoch > 0xffff || n > maxRanges || n > uint64(len(d.b)/minRange) {
+	named := p.id != 0 && epoch <= math.MaxUint16
+	most := min(maxRanges, uint64(len(d.b)/minRange))
+	if d.bad || !named || n > most {
 		return nil, rpc.Malformed("partition state", "impossible producer %d", p.id)
 	}
 	p.ranges = make([]seqRange, 0, n)
@@ -191,7 +195,8 @@ func decodeProducer(d *varints) (*producer, error) {
 			offset:   before.offset + storage.Offset(before.count) + storage.Offset(d.signed()),
 			term:     before.term + storage.Term(d.signed()),
 		}
-		if d.bad || r.count == 0 || r.sequence < before.end() || r.end() < r.sequence {
+		overflows := r.sequence < before.end() || r.end() < r.sequence
+		if d.bad || r.count == 0 || overflows {
 			return nil, rpc.Malformed("partition state", "impossible range of producer %d", p.id)
 		}
 		p.ranges = append(p.ranges, r)
@@ -211,7 +216,8 @@ func (p *producer) decodeSums(d *varints) error {
 	var sum uint64
 	for range n {
 		count := d.unsigned()
-		if d.bad || count == 0 || count > math.MaxUint32 || len(d.b) < 4 {
+		countFits := count > 0 && count <= math.MaxUint32
+		if d.bad || !countFits || len(d.b) < 4 {
 			return rpc.Malformed("partition state", "impossible checksum of producer %d", p.id)
 		}
 		p.sums = append(p.sums, batchSum{uint32(count), binary.LittleEndian.Uint32(d.b)})
@@ -232,7 +238,8 @@ type varints struct {
 
 func (d *varints) unsigned() uint64 {
 	v, n := binary.Uvarint(d.b)
-	if n <= 0 || (n > 1 && d.b[n-1] == 0) {
+	padded := n > 1 && d.b[n-1] == 0
+	if n <= 0 || padded {
 		d.bad = true
 		d.b = nil
 		return 0

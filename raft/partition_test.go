@@ -193,7 +193,7 @@ func TestOneClientLeavesRoomInTheBudget(t *testing.T) {
 	release()
 	p.take(first + second)
 	p.Close()
-	if budget.Used() != 0 || len(*budget.shares) != 0 {
+	if budget.Used() != 0 || len(budget.shares) != 0 {
 		t.Errorf("%d bytes and the shares %v were not given back", budget.Used(), budget.shares)
 	}
 }

@@ -25,7 +25,8 @@ type tombstoneLease struct {
 
 // renew extends the lease, and waits for a rewrite that is already dropping tombstones.
 func (l *tombstoneLease) renew(ctx context.Context) error {
-	for l.renewed.Store(new(time.Now())); l.dropping.Load(); {
+	l.renewed.Store(new(time.Now()))
+	for l.dropping.Load() {
 		if !sleep(ctx, fetchPause) {
 			return ctx.Err()
 		}

@@ -34,7 +34,9 @@ func (p *Partition) takeTurnLocked() bool {
 	t := &p.turn
 	b := p.cfg.Budget
 	switch {
-	case b == nil || b.turns == nil || t.held.Load() || t.waited:
+	case b == nil || b.turns == nil:
+		return true
+	case t.held.Load() || t.waited:
 		return true
 	case t.waiting:
 		return false
@@ -64,7 +66,8 @@ func (p *Partition) awaitTurn() {
 	t := &p.turn
 	sealed := p.number
 	t.held.Store(got)
-	t.waiting, t.waited = false, true
+	t.waiting = false
+	t.waited = true
 	p.submitQueuedLocked()
 	t.waited = false
 	if p.number == sealed { // for example, this node no longer leads

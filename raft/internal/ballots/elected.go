@@ -38,7 +38,9 @@ func elected(path string, groups map[uint64]bool) error {
 				}
 				err := bucket.ForEach(func(_, record []byte) error {
 					// The first entry has term 1, and a group has it before its first election.
-					if group, b, err := readBallot(record); err == nil && (b.Term > 1 || b.VoteTerm > 0) {
+					group, b, err := readBallot(record)
+					hadElection := b.Term > 1 || b.VoteTerm > 0
+					if err == nil && hadElection {
 						groups[group] = true
 					}
 					return nil

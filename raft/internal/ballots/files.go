@@ -164,7 +164,8 @@ func (s *Files) catchUp(i int, held map[uint64][]byte) error {
 // openCopy opens a file and reads all of it, so that it finds damage to any page with ballots.
 func openCopy(path string, open func(string) (ballotFile, error)) (f ballotFile, ballots map[uint64][]byte, older bool, err error) {
 	err = callBolt(path, func() (err error) {
-		if f, err = open(path); err != nil {
+		f, err = open(path)
+		if err != nil {
 			return err
 		}
 		ballots, older, err = f.read()
@@ -208,7 +209,8 @@ func (s *Files) rebuild(i int, more map[uint64][]byte) error {
 	}
 	var f ballotFile
 	err := callBolt(temporary, func() (err error) {
-		if f, err = s.openFile(temporary); err != nil {
+		f, err = s.openFile(temporary)
+		if err != nil {
 			return err
 		}
 		return errors.Join(f.write(s.ballots), f.write(more))

@@ -17,7 +17,11 @@ func withRetry(open func(string) (ballotFile, error), retry func(write func() er
 	}
 	return func(path string) (ballotFile, error) {
 		f := &retryingFile{retry: retry}
-		if err := f.attempt(func() (err error) { f.ballotFile, err = open(path); return err }); err != nil {
+		err := f.attempt(func() (err error) {
+			f.ballotFile, err = open(path)
+			return err
+		})
+		if err != nil {
 			return nil, err
 		}
 		return f, nil
@@ -32,7 +36,11 @@ func (f *retryingFile) write(ballots map[uint64][]byte) error {
 func (f *retryingFile) attempt(transaction func() error) (err error) {
 	_ = f.retry(func() error { // err has the last result
 		err = transaction()
-		if failed, ok := errors.AsType[*fs.PathError](err); ok && (failed.Op == "write" || failed.Op == "open") {
+		failed, ok := errors.AsType[*fs.PathError](err)
+		if !ok {
+			return nil
+		}
+		if failed.Op == "write" || failed.Op == "open" {
 			return err
 		}
 		return nil

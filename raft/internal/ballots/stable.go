@@ -72,7 +72,8 @@ func readBallot(b []byte) (group uint64, _ Ballot, err error) {
 	if len(b) < ballotFixedBytes {
 		return 0, Ballot{}, rpc.Malformed("vote", "%d bytes", len(b))
 	}
-	body, sum := b[:len(b)-4], binary.LittleEndian.Uint32(b[len(b)-4:])
+	body := b[:len(b)-4]
+	sum := binary.LittleEndian.Uint32(b[len(b)-4:])
 	if got := crc32.Checksum(body, castagnoli); got != sum {
 		return 0, Ballot{}, rpc.Malformed("vote", "checksum %08x, computed %08x", sum, got)
 	}
@@ -137,8 +138,9 @@ func merge(one, two Ballot) Ballot {
 	if one.revision > two.revision {
 		older, newer = two, one
 	}
-	follows := newer.revision > older.revision && newer.Term >= older.Term && newer.VoteTerm >= older.VoteTerm &&
-		(newer.VoteTerm > older.VoteTerm || newer.Candidate == older.Candidate || older.Candidate == "")
+	advances := newer.revision > older.revision && newer.Term >= older.Term && newer.VoteTerm >= older.VoteTerm
+	votesAgree := newer.VoteTerm > older.VoteTerm || newer.Candidate == older.Candidate || older.Candidate == ""
+	follows := advances && votesAgree
 	if older == newer || follows {
 		return newer
 	}

@@ -144,7 +144,9 @@ func ParseHeader(b []byte) (Header, error) {
 		if !h.regionWithin(MaxEntryBytes) {
 			return Header{}, rpc.Malformed("entry", "batches of %d bytes, limit %d", h.Region, MaxEntryBytes)
 		}
-		if h.Term == 0 || h.Number == 0 || h.Follows >= h.Number || h.Batches == 0 || h.Records < h.Batches {
+		chained := h.Term != 0 && h.Follows < h.Number
+		hasRecords := h.Batches != 0 && h.Records >= h.Batches
+		if !chained || !hasRecords {
 			return Header{}, rpc.Malformed("entry", "impossible header %+v", h)
 		}
 		want := HeaderBytes + uint64(h.Region) + DescriptorBytes*uint64(h.Batches) + uint64(h.Kind.windowBytes())
@@ -172,7 +174,9 @@ func ParseHeader(b []byte) (Header, error) {
 		}
 		return h, nil
 	case KindRestored:
-		if h.Term != 0 || h.Follows != 0 || h.Records == 0 || !h.regionWithin(maxRestoredBytes) || uint64(len(b)) != HeaderBytes+uint64(h.Region) {
+		chained := h.Term != 0 || h.Follows != 0
+		sizeFits := h.regionWithin(maxRestoredBytes) && uint64(len(b)) == HeaderBytes+uint64(h.Region)
+		if chained || h.Records == 0 || !sizeFits {
 			return Header{}, rpc.Malformed("entry", "impossible header %+v of %d bytes", h, len(b))
 		}
 		return h, nil
@@ -182,7 +186,8 @@ func ParseHeader(b []byte) (Header, error) {
 
 // regionWithin reports whether the batches have at most limit bytes, or are one large batch.
 func (h *Header) regionWithin(limit uint32) bool {
-	return h.Region <= limit || h.Batches == 1 && h.Region <= wire.MaxLargeBatch
+	oneLargeBatch := h.Batches == 1 && h.Region <= wire.MaxLargeBatch
+	return h.Region <= limit || oneLargeBatch
 }
 
 // checkDescriptors checks that no batch is empty and that the counts add up, because offsets are calculated from them. It also checks that

@@ -59,7 +59,8 @@ func expected(args []any) bool {
 		if a == "peer" || a == "target" {
 			return true
 		}
-		if err, ok := a.(error); ok && (errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound)) {
+		err, _ := a.(error)
+		if errors.Is(err, hraft.ErrNothingNewToSnapshot) || errors.Is(err, hraft.ErrLogNotFound) {
 			return true
 		}
 	}

@@ -238,7 +238,9 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 		c.wakeWriterLocked()
 	default:
 		c.writing = true
-		if mode == rpc.SendNow && m.Size <= BulkBytes || mode == rpc.SendWithoutBlocking && len(c.small)+m.Size <= roomBytes && c.hasRoom() {
+		mayBlock := mode == rpc.SendNow && m.Size <= BulkBytes
+		willNotBlock := mode == rpc.SendWithoutBlocking && len(c.small)+m.Size <= roomBytes && c.hasRoom()
+		if mayBlock || willNotBlock {
 			c.writeLocked()
 		}
 		c.wakeWriterLocked()
@@ -325,10 +327,12 @@ func (c *muxConn) writeLocked() {
 		size += c.ready[n].Size
 	}
 	buffers = takeMessages(buffers, &c.ready, n)
-	if len(c.bulk) > 0 && !slices.ContainsFunc(c.ready, func(m rpc.Message) bool { return m.Entries && m.Group == c.bulk[0].Group }) {
+	goesFirst := func(m rpc.Message) bool { return m.Entries && m.Group == c.bulk[0].Group }
+	if len(c.bulk) > 0 && !slices.ContainsFunc(c.ready, goesFirst) {
 		buffers = takeMessages(buffers, &c.bulk, 1)
 	}
-	c.small, c.spare = c.spare, nil
+	c.small = c.spare
+	c.spare = nil
 	c.wrote = true
 	c.mu.Unlock()
 

@@ -169,8 +169,9 @@ func joinAppends(jobs []job) (req *hraft.AppendEntriesRequest, n int) {
 		next := entriesOf(jobs[n])
 		index, term := rpc.LastOf(req)
 		bytes += rpc.PayloadBytes(next.Entries)
-		if next.Term != req.Term || next.PrevLogEntry != index || next.PrevLogTerm != term ||
-			bytes > rpc.MaxAppendBytes || len(req.Entries)+len(next.Entries) > rpc.MaxAppendEntries {
+		continues := next.Term == req.Term && next.PrevLogEntry == index && next.PrevLogTerm == term
+		fits := bytes <= rpc.MaxAppendBytes && len(req.Entries)+len(next.Entries) <= rpc.MaxAppendEntries
+		if !continues || !fits {
 			break
 		}
 		req.Entries = append(req.Entries, next.Entries...)

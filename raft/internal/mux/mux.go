@@ -149,7 +149,8 @@ func (m *Mux) call(ctx context.Context, group uint64, to rpc.ServerID, request, 
 		return err
 	}
 	mode := modeOf(request)
-	wait := msg.Kind == rpc.KindAppend && mode != rpc.SendGathered || msg.Kind == rpc.KindOutline || msg.Kind == rpc.KindInstall
+	urgentAppend := msg.Kind == rpc.KindAppend && mode != rpc.SendGathered
+	wait := urgentAppend || msg.Kind == rpc.KindOutline || msg.Kind == rpc.KindInstall
 	answer, err := m.exchange(ctx, to, msg, wait, mode)
 	if err != nil {
 		return err

@@ -99,7 +99,8 @@ func EncodeRequest(group uint64, request any, snapshot io.Reader) (Message, erro
 		m.Head = b
 	case *OutlineRequest:
 		var err error
-		if m, err = EncodeRequest(group, r.Rest, nil); err != nil {
+		m, err = EncodeRequest(group, r.Rest, nil)
+		if err != nil {
 			return m, err
 		}
 		b := append(AppendUint64s(nil, uint64(r.From), uint64(r.To)), r.Sum[:]...)
@@ -212,7 +213,8 @@ func ReadAppend(r *bufio.Reader, size int, sender hraft.RPCHeader, sum uint32) (
 		}
 		return req, sum, nil
 	}
-	if b, err = r.Peek(AppendEntryBytes * count); err != nil {
+	b, err = r.Peek(AppendEntryBytes * count)
+	if err != nil {
 		return nil, 0, err
 	}
 	payload := uint64(size - AppendHeadBytes - AppendEntryBytes*count)
@@ -276,7 +278,8 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 	case KindRecords:
 		request = &RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
 	case KindSizedRecords:
-		r, size := RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}, d.u64()
+		r := RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
+		size := d.u64()
 		request = &SizedRecordsRequest{r, int(size)}
 		d.bad = d.bad || size > MaxRecordsBytes
 	case KindSurvey:
@@ -377,10 +380,12 @@ func DecodeResponse(kind uint8, b []byte, response any) error {
 	d := unpacker{b: b}
 	switch r := response.(type) {
 	case *hraft.AppendEntriesResponse:
-		r.Term, r.LastLog = d.u64(), d.u64()
+		r.Term = d.u64()
+		r.LastLog = d.u64()
 		flags := d.u8()
 		d.bad = d.bad || flags > 3
-		r.Success, r.NoRetryBackoff = flags&1 != 0, flags&2 != 0
+		r.Success = flags&1 != 0
+		r.NoRetryBackoff = flags&2 != 0
 	case *OutlineResponse:
 		r.Resume = storage.Offset(d.u64())
 		return DecodeResponse(kind, d.b, &r.Appended) // a message that is too short leaves no bytes, which is an error
@@ -410,7 +415,8 @@ func DecodeResponse(kind uint8, b []byte, response any) error {
 		r.First = storage.Index(d.u64())
 		r.Committed = storage.Index(d.u64())
 		r.Applied = storage.Index(d.u64())
-		r.Start, r.Settled = storage.Offset(d.u64()), storage.Offset(d.u64())
+		r.Start = storage.Offset(d.u64())
+		r.Settled = storage.Offset(d.u64())
 		r.Leads = d.bool()
 		r.Doubt = d.bool()
 		r.Torn = d.bool()
