@@ -217,7 +217,9 @@ func (l *Log) makeRoom(size int64) (*segment, error) {
 	at := l.tail
 	n := l.index.n
 	l.mu.RUnlock()
-	if s != nil && at.position+size <= s.meta.capacity && n < maxItems && (at.position < l.segmentBytes() || n == 0) {
+	fits := s != nil && at.position+size <= s.meta.capacity && n < maxItems
+	full := n > 0 && at.position >= l.segmentBytes()
+	if fits && !full {
 		return s, nil
 	}
 	return l.roll(size)
@@ -259,7 +261,8 @@ func (l *Log) roll(size int64) (*segment, error) {
 		used := last.end.position
 		full := true
 		if !last.sealed {
-			used, full = at.position, entries < maxItems // a segment that ended because it has too many entries would not fill a larger one
+			used = at.position
+			full = entries < maxItems // a segment that ended because it has too many entries would not fill a larger one
 		}
 		next.capacity = l.nextCapacity(last.capacity, full && used > last.capacity/2)
 	} else {
@@ -383,8 +386,15 @@ func (l *Log) writeHeader(s *segment) error {
 func (l *Log) newSegment(meta segmentMeta) *segment {
 	id := identity{cluster: l.cfg.Cluster, partition: l.cfg.Partition, id: meta.id, salt: meta.salt}
 	s := &segment{
-		fs: l.fs, dir: l.dir, id: id, seed: id.seed(), meta: meta,
-		recycle: func(name string) { recycleFile(l.fs, l.cfg.Pool, name); l.leaving.Add(-1) },
+		fs:   l.fs,
+		dir:  l.dir,
+		id:   id,
+		seed: id.seed(),
+		meta: meta,
+		recycle: func(name string) {
+			recycleFile(l.fs, l.cfg.Pool, name)
+			l.leaving.Add(-1)
+		},
 	}
 	s.oldBytes.Store(meta.reused)
 	return s

@@ -54,7 +54,8 @@ func (l *Log) Check(id uint64, pause func(bytes int64) error) (damage []*Corrupt
 		l.mu.RUnlock()
 		return nil, errReplaced
 	}
-	s, end := l.segments[at], l.endLocked(l.segments[at])
+	s := l.segments[at]
+	end := l.endLocked(s)
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()

@@ -107,7 +107,8 @@ func (c Config) Validate() error {
 	if c.Dir == "" {
 		errs = append(errs, errors.New("storage: Config.Dir is empty"))
 	}
-	if c.SegmentBytes != 0 && (c.SegmentBytes < minSegmentBytes || c.SegmentBytes > maxSegmentBytes) {
+	inRange := c.SegmentBytes >= minSegmentBytes && c.SegmentBytes <= maxSegmentBytes
+	if c.SegmentBytes != 0 && !inRange {
 		errs = append(errs, fmt.Errorf("storage: Config.SegmentBytes is %d, not in [%d, %d]", c.SegmentBytes, minSegmentBytes, maxSegmentBytes))
 	}
 	if c.Pool != nil && c.FS != nil && c.Pool.fs != c.FS {
@@ -116,7 +117,8 @@ func (c Config) Validate() error {
 	if c.Pool != nil && c.FS == nil {
 		errs = append(errs, errors.New("storage: Config.Pool needs Config.FS"))
 	}
-	if c.WAL != nil && (c.FS == nil || c.Dir != PartitionDir(c.Partition)) {
+	replayable := c.FS != nil && c.Dir == PartitionDir(c.Partition)
+	if c.WAL != nil && !replayable {
 		errs = append(errs, fmt.Errorf("storage: Config.WAL needs Config.FS, and %s as Config.Dir", PartitionDir(c.Partition)))
 	}
 	return errors.Join(errs...)

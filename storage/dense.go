@@ -72,7 +72,8 @@ func (d *dense) cut(n int) {
 	if n%denseChunk != 0 {
 		d.chunks[len(d.chunks)-1] = d.chunks[len(d.chunks)-1][:n%denseChunk]
 	}
-	d.maxTime, d.bookkeeping = math.MinInt64, 0
+	d.maxTime = math.MinInt64
+	d.bookkeeping = 0
 	for i := range n {
 		d.count(d.at(i))
 	}

@@ -65,7 +65,8 @@ func (p *Pool) deleteExcess() error {
 // It refuses a log with a torn tail: the next Open must still find that, and report it. Other errors: those of Open.
 func EraseClosed(cfg Config) error {
 	m, err := readManifest(cfg.FS, cfg.Dir)
-	if isMissing(err) || err == nil && !slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.reused }) {
+	noOldBytes := err == nil && !slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.reused })
+	if isMissing(err) || noOldBytes {
 		return nil
 	}
 	l, err := Inspect(Config{FS: cfg.FS, Dir: cfg.Dir})
@@ -77,7 +78,8 @@ func EraseClosed(cfg Config) error {
 	if torn {
 		return fmt.Errorf("storage: the log in %s was not closed properly", cfg.Dir)
 	}
-	if l, err = Open(cfg); err != nil {
+	l, err = Open(cfg)
+	if err != nil {
 		return err
 	}
 	return errors.Join(l.cutOldBytes(), l.Close())
@@ -152,7 +154,8 @@ func (l *Log) cutSealed(s *segment) error {
 	l.mu.RUnlock()
 	size, err := s.file.Size()
 	if whole := roundUp(end, indexBlock); err == nil && size > whole {
-		size, err = whole, s.file.Truncate(whole)
+		size = whole
+		err = s.file.Truncate(whole)
 	}
 	if err == nil {
 		err = writeZeros(s.file, end, size) // removed entries may follow the end (Log.cut)

@@ -308,7 +308,8 @@ func (f *frame) encode(b []byte, seed uint32, payload []byte) {
 	le.PutUint64(b[40:], uint64(f.time))
 	le.PutUint64(b[48:], uint64(f.commit))
 	le.PutUint32(b[56:], f.synced)
-	b[60], b[61] = f.kind, 0
+	b[60] = f.kind
+	b[61] = 0
 	le.PutUint16(b[62:], uint16(seed))
 	crc := crc32.Update(seed, castagnoli, b[4:frameBytes])
 	crc = crc32.Update(crc, castagnoli, payload)

@@ -12,7 +12,8 @@ func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	total := 0
 	for _, b := range buffers {
 		n, err := o.f.WriteAt(b, pos)
-		total, pos = total+n, pos+int64(n)
+		total += n
+		pos += int64(n)
 		if err != nil {
 			return total, err
 		}

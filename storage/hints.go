@@ -42,7 +42,8 @@ func (l *Log) writeHints(name string, id uint64, data []byte) error {
 		return err
 	}
 	_, err = f.WriteAt(b, 0)
-	if err = errors.Join(err, f.Close()); err == nil {
+	err = errors.Join(err, f.Close())
+	if err == nil {
 		err = l.fs.Rename(name+tempSuffix, name)
 	}
 	return err

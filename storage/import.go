@@ -38,7 +38,7 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	}
 	_, end, err := l.endBefore(after + 1)
 	switch {
-	case errors.Is(err, ErrCorrupt) || err == nil && end.offset < start:
+	case errors.Is(err, ErrCorrupt), err == nil && end.offset < start:
 		im.none = true
 		im.from = start
 	case err != nil:
@@ -55,10 +55,12 @@ func (im *Import) From() Offset { return im.from }
 
 // Add adds an entry that a Reader of the peer returned. Entries must come in order. It does not keep the payload.
 func (im *Import) Add(e Entry) error {
-	if im.none && im.w == nil && len(im.full) == 0 && e.Index > 0 {
+	first := im.w == nil && len(im.full) == 0
+	if im.none && first && e.Index > 0 {
 		im.at = mark{index: e.Index - 1, offset: min(im.from, e.Base)} // the peer's log start may lie within an entry
 	}
-	if !e.Lost() && e.Index < im.at.index || e.Base < im.at.offset {
+	indexFalls := !e.Lost() && e.Index < im.at.index
+	if indexFalls || e.Base < im.at.offset {
 		return fmt.Errorf("%w: entry %d at offset %d after entry %d and offset %d", ErrSequence, e.Index, e.Base, im.at.index, im.at.offset)
 	}
 	if im.w != nil && im.w.at.position+frameSize(len(e.Payload)) > im.log.cfg.SegmentBytes {
@@ -109,7 +111,8 @@ func (im *Import) Discard() {
 func (im *Import) Commit(s Snapshot) error {
 	l := im.log
 	im.at.offset = max(im.at.offset, im.from)
-	if s.Index <= im.after || s.Index < im.at.index || s.Offset < im.at.offset || len(s.Data) > MaxSnapshotBytes {
+	coversRecords := s.Index > im.after && s.Index >= im.at.index && s.Offset >= im.at.offset
+	if !coversRecords || len(s.Data) > MaxSnapshotBytes {
 		return fmt.Errorf("%w: import up to entry %d and offset %d, but the records reach %d and %d", ErrSequence, s.Index, s.Offset, im.at.index, im.at.offset)
 	}
 	if err := im.begin(); err != nil {

@@ -102,9 +102,10 @@ func openIndex(b []byte, id uint64, seed uint32) (*sparse, error) {
 		}
 		n := binary.LittleEndian.Uint64(b[24:])
 		t := tally{int64(binary.LittleEndian.Uint64(b[32:])), int64(binary.LittleEndian.Uint64(b[40:]))}
-		if binary.LittleEndian.Uint64(b[16:]) != id || t.bookkeeping < 0 || t.bookkeeping > t.end ||
-			(t != tally{}) != (binary.LittleEndian.Uint32(b[8:]) == tallyVersion) ||
-			(len(b)-indexHead)%indexItem != 0 || n != uint64(len(b)-indexHead)/indexItem {
+		hasTally := binary.LittleEndian.Uint32(b[8:]) == tallyVersion
+		tallyFits := t.bookkeeping >= 0 && t.bookkeeping <= t.end && hasTally == (t != tally{})
+		sizeFits := (len(b)-indexHead)%indexItem == 0 && n == uint64(len(b)-indexHead)/indexItem
+		if binary.LittleEndian.Uint64(b[16:]) != id || !tallyFits || !sizeFits {
 			panic(errBadIndex)
 		}
 		index.items = b[indexHead:]

@@ -32,7 +32,8 @@ func Inspect(cfg Config) (*Log, error) {
 	l := &Log{cfg: cfg.withDefaults(), fs: cfg.FS, dir: cfg.Dir, failed: &FailedError{Op: "write", Err: ErrReadOnly}}
 	l.hot = hotTail{limit: -1}
 	l.load(&m)
-	if err = l.recoverActive(); err == nil {
+	err = l.recoverActive()
+	if err == nil {
 		err = l.checkSealed()
 	}
 	if err != nil {

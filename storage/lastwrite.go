@@ -42,7 +42,9 @@ func (s *segment) corruptTail(scan *scanner, proven int64) (*gap, error) {
 			return nil, err
 		}
 		f, bad := decodeFrame(b, s.seed)
-		if bad != "" || scan.mismatch(&f) != "" || f.term != from.term || f.records == 0 || f.records > f.length {
+		continues := bad == "" && scan.mismatch(&f) == "" && f.term == from.term
+		hasRecords := f.records > 0 && f.records <= f.length
+		if !continues || !hasRecords {
 			break
 		}
 		if int64(f.synced) == scan.at.position {

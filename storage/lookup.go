@@ -458,7 +458,8 @@ func (l *Log) findTimeIn(p *place, ms int64, start Offset) (Offset, bool, error)
 			return 0, false, nil
 		case err != nil:
 			return 0, false, err
-		case g == nil && f.records > 0 && f.time >= ms && f.end() > start:
+		case g != nil || f.records == 0:
+		case f.time >= ms && f.end() > start:
 			return max(f.base, start), true, nil
 		}
 	}

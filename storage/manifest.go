@@ -142,13 +142,16 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 	le := binary.LittleEndian
 	var m manifest
 	copy(m.cluster[:], b[16:])
-	m.partition, m.nextFile = le.Uint64(b[32:]), le.Uint64(b[40:])
+	m.partition = le.Uint64(b[32:])
+	m.nextFile = le.Uint64(b[40:])
 	m.start = Offset(le.Uint64(b[48:]))
 	m.head = mark{index: Index(le.Uint64(b[56:])), term: Term(le.Uint64(b[64:])), offset: Offset(le.Uint64(b[72:]))}
 	m.commit = Index(le.Uint64(b[80:]))
 	flags := le.Uint32(b[88:])
-	m.clean, m.removed = flags&flagClean != 0, flags&flagRemoved != 0
-	segments, snapshots := le.Uint64(b[96:]), le.Uint64(b[104:])
+	m.clean = flags&flagClean != 0
+	m.removed = flags&flagRemoved != 0
+	segments := le.Uint64(b[96:])
+	snapshots := le.Uint64(b[104:])
 	version := le.Uint32(b[8:])
 	rest := uint64(len(b) - manifestHead)
 	switch {
@@ -210,11 +213,13 @@ func (s *segmentMeta) decode(b []byte) error {
 	s.sealed = flags&flagSealed != 0
 	s.reused = flags&flagReused != 0
 	s.thin = flags&flagThin != 0
-	if flags&^(flagSealed|flagReused|flagThin) != 0 || s.thin && !s.sealed {
+	thinButActive := s.thin && !s.sealed
+	if flags&^(flagSealed|flagReused|flagThin) != 0 || thinButActive {
 		return errors.New("unknown flags")
 	}
-	if s.capacity < headerBytes || s.capacity > maxSegmentBytes || s.capacity%indexBlock != 0 || s.end.position < headerBytes ||
-		s.end.position > maxSegmentBytes || s.end.position%frameAlign != 0 {
+	capacityFits := s.capacity >= headerBytes && s.capacity <= maxSegmentBytes && s.capacity%indexBlock == 0
+	endFits := s.end.position >= headerBytes && s.end.position <= maxSegmentBytes && s.end.position%frameAlign == 0
+	if !capacityFits || !endFits {
 		return errors.New("impossible size")
 	}
 	return nil
@@ -225,14 +230,16 @@ func (m *manifest) check() error {
 	at := m.head
 	for i := range m.segments {
 		s := &m.segments[i]
+		coversHead := s.first <= at.index+1 && s.base <= min(at.offset, m.start)
+		continues := s.first == at.index+1 && s.base == at.offset
 		switch {
 		case s.id >= m.nextFile:
 			return fmt.Errorf("segment file %d is not below %d", s.id, m.nextFile)
 		case s.first == 0 || s.end.index+1 < s.first || s.end.offset < s.base:
 			return fmt.Errorf("segment file %d holds [%d, %d]", s.id, s.first, s.end.index)
-		case i == 0 && (s.first > at.index+1 || s.base > min(at.offset, m.start)):
+		case i == 0 && !coversHead:
 			return fmt.Errorf("segment file %d begins at entry %d and offset %d, the log after %d and at %d", s.id, s.first, s.base, at.index, m.start)
-		case i > 0 && (s.first != at.index+1 || s.base != at.offset):
+		case i > 0 && !continues:
 			return fmt.Errorf("segment file %d begins at entry %d, not %d", s.id, s.first, at.index+1)
 		case !s.sealed && i != len(m.segments)-1:
 			return fmt.Errorf("segment file %d is not sealed", s.id)
@@ -246,7 +253,8 @@ func (m *manifest) check() error {
 	}
 	for i := range m.snapshots {
 		s := &m.snapshots[i]
-		if s.file >= m.nextFile || i > 0 && s.Index <= m.snapshots[i-1].Index {
+		ascends := i == 0 || s.Index > m.snapshots[i-1].Index
+		if s.file >= m.nextFile || !ascends {
 			return fmt.Errorf("snapshot file %d is out of order", s.file)
 		}
 	}
@@ -302,7 +310,8 @@ func writeFile(fsys FS, name string, b []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err = f.WriteAt(b, 0); err == nil {
+	_, err = f.WriteAt(b, 0)
+	if err == nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())

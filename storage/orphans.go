@@ -55,7 +55,8 @@ func (l *Log) holdsFrame(n string, number uint64) (bool, error) {
 	if _, newer := errors.AsType[*VersionError](err); newer {
 		return false, err
 	}
-	if err != nil || id.cluster != l.cfg.Cluster || id.partition != l.cfg.Partition || id.id != number {
+	ours := id.cluster == l.cfg.Cluster && id.partition == l.cfg.Partition && id.id == number
+	if err != nil || !ours {
 		return false, nil
 	}
 	scan := scanner{file: f, seed: id.seed(), chunk: scanChunk, end: size}
@@ -69,7 +70,9 @@ func (l *Log) removeOrphans(names []string) {
 	listed := map[string]bool{manifestName: true, logHintsName: true}
 	for i := range l.manifest.segments {
 		id := l.manifest.segments[i].id
-		listed[segmentName(".", id)], listed[indexName(".", id)], listed[hintName(".", id)] = true, true, true
+		listed[segmentName(".", id)] = true
+		listed[indexName(".", id)] = true
+		listed[hintName(".", id)] = true
 	}
 	for i := range l.manifest.snapshots {
 		listed[snapshotName(".", l.manifest.snapshots[i].file)] = true

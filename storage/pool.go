@@ -123,7 +123,8 @@ func (p *Pool) Close() error {
 
 // keep adds a recycled file to the pool, or marks it for deletion if the pool is full or being erased.
 func (p *Pool) keep(f poolFile) {
-	if p.erasing || p.bytes+f.size > p.max || len(p.used) >= maxPoolFiles || f.size == 0 {
+	full := p.bytes+f.size > p.max || len(p.used) >= maxPoolFiles
+	if p.erasing || full || f.size == 0 {
 		p.excess = append(p.excess, f)
 		return
 	}
@@ -193,7 +194,8 @@ func (p *Pool) take(size int64, name string) (bool, error) {
 func (p *Pool) largestUsedLocked(size int64) int {
 	best := -1
 	for i, u := range p.used {
-		if u.size <= size && (best < 0 || u.size > p.used[best].size) {
+		larger := best < 0 || u.size > p.used[best].size
+		if u.size <= size && larger {
 			best = i
 		}
 	}

@@ -217,7 +217,8 @@ func (r *Reader) hotLocked(limit Offset, maxBytes int) bool {
 			continue
 		}
 		size += len(e.Payload)
-		if e.Base >= limit || len(r.entries) > 0 && size > maxBytes {
+		full := len(r.entries) > 0 && size > maxBytes
+		if e.Base >= limit || full {
 			break
 		}
 		r.entries = append(r.entries, *e)
@@ -262,7 +263,9 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 // goTo puts the scanner at or before the position, in the segment that p names.
 func (r *Reader) goTo(p place, generation uint64) error {
 	if r.segment == p.segment && r.generation == generation {
-		r.scan.end, r.scan.known = p.end.position, p.end // the active segment may have grown or been sealed
+		// The active segment may have grown or been sealed.
+		r.scan.end = p.end.position
+		r.scan.known = p.end
 		return nil
 	}
 	r.leave()
@@ -280,7 +283,8 @@ func (r *Reader) goTo(p place, generation uint64) error {
 	if r.window == nil {
 		r.window = *windowPool.Get().(*[]byte)
 	}
-	r.scan.window, r.window = r.window[:0], nil
+	r.scan.window = r.window[:0]
+	r.window = nil
 	return nil
 }
 
@@ -321,7 +325,8 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 			continue
 		}
 		size += len(payload)
-		if f.base >= limit || len(r.entries) > 0 && size > maxBytes {
+		full := len(r.entries) > 0 && size > maxBytes
+		if f.base >= limit || full {
 			r.scan.moveTo(before, chained)
 			if len(r.entries) == 0 {
 				r.position = limit // nothing is left of the records below it

@@ -149,7 +149,10 @@ func (l *Log) create() error {
 func (l *Log) load(m *manifest) {
 	l.manifest = *m
 	l.files.Store(m.nextFile)
-	l.head, l.tail, l.start, l.commit = m.head, m.head, m.start, m.commit
+	l.head = m.head
+	l.tail = m.head
+	l.start = m.start
+	l.commit = m.commit
 	l.snapshots = append([]SnapshotInfo(nil), m.snapshots...)
 	for i := range m.segments {
 		l.segments = append(l.segments, l.newSegment(m.segments[i]))
@@ -354,7 +357,8 @@ func (l *Log) repairFile(s *segment, size int64, f found) error {
 		s.ready = min(size, s.zeroedTo(f.end.position))
 	}
 	rewrite := f.end.position > f.proven
-	if !rewrite && f.used == f.end.position && size%indexBlock == 0 && size >= f.end.position {
+	sizeFits := size%indexBlock == 0 && size >= f.end.position
+	if !rewrite && f.used == f.end.position && sizeFits {
 		return nil // as after a clean stop
 	}
 	if rewrite {

@@ -23,7 +23,8 @@ func (l *Log) Trim(to Offset) error {
 		return nil
 	}
 	head, snapshots, segments := l.trimPlan(to)
-	if to == start && head == l.manifest.head && snapshots == 0 && segments == 0 {
+	dropsFiles := snapshots != 0 || segments != 0
+	if to == start && head == l.manifest.head && !dropsFiles {
 		return nil
 	}
 	return l.timed(func() error { return l.trim(to, head, snapshots, segments) })
@@ -97,7 +98,10 @@ func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Of
 		}
 		bytes -= l.recordBytesLocked(s)
 		records := uint64(l.tail.offset - s.meta.end.offset)
-		if !(maxBytes > 0 && bytes >= maxBytes || maxRecords > 0 && records >= maxRecords || before > 0 && s.meta.maxTime < before) {
+		tooLarge := maxBytes > 0 && bytes >= maxBytes
+		tooMany := maxRecords > 0 && records >= maxRecords
+		tooOld := before > 0 && s.meta.maxTime < before
+		if !tooLarge && !tooMany && !tooOld {
 			break
 		}
 		point = max(point, s.meta.end.offset)

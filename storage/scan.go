@@ -36,7 +36,10 @@ type scanner struct {
 }
 
 // moveTo makes the frame at m the next one. The window stays as it is.
-func (s *scanner) moveTo(m mark, chained bool) { s.at, s.chained = m, chained }
+func (s *scanner) moveTo(m mark, chained bool) {
+	s.at = m
+	s.chained = chained
+}
 
 // bytes returns the bytes [pos, pos+n) of the file, or fewer at the end of the file or of the scan.
 func (s *scanner) bytes(pos, n int64) ([]byte, error) {
@@ -76,7 +79,8 @@ func (s *scanner) fill(pos, n int64) error {
 		if !s.lenient {
 			return err
 		}
-		if read, err = s.readBlocks(rest, pos+int64(len(buf))); err != nil {
+		read, err = s.readBlocks(rest, pos+int64(len(buf)))
+		if err != nil {
 			return err
 		}
 	}
@@ -133,7 +137,8 @@ func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, er
 	if s.largest > 0 && int(f.length) > s.largest && !s.inUse { // with inUse, the window has the frame already
 		return f, nil, "", &LargeError{Bytes: int(f.length)}
 	}
-	if b, err = s.bytes(pos, f.size()); err != nil {
+	b, err = s.bytes(pos, f.size())
+	if err != nil {
 		return f, nil, "", err
 	}
 	if int64(len(b)) < f.size() {
@@ -208,7 +213,8 @@ func (s *scanner) checkKnown() *gap {
 	from := s.at
 	left := s.known.position - s.at.position
 	short := left > 0 && left < frameBytes
-	wrong := left == 0 && (from.index != s.known.index || from.offset != s.known.offset)
+	matches := from.index == s.known.index && from.offset == s.known.offset
+	wrong := left == 0 && !matches
 	if !short && !wrong {
 		return nil
 	}
@@ -228,7 +234,8 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 	s.chunk = max(s.chunk, scanChunk)
 	for pos := from.position; ; {
 		var err error
-		if pos, err = s.candidate(pos+frameAlign, stop); err != nil {
+		pos, err = s.candidate(pos+frameAlign, stop)
+		if err != nil {
 			return nil, err
 		}
 		if pos < 0 {
@@ -242,12 +249,15 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 		if bad != "" || !s.plausible(&f, from, pos) || pos+f.size() > stop {
 			continue
 		}
-		if toKnown && (f.index > s.known.index || f.end() > s.known.offset) {
+		beyondKnown := f.index > s.known.index || f.end() > s.known.offset
+		if toKnown && beyondKnown {
 			continue
 		}
-		if _, _, bad, err = s.frameAt(pos); err != nil {
+		_, _, bad, err = s.frameAt(pos)
+		if err != nil {
 			return nil, err
-		} else if bad != "" {
+		}
+		if bad != "" {
 			continue
 		}
 		// The term of the entry before f is unknown. f's own term is an upper bound, and the next frames are checked against it.
@@ -295,5 +305,6 @@ func (s *scanner) plausible(f *frame, from mark, pos int64) bool {
 		return f.index >= from.index && f.base >= from.offset && int64(f.synced) <= pos
 	}
 	room := Index(pos-from.position) / frameBytes
-	return f.index > from.index && f.index-from.index-1 <= room && f.base >= from.offset && int64(f.synced) <= pos
+	indexFits := f.index > from.index && f.index-from.index-1 <= room
+	return indexFits && f.base >= from.offset && int64(f.synced) <= pos
 }

@@ -179,7 +179,8 @@ func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error
 	inside := func(it sparseItem) bool { return it.position < end.position && before(it) }
 	it, ok, err := index.find(inside)
 	if errors.Is(err, errBadIndex) {
-		if index, err = s.loadIndex(end, index); err == nil {
+		index, err = s.loadIndex(end, index)
+		if err == nil {
 			it, ok, err = index.find(inside)
 		}
 	}

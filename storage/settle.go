@@ -195,7 +195,10 @@ func (l *Log) rewriteDamaged(s *segment, g *gap, w *thinWriter, how *Rewriting) 
 		if s.meta.thin {
 			last++ // the next good frame may be the rest of the same entry
 		}
-		if end := e.Base + Offset(e.Records); e.Index < w.at.index || e.Index > last || e.Base < max(w.at.offset, g.from.offset) || end > g.to.offset {
+		end := e.Base + Offset(e.Records)
+		indexFits := e.Index >= w.at.index && e.Index <= last
+		offsetsFit := e.Base >= max(w.at.offset, g.from.offset) && end <= g.to.offset
+		if !indexFits || !offsetsFit {
 			return fmt.Errorf("%w: entry %d with offsets [%d, %d) is not in the corrupt range: %w", ErrSequence, e.Index, e.Base, end, damage)
 		}
 		return w.add(e)

@@ -55,7 +55,8 @@ func encodeSnapshot(cluster [16]byte, partition uint64, s *Snapshot) []byte {
 
 // decodeSnapshot is the reverse of encodeSnapshot. Data aliases b.
 func decodeSnapshot(b []byte, path string) (cluster [16]byte, partition uint64, s Snapshot, err error) {
-	if err = openEnvelope(b, magicSnapshot, path); err != nil {
+	err = openEnvelope(b, magicSnapshot, path)
+	if err != nil {
 		return cluster, 0, s, err
 	}
 	if len(b) < snapshotHead {
@@ -89,7 +90,9 @@ func (l *Log) SaveSnapshot(s Snapshot) error {
 	l.mu.RLock()
 	head, tail := l.head, l.tail
 	l.mu.RUnlock()
-	if s.Index < head.index || s.Index > tail.index || s.Index < newest.Index || s.Offset > tail.offset || s.Offset < newest.Offset {
+	inLog := s.Index >= head.index && s.Index <= tail.index && s.Offset <= tail.offset
+	outdated := s.Index < newest.Index || s.Offset < newest.Offset
+	if !inLog || outdated {
 		return fmt.Errorf("%w: snapshot at entry %d, offset %d; the log holds (%d, %d] up to offset %d, the newest snapshot is at %d",
 			ErrOutOfRange, s.Index, s.Offset, head.index, tail.index, tail.offset, newest.Index)
 	}
@@ -98,7 +101,9 @@ func (l *Log) SaveSnapshot(s Snapshot) error {
 		if err != nil {
 			return err
 		}
-		replaced := newest.file != 0 && (newest.Index == s.Index || newest.Offset == s.Offset && newest.Index > head.index)
+		sameOffset := newest.Offset == s.Offset && newest.Index > head.index
+		redundant := newest.Index == s.Index || sameOffset
+		replaced := newest.file != 0 && redundant
 		err = l.commitManifest(func(m *manifest) {
 			if replaced {
 				m.snapshots = m.snapshots[:len(m.snapshots)-1]

@@ -45,7 +45,8 @@ func (l *Log) Remains(i Index) Remains {
 			return header
 		}
 		if f.index == i {
-			if b, err = scan.bytes(pos, min(f.size(), maxRemains)); err != nil || int64(len(b)) < f.size() {
+			b, err = scan.bytes(pos, min(f.size(), maxRemains))
+			if err != nil || int64(len(b)) < f.size() {
 				return header
 			}
 			return append(seed, b...)

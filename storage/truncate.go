@@ -191,7 +191,10 @@ func (l *Log) reset(s *Snapshot) error {
 	l.mu.Lock()
 	l.segments = nil
 	l.sealed = 0
-	l.head, l.tail, l.start, l.commit = head, head, s.Offset, s.Index
+	l.head = head
+	l.tail = head
+	l.start = s.Offset
+	l.commit = s.Index
 	l.index = newDense(s.Index + 1)
 	l.hot.clear()
 	l.generation++

@@ -160,7 +160,8 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	}
 	for _, s := range b.segments {
 		if s.buffer.lap != f.lap {
-			s.buffer.lap, f.segments = f.lap, append(f.segments, s)
+			s.buffer.lap = f.lap
+			f.segments = append(f.segments, s)
 		}
 	}
 	return nil
@@ -169,7 +170,8 @@ func (w *WAL) writeLocked(b *walBatch) error {
 // switchLocked begins the next lap, if its file is free.
 func (w *WAL) switchLocked() {
 	if w.free {
-		w.active, w.older, w.free = w.older, w.active, false
+		w.active, w.older = w.older, w.active
+		w.free = false
 	}
 }
 

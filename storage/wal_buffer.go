@@ -45,7 +45,10 @@ type overlay struct {
 func (o overlay) readAt(file io.ReaderAt, b []byte, pos int64) (n int, err error) {
 	end := pos + int64(len(b))
 	if pos < o.from || end > o.end {
-		if n, err = file.ReadAt(b, pos); end <= o.from || pos >= o.end || err != nil && !errors.Is(err, io.EOF) {
+		n, err = file.ReadAt(b, pos)
+		outside := end <= o.from || pos >= o.end
+		failed := err != nil && !errors.Is(err, io.EOF)
+		if outside || failed {
 			return n, err
 		}
 		clear(b[n:])

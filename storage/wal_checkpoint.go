@@ -28,7 +28,8 @@ func (w *WAL) run() {
 	erase := time.NewTicker(eraseEvery)
 	defer erase.Stop()
 	var tick <-chan time.Time // nil while the WAL is empty
-	for syncs, began := int64(0), time.Now(); w.failed.Load() == nil; syncs = w.syncs.Load() {
+	began := time.Now()
+	for syncs := int64(0); w.failed.Load() == nil; syncs = w.syncs.Load() {
 		due := false
 		select {
 		case <-w.stop:

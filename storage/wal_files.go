@@ -236,7 +236,8 @@ func (w *WAL) Close() error {
 func (w *WAL) closeFiles() {
 	for _, f := range []*File{&w.active.file, &w.older.file, &w.note} {
 		if *f != nil {
-			_, *f = (*f).Close(), nil // all records are synced
+			_ = (*f).Close() // all records are synced
+			*f = nil
 		}
 	}
 }

@@ -89,7 +89,8 @@ func decodeItem(item []byte, room int) (r walRecord, length int, ok bool) {
 	r = walRecord{partition: le.Uint64(item), segment: le.Uint64(item[8:]), seed: le.Uint32(item[16:]),
 		flushed: int64(le.Uint32(item[20:])), position: int64(le.Uint32(item[24:]))}
 	n := le.Uint32(item[28:])
-	return r, int(n), n <= uint32(room) && r.flushed >= headerBytes && r.position >= r.flushed && r.position-r.flushed <= maxWALBytes
+	placeFits := r.flushed >= headerBytes && r.position >= r.flushed && r.position-r.flushed <= maxWALBytes
+	return r, int(n), n <= uint32(room) && placeFits
 }
 
 // sectorTag is the header of a sector.
@@ -153,7 +154,9 @@ func encodeWrite(b []byte, records []walRecord) {
 	end := len(b)/sectorBytes*sectorContent - 4
 	count := binary.LittleEndian.AppendUint32(item, uint32(len(records)))
 	putContent(b, end, count)
-	front, back, frames := putContent(b, 0, count), end-walItemBytes*len(records), itemsBytes(records)
+	front := putContent(b, 0, count)
+	back := end - walItemBytes*len(records)
+	frames := itemsBytes(records)
 	for i := range records {
 		item = records[i].appendItem(item[:0])
 		front = putContent(b, front, item)

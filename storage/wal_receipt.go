@@ -76,13 +76,15 @@ func shareReceipts(images ...*walImage) {
 				continue
 			}
 			from, to := w.content()
-			from, to = from+contentBytes(records)-itemsBytes(records), to-itemsBytes(records)
+			from += contentBytes(records) - itemsBytes(records)
+			to -= itemsBytes(records)
 			for to-from >= receiptFootBytes {
 				foot := im.content[to-receiptFootBytes : to]
 				blocks := int(le.Uint16(foot[10:]))
 				count := int64(le.Uint32(foot[12:]))
 				size := count*receiptLineBytes + receiptFootBytes
-				if blocks == 0 || count == 0 || size > int64(to-from) || !im.intact(to-int(size), to) {
+				empty := blocks == 0 || count == 0
+				if empty || size > int64(to-from) || !im.intact(to-int(size), to) {
 					break
 				}
 				to -= int(size)

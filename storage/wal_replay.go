@@ -94,13 +94,16 @@ func (p patch) apply(fsys FS, name string) error {
 	if err != nil {
 		return err
 	}
-	if err = f.Truncate(p.size); err == nil {
+	err = f.Truncate(p.size)
+	if err == nil {
 		// Even bytes that the file seems to have: after a failed sync, they may be only in the page cache.
-		if _, err = f.WriteVAt(p.pieces, p.from); err == nil {
+		_, err = f.WriteVAt(p.pieces, p.from)
+		if err == nil {
 			err = f.Sync()
 		}
 	}
-	if err = errors.Join(err, f.Close()); err != nil || p.manifest == nil {
+	err = errors.Join(err, f.Close())
+	if err != nil || p.manifest == nil {
 		return err
 	}
 	dir := path.Dir(name)
@@ -159,7 +162,8 @@ func (r *replay) readRecords(note walNote) (map[uint64][]walRecord, error) {
 			return nil, err
 		}
 		im := decodeSectors(b, walSeed(least.ID, least.Lap))
-		if err = cmp.Or(err, im.reaches(least)); err != nil && r.strict {
+		err = cmp.Or(err, im.reaches(least))
+		if err != nil && r.strict {
 			return nil, lostFile(name, err, WALNote)
 		}
 		images = append(images, im)
@@ -198,13 +202,15 @@ func (r *replay) readFile(name string) ([]byte, error) {
 // the lap, so it raises that to the one of the note.
 func (im *walImage) reaches(note walNote) error {
 	im.lap = max(im.lap, note.Lap)
-	switch last := int(note.Blocks) - 1; {
+	last := int(note.Blocks) - 1
+	switch {
 	case !slices.ContainsFunc(im.tags, sectorTag.isValid):
 		return errors.New("it is empty, or from another run of the node")
 	case im.current(im.tags[len(im.tags)-1]):
 		return errors.New("it is truncated")
 	case !im.has(0, sectorTag.isValid): // it may have begun a later lap
-	case im.lap == note.Lap && last >= 0 && im.has(last, im.earlier) && !im.has(last, im.current):
+	case im.lap != note.Lap || last < 0:
+	case im.has(last, im.earlier) && !im.has(last, im.current):
 		return errOldCopy
 	}
 	return nil
@@ -243,7 +249,9 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 		flushed = max(flushed, w.flushed)
 		// Even if the manifest has this end: an earlier replay may have died before it synced the directory.
 		if w.corrupt && w.confirmed() && w.end() >= meta.end.position {
-			m.segments[len(m.segments)-1].end, m.clean, changed = w.last, false, &m
+			m.segments[len(m.segments)-1].end = w.last
+			m.clean = false
+			changed = &m
 		}
 	}
 	records = slices.DeleteFunc(records, func(w walRecord) bool { return w.position < flushed })
@@ -267,7 +275,9 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	r.found.Logs += min(len(records), 1)
 	for _, w := range records {
 		r.found.Bytes += int64(len(w.frames))
-		r.found.Corrupt = r.found.Corrupt || w.corrupt && !w.torn
+		if w.corrupt && !w.torn {
+			r.found.Corrupt = true
+		}
 	}
 	return nil
 }
@@ -294,14 +304,18 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 	lost := false // Open might not see that frames are missing at the end
 	for _, w := range records {
 		place := b[w.position-from : w.end()-from]
-		if good, _ := s.checkFrames(place); !w.corrupt || !w.torn && !good {
+		fileIsGood, _ := s.checkFrames(place)
+		onlyCopy := !w.torn && !fileIsGood
+		if !w.corrupt || onlyCopy {
 			copy(place, w.frames)
 		}
 		good, headers := s.checkFrames(place)
-		lost = !good && !w.confirmed() && (lost || !headers)
+		unreadable := lost || !headers
+		lost = !good && !w.confirmed() && unreadable
 	}
 	p := patch{overlay: overlay{from, s.zeroedTo(end), [][]byte{b}}, size: max(size, s.zeroedTo(end))}
-	if (doubt || lost || size%indexBlock != 0) && p.size%indexBlock == 0 {
+	torn := doubt || lost || size%indexBlock != 0
+	if torn && p.size%indexBlock == 0 {
 		p.size++
 	}
 	return p, nil
@@ -309,12 +323,14 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 
 // checkFrames reports whether b consists of good frames of the segment, and whether at least their headers decode.
 func (s *segment) checkFrames(b []byte) (good, headers bool) {
-	for good = true; len(b) > 0; {
+	good = true
+	for len(b) > 0 {
 		f, bad := decodeFrame(b, s.seed)
 		if bad != "" || f.size() > int64(len(b)) {
 			return false, false
 		}
-		good, b = good && f.verify(b[:f.size()], s.seed), b[f.size():]
+		good = good && f.verify(b[:f.size()], s.seed)
+		b = b[f.size():]
 	}
 	return good, true
 }
