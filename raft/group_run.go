@@ -1,18 +1,15 @@
 package raft
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/raft/internal/ballots"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // run is one instance of hashicorp/raft, with the goroutines that belong to it.
@@ -164,112 +161,4 @@ func (s guardedStable) Set(key, value []byte) error {
 		s.group.fail(err)
 	}
 	return err
-}
-
-// barrierResult tells the leadership goroutine how the barrier ended that belongs to a gain of leadership.
-type barrierResult struct {
-	gain  uint64 // which gain it belongs to
-	index uint64
-	err   error
-}
-
-// barrier waits for the barrier of a new leadership.
-type barrier struct {
-	run  *run
-	gain uint64
-}
-
-func (b *barrier) resolved(f hraft.Future, err error) {
-	res := barrierResult{gain: b.gain, err: err}
-	if i, ok := f.(hraft.IndexFuture); ok && err == nil {
-		res.index = i.Index()
-	}
-	select {
-	case b.run.barriers <- res:
-	case <-b.run.stop:
-	}
-}
-
-// barrierRetry is how long to wait if a leadership transfer keeps raft from accepting the barrier.
-const barrierRetry = 10 * time.Millisecond
-
-// followLeadership handles raft's gains and losses of leadership. The group leads only after its barrier is applied. Before that, the state
-// machine may lack entries of earlier terms, and a batch that is sent again could look like a new one.
-func (g *Group) followLeadership(r *run) {
-	var (
-		term  storage.Term // the term in which the last gain was noticed
-		gain  uint64
-		led   bool
-		retry <-chan time.Time
-	)
-	ask := func() {
-		if err := g.submitBarrier(&barrier{run: r, gain: gain}); err != nil {
-			g.logger.Debug("no barrier", zap.Error(err))
-		}
-	}
-	lose := func() {
-		retry = nil
-		if !led {
-			return
-		}
-		led = false
-		g.setLeading(false, rpc.Position{})
-		g.cfg.Leadership(false, term)
-	}
-	defer lose()
-	for {
-		select {
-		case leader := <-r.notify:
-			gain++
-			lose()
-			if leader {
-				r.electionEnded()
-				term = storage.Term(r.raft.CurrentTerm())
-				g.reported.Store(0)
-				ask()
-			} else {
-				r.trans.followers.lost(uint64(term))
-			}
-		case res := <-r.barriers:
-			switch {
-			case res.gain != gain:
-			case errors.Is(res.err, hraft.ErrLeadershipTransferInProgress):
-				retry = time.After(barrierRetry)
-			case res.err != nil || g.Failed() != nil:
-			case g.termAt(res.index) == term:
-				led = true
-				g.gaining.Lock()
-				g.cfg.Leadership(true, term) // before setLeading, because a caller that waits for Leading may publish at once
-				g.setLeading(true, rpc.Position{Term: term, Index: storage.Index(res.index)})
-				g.gaining.Unlock()
-			}
-		case <-retry:
-			retry = nil
-			ask()
-		case <-r.stop:
-			return
-		}
-	}
-}
-
-// termAt returns the term of an entry, or 0 if the log no longer has it.
-func (g *Group) termAt(index uint64) storage.Term {
-	h, err := g.cfg.Log.Header(storage.Index(index))
-	if err != nil {
-		return 0
-	}
-	return h.Term
-}
-
-func (g *Group) setLeading(leads bool, from rpc.Position) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.leads = leads
-	g.ledFrom = from
-	g.changed = time.Now()
-	if leads {
-		close(g.leading)
-	} else {
-		g.leading = make(chan struct{})
-	}
 }

@@ -46,36 +46,6 @@ type duplicate struct {
 	refusal error  // nil: the batch is a copy
 }
 
-// flight lists the batches of one producer that are queued or in flight.
-type flight struct {
-	epoch  uint16
-	next   uint64
-	ranges []flightRange // ascending
-}
-
-// flightRange is a range of records of one producer that follow each other in an entry.
-type flightRange struct {
-	sequence uint64
-	count    uint64
-	entry    *outgoing
-	at       uint64 // number of records before it in the entry
-	first    int    // position of its first batch in entry.pendings
-}
-
-func (r flightRange) end() uint64 { return r.sequence + r.count }
-
-// holds reports whether the range has a batch that begins at sequence and is equal to b.
-func (r flightRange) holds(sequence uint64, b batchSum) bool {
-	at := r.sequence
-	for _, pend := range r.entry.pendings[r.first:] {
-		if at >= sequence {
-			return at == sequence && b == batchSum{pend.Count, pend.sum}
-		}
-		at += uint64(pend.Count)
-	}
-	return false
-}
-
 // submitQueuedLocked seals and submits entries from the queue, as long as there is room and the next entry need not wait for more
 // batches or for its turn. If raft has refused an entry, it submits nothing, because the next entry would be void.
 func (p *Partition) submitQueuedLocked() {

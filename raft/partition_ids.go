@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"bytes"
 	"encoding/binary"
 	"time"
 
@@ -214,86 +213,5 @@ func (p *Partition) warnOfFullWindowLocked() {
 		p.group.logger.Warn("the partition forgets ids before the deduplication window ends, so a late retry is stored twice; use more partitions",
 			zap.Int("ids", MaxIDs), zap.Duration("remembered", time.Duration(age)*time.Millisecond),
 			zap.Duration("window", time.Duration(w.keep)*time.Millisecond))
-	}
-}
-
-// duplicatesLocked returns a *DuplicateError if records with some of these ids are stored, and count (see Pending.Window).
-func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
-	if p.state.ids.len() == 0 {
-		return nil
-	}
-	var now int64
-	if window > 0 {
-		now = p.cfg.Clock().UnixMilli()
-	}
-	var dup *DuplicateError
-	for i := 0; i < len(ids); i += wire.IDBytes {
-		offset, stamp, ok := p.state.ids.find(wire.ID(ids[i:]))
-		if !ok {
-			continue
-		}
-		lost := p.cfg.Lost != nil && p.cfg.Lost(offset)
-		expired := window > 0 && now-p.StoredAt(offset, stamp, now) >= windowMillis(window)
-		if lost || expired {
-			continue
-		}
-		if dup == nil {
-			dup = new(DuplicateError)
-			dup.Quorum, dup.Voters = p.to.Quorum()
-		}
-		dup.Records = append(dup.Records, DuplicateRecord{Index: uint32(i / wire.IDBytes), Offset: offset})
-	}
-	if dup == nil {
-		return nil
-	}
-	return dup
-}
-
-// windowMillis returns a window that is above 0 in ms. The times of entries are no finer.
-func windowMillis(window time.Duration) int64 { return max(window.Milliseconds(), 1) }
-
-// conditionsLocked checks the conditions of a batch that is not a duplicate. Then it claims the batch's ids until the batch is committed, or
-// leadership is lost. If the answer depends on records that are still in flight, it is ErrUndecided: they may yet be lost.
-func (p *Partition) conditionsLocked(c *wire.Conditions) error {
-	if c.AtOffset && storage.Offset(c.Offset) != p.tail {
-		if at := storage.Offset(c.Offset); at >= p.state.end && at < p.tail {
-			return &UndecidedError{RetryAfter: p.retryAfterLocked()}
-		}
-		return &OffsetError{Expected: storage.Offset(c.Offset), Next: p.tail}
-	}
-	for i := 0; i < len(c.IDs); i += wire.IDBytes {
-		id := wire.ID(c.IDs[i:])
-		if id == (wire.ID{}) {
-			continue
-		}
-		if _, taken := p.claimed[id]; taken {
-			p.releaseLocked(c.IDs[:i])
-			for before := 0; before < i; before += wire.IDBytes {
-				if bytes.Equal(c.IDs[before:before+wire.IDBytes], id[:]) {
-					return ErrRepeatedID
-				}
-			}
-			return &UndecidedError{RetryAfter: p.retryAfterLocked()}
-		}
-		if p.claimed == nil {
-			p.claimed = make(map[wire.ID]struct{})
-		}
-		p.claimed[id] = struct{}{}
-	}
-	return nil
-}
-
-func (p *Partition) releaseLocked(ids []byte) {
-	for i := 0; i < len(ids); i += wire.IDBytes {
-		delete(p.claimed, wire.ID(ids[i:]))
-	}
-}
-
-// addIDs notes the ids of a batch whose first record is the next one of the entry.
-func (o *outgoing) addIDs(ids []byte) {
-	for i := 0; i < len(ids); i += wire.IDBytes {
-		if id := wire.ID(ids[i:]); id != (wire.ID{}) {
-			o.ids = append(o.ids, entryfmt.ID{Record: uint32(o.records) + uint32(i/wire.IDBytes), Id: id})
-		}
 	}
 }

@@ -18,6 +18,49 @@ const (
 	maxBatches = 1 << 14
 )
 
+// maxRecords is the largest number of records that the entry's 32-bit count can express.
+const maxRecords = 1<<32 - 1
+
+// Pending is one batch that was given to Publish. The caller fills in the upper half. Committed returns the batch with the lower half
+// filled in. In between, only the partition may use it.
+type Pending struct {
+	Producer uint64 // 0 if the producer is not idempotent
+	Epoch    uint16
+	Sequence uint64 // sequence of the first record
+	Count    uint32 // number of records
+	Owner    any    // for the caller's own use
+	Client   string // if not empty, the batches with this name cannot take all of the Budget
+	sum      uint32 // checksum of the batch
+	// Kafka applies the rules that Kafka's producers expect. A batch that is sent again may have other bytes, such as new times. A producer
+	// that the partition may have forgotten goes on at any sequence. Sequence has only 31 bits, and Enqueue replaces it with the whole number.
+	Kafka bool
+	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
+	If *wire.Conditions
+	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that lasts while the
+	// partition remembers the id.
+	Window time.Duration
+	// KeepIDs has all replicas keep the times of ids, and each id for at least Window, as long as it is among the last 262,144. Without it, ids
+	// last two minutes, and after a restart one may count for longer than Window. Older programs cannot read such entries.
+	KeepIDs bool
+	// KeepFor, if above 0, does what KeepIDs does, with this time in the place of Window.
+	KeepFor time.Duration
+	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
+	Keys *Keys
+	// Times, if not nil, receives the times of the entry that held the batch, unless Err or Duplicate is set.
+	Times *EntryTimes
+	// Buffer, if not nil, has the batch at the start of its Bytes. Enqueue then keeps it instead of a copy, and sets it to nil.
+	Buffer *LargeBuffer
+	// Refusal, if not nil, is the error of Enqueue, unless the batch was sent before.
+	Refusal error
+
+	Offset    storage.Offset // offset of the first record
+	Term      storage.Term   // leader epoch in which the batch was written
+	Err       error          // nil if the records are on stable storage on Quorum of Voters replicas
+	Quorum    uint8
+	Voters    uint8
+	Duplicate bool // the batch had been written before; Offset and Term are those of the first time
+}
+
 // Publish calls Enqueue and Flush.
 func (p *Partition) Publish(pend *Pending, b []byte) error {
 	p.mu.Lock()
@@ -257,59 +300,6 @@ func unwrap(short, next uint64) uint64 {
 	return next + ahead
 }
 
-// flightLocked returns the producer's flight. It creates one if the producer has no batches queued or in flight.
-func (p *Partition) flightLocked(pend *Pending) *flight {
-	f := p.flights[pend.Producer]
-	if f == nil {
-		if n := len(p.spareFlight); n > 0 {
-			f = p.spareFlight[n-1]
-			p.spareFlight = p.spareFlight[:n-1]
-		} else {
-			f = new(flight)
-		}
-		p.flights[pend.Producer] = f
-	}
-	return f
-}
-
-// forgetFlightLocked removes a flight that has no batches left.
-func (p *Partition) forgetFlightLocked(id uint64, f *flight) {
-	delete(p.flights, id)
-	if len(p.spareFlight) < 64 {
-		*f = flight{ranges: f.ranges[:0]}
-		p.spareFlight = append(p.spareFlight, f)
-	}
-}
-
-// add appends a range that was just queued. If the range continues the last one, they are merged.
-func (f *flight) add(r flightRange, epoch uint16) {
-	if epoch != f.epoch {
-		// Batches of the older epoch that are in flight are still committed, but the producer can no longer ask for them.
-		f.epoch = epoch
-		f.ranges = f.ranges[:0]
-	}
-	f.next = r.end()
-	if n := len(f.ranges); n > 0 {
-		if last := &f.ranges[n-1]; last.entry == r.entry && last.end() == r.sequence && last.at+last.count == r.at {
-			last.count += r.count
-			return
-		}
-	}
-	f.ranges = append(f.ranges, r)
-}
-
-// remove removes the ranges of an entry that was applied.
-func (f *flight) remove(o *outgoing) {
-	keep := f.ranges[:0]
-	for _, r := range f.ranges {
-		if r.entry != o {
-			keep = append(keep, r)
-		}
-	}
-	clear(f.ranges[len(keep):])
-	f.ranges = keep
-}
-
 // reserveLocked reserves n bytes in the queue and in the node's budget.
 func (p *Partition) reserveLocked(client string, n int64) (share, error) {
 	if p.queued+n > p.cfg.QueueBytes {
@@ -382,79 +372,4 @@ func counted(bytes int) int64 {
 		return 0
 	}
 	return int64(bytes)
-}
-
-// LargeBuffer is memory for a large batch that can become its entry.
-type LargeBuffer struct{ entry []byte }
-
-// NewLargeBuffer returns a buffer whose Bytes have this size.
-func NewLargeBuffer(size int) *LargeBuffer {
-	const window = 8
-	size += entryfmt.HeaderBytes
-	return &LargeBuffer{make([]byte, size, size+entryfmt.DescriptorBytes+entryfmt.IDBytes+window)}
-}
-
-// Bytes returns the part for the batch. Other data may follow it there, which the partition overwrites.
-func (l *LargeBuffer) Bytes() []byte { return l.entry[entryfmt.HeaderBytes:] }
-
-// entryOf returns the beginning of an entry with the batch, which is in l unless that is nil.
-func (l *LargeBuffer) entryOf(batch []byte) []byte {
-	if l == nil {
-		l = NewLargeBuffer(len(batch))
-		copy(l.Bytes(), batch)
-	}
-	return l.entry[:entryfmt.HeaderBytes+len(batch)]
-}
-
-// maxRecords is the largest number of records that the entry's 32-bit count can express.
-const maxRecords = 1<<32 - 1
-
-// sizeHint estimates the size of the next entry, so that its buffer rarely has to grow, which would copy it.
-type sizeHint struct {
-	bytes int
-	spare []byte // a large buffer that was not needed
-}
-
-// minBuffer is the smallest buffer of an entry.
-const minBuffer = 512
-
-// buffer returns a buffer for a header, a first batch of n bytes, and more batches up to the size of recent entries.
-func (s *sizeHint) buffer(n int) []byte {
-	need := entryfmt.HeaderBytes + n + entryfmt.DescriptorBytes
-	if b := s.spare; cap(b) >= need {
-		s.spare = nil
-		return b[:entryfmt.HeaderBytes]
-	}
-	c := min(s.bytes+s.bytes/8, entryfmt.HeaderBytes+MaxEntryBytes+MaxEntryBytes/8)
-	return make([]byte, entryfmt.HeaderBytes, max(minBuffer, need, c))
-}
-
-// grow makes room to append n bytes and then tail bytes. If it must copy, it at least doubles the capacity.
-func grow(b []byte, n, tail int) []byte {
-	if len(b)+n+tail <= cap(b) {
-		return b
-	}
-	c := max(2*cap(b), len(b)+n+tail)
-	return append(make([]byte, 0, c), b...)
-}
-
-// fit updates the estimate with the size of a sealed entry. It returns the entry in a buffer that
-// wastes little memory, because the log keeps the entry in memory until newer ones replace it. If the
-// old buffer was much too large, fit keeps it for the next entry, as long as large entries are likely.
-func (s *sizeHint) fit(b []byte) []byte {
-	if len(b) > 2*MaxEntryBytes { // a large batch says nothing about the next entry
-		return b
-	}
-	if len(b) > s.bytes {
-		s.bytes = len(b)
-	} else {
-		s.bytes -= (s.bytes - len(b)) / 4
-	}
-	if cap(b) <= 2*len(b) || cap(b)-len(b) <= minBuffer {
-		return b
-	}
-	if cap(b) <= 4*s.bytes {
-		s.spare = b
-	}
-	return append(make([]byte, 0, len(b)), b...)
 }
