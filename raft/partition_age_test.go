@@ -102,7 +102,7 @@ func TestIDsAndProducersAgeAfterWrongTime(t *testing.T) {
 	withAging(t, func(t *testing.T, s *agingRaft) {
 		within := func(name string) *Pending {
 			pend := named(name)
-			pend.Window, pend.KeepIDs = 10*time.Minute, true
+			pend.Window = 10 * time.Minute
 			return pend
 		}
 		busy := func(times int, gap time.Duration) {

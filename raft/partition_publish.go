@@ -39,10 +39,8 @@ type Pending struct {
 	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that lasts while the
 	// partition remembers the id.
 	Window time.Duration
-	// KeepIDs has all replicas keep the times of ids, and each id for at least Window, as long as it is among the last 262,144. Without it, ids
-	// last two minutes, and after a restart one may count for longer than Window. Older programs cannot read such entries.
-	KeepIDs bool
-	// KeepFor, if above 0, does what KeepIDs does, with this time in the place of Window.
+	// KeepFor has all replicas keep each id for at least that long, as long as it is among the last 262,144. Default: Window. Without
+	// both, ids last two minutes.
 	KeepFor time.Duration
 	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
 	Keys *Keys
@@ -194,7 +192,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	o.addIDs(ids)
 	if pend.KeepFor > 0 {
 		o.window = windowMillis(pend.KeepFor)
-	} else if pend.KeepIDs && pend.Window > 0 {
+	} else if pend.Window > 0 {
 		o.window = windowMillis(pend.Window)
 	}
 	p.addKeysLocked(keys, pend.Count)

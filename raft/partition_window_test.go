@@ -18,7 +18,7 @@ func TestIDWindow(t *testing.T) {
 			s.p.cfg.Clock = func() time.Time { return now }
 			within := func(name string) *Pending {
 				pend := named(name)
-				pend.Window, pend.KeepIDs = window, true
+				pend.Window = window
 				return pend
 			}
 			store := func(pend *Pending) {
@@ -36,7 +36,7 @@ func TestIDWindow(t *testing.T) {
 				s.p.state, err = decodeState(s.p.state.encode(), defaultLimits)
 				must(t, err)
 			}
-			store(named("older")) // as before an upgrade
+			store(named("older")) // without a window
 			for range 2 {
 				first := s.p.state.end
 				store(within("a"))
@@ -49,12 +49,14 @@ func TestIDWindow(t *testing.T) {
 	}
 }
 
-// Without KeepIDs, a window writes nothing that older programs cannot read.
+// Only a batch with a window gives the entry and the state their higher versions.
 func TestIDWindowFormats(t *testing.T) {
 	s := scripted(t, 1)
 	for _, keep := range []bool{false, true} {
 		pend := named(map[bool]string{false: "a", true: "b"}[keep])
-		pend.Window, pend.KeepIDs = time.Hour, keep
+		if keep {
+			pend.Window = time.Hour
+		}
 		must(t, s.offer(pend))
 		e, state := s.commit(s.take(), 1), s.p.state.encode()
 		if want := map[bool][2]byte{false: {2, 5}, true: {4, 6}}[keep]; [2]byte{e.Payload[0], state[0]} != want {

@@ -22,6 +22,5 @@ func (p *Producer) setWindows(batch *Batch) {
 	}
 	if p.StreamIDs {
 		batch.Window = p.window
-		batch.KeepIDs = true
 	}
 }
