@@ -33,13 +33,10 @@ func (l *Log) checkOffsetLocked(offset Offset) error {
 // the segment, which may have no records. The payload is valid only until read returns. EntryAt is the fastest way to read a single record,
 // because a Reader reads ahead.
 //
+// largest is a limit like Reader.Largest; 0 sets none.
+//
 // Errors: those of FindOffset, and that of read.
-func (l *Log) EntryAt(offset Offset, read func(Entry) error) error {
-	return l.EntryWithin(offset, 0, read)
-}
-
-// EntryWithin is EntryAt with a limit like Reader.Largest.
-func (l *Log) EntryWithin(offset Offset, largest int, read func(Entry) error) error {
+func (l *Log) EntryAt(offset Offset, largest int, read func(Entry) error) error {
 	for {
 		err := l.entryAt(offset, largest, read)
 		if !errors.Is(err, errGone) {

@@ -28,7 +28,7 @@ func TestReaderStopsAtLargeEntries(t *testing.T) {
 		for at, size := range sizes {
 			var limit int
 			for _, read := range []func() error{
-				func() error { return l.EntryWithin(Offset(at), limit, func(Entry) error { return nil }) },
+				func() error { return l.EntryAt(Offset(at), limit, func(Entry) error { return nil }) },
 				func() error {
 					r.Largest = limit
 					got, err := r.Next(Offset(len(sizes)), 1)

@@ -161,7 +161,7 @@ func (p *RecoveredPartition) inspect(fsys storage.FS) error {
 	p.End = uint64(b.End)
 	p.Damaged = len(log.Recovered().Damaged)
 	if b.End > b.Start {
-		_ = log.EntryAt(b.End-1, func(e storage.Entry) error { // the time stays unknown if the record is damaged or gone
+		_ = log.EntryAt(b.End-1, 0, func(e storage.Entry) error { // the time stays unknown if the record is damaged or gone
 			p.Last = time.UnixMilli(e.Time)
 			return nil
 		})

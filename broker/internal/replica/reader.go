@@ -218,7 +218,7 @@ func (p *Partition) chunkAt(offset uint64, largest int, use func(Chunk) error) e
 	}
 	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
 		v := p.viewFrom(offset)
-		err := p.Raft.Log().EntryWithin(storage.Offset(offset), largest, func(e storage.Entry) error {
+		err := p.Raft.Log().EntryAt(storage.Offset(offset), largest, func(e storage.Entry) error {
 			entries, _, err := v.entries([]storage.Entry{e}, offset, offset+1, 1)
 			if err != nil {
 				return err

@@ -185,7 +185,7 @@ func (k *Keeper) fetch(key []byte, subject string, at storage.Offset, largest in
 		return run, nil
 	}
 	var run *wire.Run
-	err := k.part.Log().EntryWithin(at, largest, func(e storage.Entry) (err error) {
+	err := k.part.Log().EntryAt(at, largest, func(e storage.Entry) (err error) {
 		run, err = raft.Single(e, at, func(r *wire.Record) bool {
 			has, on := KeyOf(r)
 			return bytes.Equal(has, key) && (len(key) > 0 || string(on) == subject)

@@ -29,7 +29,7 @@ type replica struct {
 // follow takes over the last entry of the partition.
 func (r *replica) follow() {
 	r.w.t.Helper()
-	r.w.must(r.w.log.EntryAt(storage.Offset(r.w.next-1), func(e storage.Entry) error {
+	r.w.must(r.w.log.EntryAt(storage.Offset(r.w.next-1), 0, func(e storage.Entry) error {
 		e.Payload = bytes.Clone(e.Payload)
 		r.entries = append(r.entries, e)
 		return raft.Records(e, func(o storage.Offset, rec *wire.Record) { r.newest[string(rec.Key)] = o })

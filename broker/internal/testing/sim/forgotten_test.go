@@ -561,7 +561,7 @@ func (m *machine) addGoodCopies(good, acked ledger) {
 	log := must(storage.Inspect(storage.Config{FS: m.disk.Files(), Dir: "partitions/1"}))
 	defer log.Close()
 	for name, at := range acked {
-		_ = log.EntryAt(storage.Offset(at.offset), func(e storage.Entry) error {
+		_ = log.EntryAt(storage.Offset(at.offset), 0, func(e storage.Entry) error {
 			if bytes.Contains(e.Payload, []byte(name)) {
 				good[name] = at
 			}

@@ -61,7 +61,7 @@ func TestOfflineCommandsReadTheWAL(t *testing.T) {
 			if err != nil || name == "catalog" {
 				return err
 			}
-			return l.EntryAt(0, func(e storage.Entry) error {
+			return l.EntryAt(0, 0, func(e storage.Entry) error {
 				if !bytes.Contains(e.Payload, []byte("precious")) || l.Recovered().CutNonZero {
 					t.Errorf("%s has %q, and reports %+v", dir, e.Payload, l.Recovered())
 				}
