@@ -65,7 +65,9 @@ var errKeepsChain = errors.New("raft: the entry does not change the chain")
 // partitionRule is the rule for partitions.
 type partitionRule struct{}
 
-func (partitionRule) evaluate(c chain, end storage.Offset, term storage.Term, payload []byte) (uint32, int64, chain, error) {
+func (partitionRule) evaluate(
+	c chain, end storage.Offset, term storage.Term, payload []byte,
+) (uint32, int64, chain, error) {
 	h, err := entryfmt.Parse(payload)
 	if err != nil {
 		return 0, 0, c, err
@@ -108,7 +110,9 @@ func (partitionRule) published(payload []byte) bool {
 //
 // If damage hides the chain, it returns the highest term that the damage can have as lost: data entries of terms up to lost cannot be checked. A group that
 // elects a new leader can still continue, because the chain starts again with each term.
-func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, from storage.Index, known chain) (c chain, lost storage.Term, err error) {
+func rebuildChain(
+	log entryReader, rule entryRule, b storage.Bounds, from storage.Index, known chain,
+) (c chain, lost storage.Term, err error) {
 	hidden := b.LastTerm
 	for i := b.Last; i >= from; i-- {
 		h, err := log.Header(i)

@@ -176,7 +176,8 @@ func (c GroupConfig) Validate() error {
 	must(c.Fatal != nil, "Fatal is required")
 	c = c.withDefaults()
 	must(c.Join || slices.Contains(c.Voters, c.Server), "Voters must name Server")
-	must(c.MaxAppendEntries >= minAppendEntries && c.MaxAppendEntries <= rpc.MaxAppendEntries, "MaxAppendEntries must be 16 to 1024")
+	must(c.MaxAppendEntries >= minAppendEntries && c.MaxAppendEntries <= rpc.MaxAppendEntries,
+		"MaxAppendEntries must be 16 to 1024")
 	must(c.ElectionTimeout >= c.HeartbeatTimeout, "ElectionTimeout must not be below HeartbeatTimeout")
 	must(c.LeaderLease <= c.HeartbeatTimeout, "LeaderLease must not exceed HeartbeatTimeout")
 	must(min(c.HeartbeatTimeout, c.LeaderLease) >= 5*time.Millisecond, "HeartbeatTimeout and LeaderLease must be at least 5 ms")

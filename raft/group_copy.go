@@ -95,7 +95,8 @@ func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error
 func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) error {
 	last := entries[len(entries)-1]
 	if end := g.cfg.Log.Bounds().End; entries[0].Base != end {
-		return fmt.Errorf("%w: entry %d begins at offset %d, not at %d", storage.ErrSequence, entries[0].Index, entries[0].Base, end)
+		return fmt.Errorf("%w: entry %d begins at offset %d, not at %d",
+			storage.ErrSequence, entries[0].Index, entries[0].Base, end)
 	}
 	if g.cfg.Full() {
 		return ErrFull
@@ -136,7 +137,11 @@ func (g *Group) copyAppend(r *run, req *hraft.AppendEntriesRequest) (any, error)
 	fits := func() bool { return req.Term >= uint64(g.Term()) && g.matches(req.PrevLogEntry, req.PrevLogTerm) }
 	switch {
 	case !fits():
-		return &hraft.AppendEntriesResponse{Term: r.raft.CurrentTerm(), LastLog: r.raft.LastIndex(), NoRetryBackoff: true}, nil
+		return &hraft.AppendEntriesResponse{
+			Term:           r.raft.CurrentTerm(),
+			LastLog:        r.raft.LastIndex(),
+			NoRetryBackoff: true,
+		}, nil
 	case g.cfg.Full():
 		return nil, ErrFull
 	}

@@ -190,7 +190,12 @@ func (s *followers) refuses(id ServerID) bool {
 func (t *transport) appendAfter(f *follower, term, commit uint64) hraft.AppendEntriesRequest {
 	me := []byte(t.group.cfg.Server)
 	return hraft.AppendEntriesRequest{
-		ProtocolVersion: hraft.ProtocolVersionMax, ID: me, Addr: me,
-		Term: term, PrevLogEntry: f.matched, PrevLogTerm: f.term, LeaderCommitIndex: commit,
+		ProtocolVersion:   hraft.ProtocolVersionMax,
+		ID:                me,
+		Addr:              me,
+		Term:              term,
+		PrevLogEntry:      f.matched,
+		PrevLogTerm:       f.term,
+		LeaderCommitIndex: commit,
 	}
 }

@@ -46,7 +46,9 @@ const leaderRetry = 20 * time.Millisecond
 
 // atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which again returns false.
 // If giveUp returns true, atLeader returns a *NotLeaderError instead of repeating.
-func (g *Group) atLeader(ctx context.Context, again func(error) bool, giveUp func() bool, ask func(context.Context, ServerID) error) error {
+func (g *Group) atLeader(
+	ctx context.Context, again func(error) bool, giveUp func() bool, ask func(context.Context, ServerID) error,
+) error {
 	current := func(context.Context) ServerID { return g.Leader() }
 	return atleader.Retry(ctx, func() (bool, error) {
 		err := error(&NotLeaderError{Group: g.cfg.ID})

@@ -93,7 +93,8 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 				return out
 			}
 			if uint64(e.Term) != l.Term && e.Payload != nil {
-				panic(fmt.Sprintf("raft: raft applies index %d of term %d, but the log has term %d there", l.Index, l.Term, e.Term))
+				panic(fmt.Sprintf("raft: raft applies index %d of term %d, but the log has term %d there",
+					l.Index, l.Term, e.Term))
 			}
 			out[i] = f.command(e)
 		}

@@ -13,7 +13,9 @@ import (
 const freshPerLease = 30
 
 // sendHeartbeat sends a heartbeat, unless f has just accepted entries. raft counts those as contact on both replicas.
-func (t *transport) sendHeartbeat(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+func (t *transport) sendHeartbeat(
+	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
+) error {
 	t.followers.mu.Lock()
 	fresh := time.Since(f.accepted) < t.group.cfg.LeaderLease/freshPerLease
 	t.followers.mu.Unlock()

@@ -38,7 +38,9 @@ func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.
 }
 
 // install calls store, which replaces the log, unless the log holds the last entry of the snapshot.
-func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, store func(storage.Snapshot) error) (*hraft.InstallSnapshotResponse, error) {
+func (g *Group) install(
+	req *hraft.InstallSnapshotRequest, blob *snapshotBlob, store func(storage.Snapshot) error,
+) (*hraft.InstallSnapshotResponse, error) {
 	if err := g.checkFirstLeader(req.ID, req.Term); err != nil {
 		return nil, err
 	}
@@ -58,8 +60,10 @@ func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, s
 	}
 	current := r.raft.CurrentTerm()
 	resp := &hraft.InstallSnapshotResponse{
-		ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(g.cfg.Server), Addr: []byte(g.cfg.Server),
-		Term: current,
+		ProtocolVersion: hraft.ProtocolVersionMax,
+		ID:              []byte(g.cfg.Server),
+		Addr:            []byte(g.cfg.Server),
+		Term:            current,
 	}
 	if req.Term < current {
 		return resp, nil

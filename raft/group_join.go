@@ -62,7 +62,8 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 		err = g.call(ctx, ServerID(sender), probe, &now, nil)
 	}
 	if err != nil || now.Term != term {
-		return fmt.Errorf("%w: %s has not proved to a new replica that it leads group %d in term %d", ErrNoPeer, sender, g.cfg.ID, term)
+		return fmt.Errorf("%w: %s has not proved to a new replica that it leads group %d in term %d",
+			ErrNoPeer, sender, g.cfg.ID, term)
 	}
 	return nil
 }

@@ -62,7 +62,12 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 		if !inMemory {
 			e.Payload = bytes.Clone(e.Payload)
 		}
-		req.Entries = append(req.Entries, &hraft.Log{Index: uint64(e.Index), Term: uint64(e.Term), Type: hraft.LogType(e.Type), Data: e.Payload})
+		req.Entries = append(req.Entries, &hraft.Log{
+			Index: uint64(e.Index),
+			Term:  uint64(e.Term),
+			Type:  hraft.LogType(e.Type),
+			Data:  e.Payload,
+		})
 		if size < len(e.Payload) { // the next entry would probably be read in vain
 			return errEnough
 		}

@@ -45,7 +45,8 @@ type logStore struct {
 	rolled func() // called after a segment was sealed; must not block
 	logger *zap.Logger
 
-	chainLost atomic.Uint64 // damage hides the chain of commands up to this term (see rebuildChain), so StoreLogs refuses them; 0: none
+	// chainLost is the term up to which damage hides the chain of commands (see rebuildChain), or 0. StoreLogs refuses those commands.
+	chainLost atomic.Uint64
 
 	// After the start, only raft's main goroutine uses the fields below.
 	chain   chain
@@ -167,7 +168,8 @@ func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
 		s.damaged(err)
 		return e, err
 	}
-	s.logger.Error("a corrupt entry is skipped; its records, and the sequences of their producers, are lost", zap.Uint64("index", uint64(i)))
+	s.logger.Error("a corrupt entry is skipped; its records, and the sequences of their producers, are lost",
+		zap.Uint64("index", uint64(i)))
 	return s.header(i)
 }
 
@@ -181,7 +183,13 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 		return h, err
 	}
 	if i == 1 && s.first != nil {
-		return storage.Entry{Index: 1, Term: 1, Type: uint8(hraft.LogConfiguration), Base: damage.Start, Payload: s.first}, nil
+		return storage.Entry{
+			Index:   1,
+			Term:    1,
+			Type:    uint8(hraft.LogConfiguration),
+			Base:    damage.Start,
+			Payload: s.first,
+		}, nil
 	}
 	if !s.skips(i) {
 		s.damaged(err)
@@ -233,7 +241,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		if l.Type == hraft.LogCommand {
 			if s.chainLost.Load() >= l.Term {
-				return s.refuse(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown", l.Index, l.Term))
+				return s.refuse(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown",
+					l.Index, l.Term))
 			}
 			var err error
 			e.Records, e.Time, c, err = s.rule.evaluate(c, end, e.Term, l.Data)

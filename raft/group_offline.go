@@ -45,7 +45,10 @@ func Recover(log *storage.Log, stable *Stable, server ServerID, command []byte) 
 		}
 	}
 	return log.Append([]storage.Entry{{
-		Index: b.Last + 1, Term: term, Type: uint8(hraft.LogConfiguration), Payload: configurationOf([]ServerID{server}),
+		Index:   b.Last + 1,
+		Term:    term,
+		Type:    uint8(hraft.LogConfiguration),
+		Payload: configurationOf([]ServerID{server}),
 	}}, b.Last)
 }
 
@@ -65,8 +68,14 @@ func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume 
 	var entries []storage.Entry
 	for at := b.End; at < resume; at += maxRecords {
 		free := uint32(min(resume-at, maxRecords))
-		entries = append(entries, storage.Entry{Index: b.Last + 1 + storage.Index(len(entries)), Term: b.LastTerm,
-			Type: uint8(hraft.LogCommand), Records: free, Time: ms, Payload: entryfmt.EncodeRestored(at, free, ms, 0, nil)})
+		entries = append(entries, storage.Entry{
+			Index:   b.Last + 1 + storage.Index(len(entries)),
+			Term:    b.LastTerm,
+			Type:    uint8(hraft.LogCommand),
+			Records: free,
+			Time:    ms,
+			Payload: entryfmt.EncodeRestored(at, free, ms, 0, nil),
+		})
 	}
 	return log.Append(entries, b.Last)
 }

@@ -98,7 +98,11 @@ func (t *transport) openPipeline(f *follower) {
 		return
 	}
 	if lane := t.group.cfg.Peers.Lane(t.group.cfg.ID, ServerID(f.id)); lane != nil {
-		p := &pipeline{lane: lane, size: max(firstAppendBytes, f.lastSize/4), end: rpc.Position{Term: storage.Term(f.term), Index: storage.Index(f.matched)}}
+		p := &pipeline{
+			lane: lane,
+			size: max(firstAppendBytes, f.lastSize/4),
+			end:  rpc.Position{Term: storage.Term(f.term), Index: storage.Index(f.matched)},
+		}
 		p.ctx, p.cancel = context.WithCancel(s.ctx)
 		f.pipeline = p
 		t.fillLocked(f)
@@ -238,7 +242,9 @@ func (t *transport) fillLocked(f *follower) {
 
 // loadAndSend sends an append that has to wait for the disk, the throttle or the connection, and then continues with the
 // next one. If req has no entries, it gets about size bytes from the log. After an error, the pipeline sends no more.
-func (t *transport) loadAndSend(f *follower, p *pipeline, a *sentAppend, req *hraft.AppendEntriesRequest, size int) rpc.AwaitAnswer {
+func (t *transport) loadAndSend(
+	f *follower, p *pipeline, a *sentAppend, req *hraft.AppendEntriesRequest, size int,
+) rpc.AwaitAnswer {
 	g := t.group
 	if len(req.Entries) == 0 {
 		now := time.Now()
@@ -279,7 +285,9 @@ func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntrie
 
 // answerFromPipeline reports whether f has accepted an append of its pipeline that begins as req does. It then changes
 // req to end as that append does, because raft continues after the last entry of req. Otherwise it closes the pipeline.
-func (t *transport) answerFromPipeline(f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) bool {
+func (t *transport) answerFromPipeline(
+	f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
+) bool {
 	s := &t.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -148,11 +148,15 @@ func (g *Group) nearEnd(matched, last storage.Index) bool {
 // memberChange has the signature of hraft.Raft.AddVoter.
 type memberChange func(*hraft.Raft, hraft.ServerID, hraft.ServerAddress, uint64, time.Duration) hraft.IndexFuture
 
-func removeServer(r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after uint64, timeout time.Duration) hraft.IndexFuture {
+func removeServer(
+	r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after uint64, timeout time.Duration,
+) hraft.IndexFuture {
 	return r.RemoveServer(id, after, timeout)
 }
 
-func demoteVoter(r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after uint64, timeout time.Duration) hraft.IndexFuture {
+func demoteVoter(
+	r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after uint64, timeout time.Duration,
+) hraft.IndexFuture {
 	return r.DemoteVoter(id, after, timeout)
 }
 

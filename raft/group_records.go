@@ -80,7 +80,9 @@ func (g *Group) serveRecords(ctx context.Context, r *rpc.RecordsRequest, bytes i
 // shut down raft and replace the log, as Install does.
 //
 // The fetch outlasts ctx if that is the context of a connection. The leader then sends the request again, which waits for it.
-func (g *Group) InstallRecords(ctx context.Context, req *rpc.InstallRecordsRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
+func (g *Group) InstallRecords(
+	ctx context.Context, req *rpc.InstallRecordsRequest, body []byte,
+) (*hraft.InstallSnapshotResponse, error) {
 	m, state, err := splitBody(body)
 	if err != nil {
 		return nil, err
@@ -117,7 +119,8 @@ func (g *Group) InstallRecords(ctx context.Context, req *rpc.InstallRecordsReque
 	ctx, cancel := context.WithCancel(rpc.BeyondConnection(ctx))
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
-	g.logger.Info("fetching records that the leader cannot send as entries", zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
+	g.logger.Info("fetching records that the leader cannot send as entries",
+		zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
 	if s := g.seeding.Load(); s != nil && !s.settled.Swap(true) {
 		g.logger.Info("the replica copies records from the leader and not from the backup, because the leader may have removed some of them")
 	}
@@ -125,13 +128,20 @@ func (g *Group) InstallRecords(ctx context.Context, req *rpc.InstallRecordsReque
 		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
 	}
 	return g.install(req.InstallSnapshotRequest, &snapshotBlob{
-		index: index, term: term, configIndex: req.ConfigurationIndex, configuration: req.Configuration, mark: m, state: state,
+		index:         index,
+		term:          term,
+		configIndex:   req.ConfigurationIndex,
+		configuration: req.Configuration,
+		mark:          m,
+		state:         state,
 	}, im.Commit)
 }
 
 // fetch adds the leader's records below end to im. It waits for a lost connection until the leader's term or
 // copyPatience is over.
-func (g *Group) fetch(ctx context.Context, leader ServerID, term storage.Term, im *storage.Import, end storage.Offset) error {
+func (g *Group) fetch(
+	ctx context.Context, leader ServerID, term storage.Term, im *storage.Import, end storage.Offset,
+) error {
 	reserved := int64(0)
 	refusals := 0
 	add := func(entries []byte) error {

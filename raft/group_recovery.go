@@ -157,7 +157,8 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 	from := max(damage.FirstIndex, newestSnapshot(g.cfg.Log)+1)
 	for _, id := range s.answered() {
 		if s.supersedes(id, from, damage.Start) {
-			log.Info("the replica truncates its log before corrupt entries, because another node has a good log", zap.String("server", string(id)))
+			log.Info("the replica truncates its log before corrupt entries, because another node has a good log",
+				zap.String("server", string(id)))
 			return true, g.truncate(from)
 		}
 	}
@@ -246,7 +247,8 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 			return false, nil
 		}
 	}
-	g.logger.Info("the replica takes the state after corrupt entries from another node", zap.String("server", string(server)))
+	g.logger.Info("the replica takes the state after corrupt entries from another node",
+		zap.String("server", string(server)))
 	err = g.saveSnapshot(blob)
 	return err == nil, err
 }
@@ -265,7 +267,12 @@ func (s *survey) askSnapshot(server ServerID, i storage.Index) (*rpc.SurveyRespo
 }
 
 func (g *Group) saveSnapshot(blob *snapshotBlob) error {
-	return g.cfg.Log.SaveSnapshot(storage.Snapshot{Index: blob.index, Term: blob.term, Offset: blob.mark.end, Data: blob.encode()})
+	return g.cfg.Log.SaveSnapshot(storage.Snapshot{
+		Index:  blob.index,
+		Term:   blob.term,
+		Offset: blob.mark.end,
+		Data:   blob.encode(),
+	})
 }
 
 // neverAcknowledged reports whether a corrupt entry, of which no replica has a good copy, was not committed: fewer than

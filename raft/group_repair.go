@@ -156,7 +156,9 @@ func (g *Group) Records(ctx context.Context, from, to storage.Offset) (entries [
 }
 
 // recordsOf calls add with the entries of one server, and returns how far it has got.
-func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage.Offset, add func(storage.Entry)) (storage.Offset, error) {
+func (g *Group) recordsOf(
+	ctx context.Context, server ServerID, from, to storage.Offset, add func(storage.Entry),
+) (storage.Offset, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
@@ -178,7 +180,9 @@ func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage
 // partitions that keep all records: there, the replicas have the same ones, except for those that are being erased.
 //
 // Errors: those of Records and Rewrite.
-func (p *Partition) RepairRecords(ctx context.Context, segment storage.SettledSegment, pause func(bytes int64) error) error {
+func (p *Partition) RepairRecords(
+	ctx context.Context, segment storage.SettledSegment, pause func(bytes int64) error,
+) error {
 	var damage *storage.CorruptError // what is left of the range that is being filled
 	_, err := p.Rewrite([]storage.SettledSegment{segment}, Thinning{
 		All: true,

@@ -61,7 +61,8 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		g.logger.Debug("replayed", zap.Uint64("from", uint64(from)+1), zap.Uint64("to", uint64(state.index)), zap.Duration("took", time.Since(began)))
+		g.logger.Debug("replayed",
+			zap.Uint64("from", uint64(from)+1), zap.Uint64("to", uint64(state.index)), zap.Duration("took", time.Since(began)))
 	}
 	return state, damage, nil
 }

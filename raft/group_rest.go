@@ -39,7 +39,9 @@ type leaderRest struct {
 }
 
 // answerAtRest answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
-func (t *transport) answerAtRest(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) bool {
+func (t *transport) answerAtRest(
+	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
+) bool {
 	rest := t.restOf(ctx, f, req)
 	if rest == nil {
 		return false

@@ -76,7 +76,9 @@ func (s *followers) firstOutline(f *follower) storage.Offset {
 }
 
 // sendOutline sends the outline of req. If f lacks the batches, it sends req itself.
-func (t *transport) sendOutline(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+func (t *transport) sendOutline(
+	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
+) error {
 	if outline := t.group.outline(req, t.followers.firstOutline(f)); outline != nil {
 		var a rpc.OutlineResponse
 		err := t.call(ctx, f.id, outline, &a, nil)
@@ -127,7 +129,12 @@ func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *
 		o.Cuts[i] = h.Region
 		end := entryfmt.HeaderBytes + int(h.Region)
 		hash.Write(l.Data[entryfmt.HeaderBytes:end])
-		rest.Entries[i] = &hraft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: slices.Concat(l.Data[:entryfmt.HeaderBytes], l.Data[end:])}
+		rest.Entries[i] = &hraft.Log{
+			Index: l.Index,
+			Term:  l.Term,
+			Type:  l.Type,
+			Data:  slices.Concat(l.Data[:entryfmt.HeaderBytes], l.Data[end:]),
+		}
 	}
 	if o.To == 0 {
 		return nil
@@ -158,7 +165,9 @@ func (g *Group) deliverOutline(ctx context.Context, o *rpc.OutlineRequest) (*rpc
 }
 
 // complete returns the append of an outline. If the Seed lacks the batches, it returns the offset for the next outline instead.
-func (s *seeding) complete(ctx context.Context, o *rpc.OutlineRequest) (req *hraft.AppendEntriesRequest, resume storage.Offset, err error) {
+func (s *seeding) complete(
+	ctx context.Context, o *rpc.OutlineRequest,
+) (req *hraft.AppendEntriesRequest, resume storage.Offset, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	batches, err := s.seed.Read(ctx, o.From, o.To, o.Size())

@@ -31,12 +31,15 @@ var _ hraft.SnapshotStore = (*snapshotStore)(nil)
 func (s *snapshotStore) Create(_ hraft.SnapshotVersion, index, term uint64, configuration hraft.Configuration,
 	configIndex uint64, _ hraft.Transport,
 ) (hraft.SnapshotSink, error) {
-	return &snapshotSink{store: s, blob: snapshotBlob{
-		index:         storage.Index(index),
-		term:          storage.Term(term),
-		configIndex:   configIndex,
-		configuration: hraft.EncodeConfiguration(configuration),
-	}}, nil
+	return &snapshotSink{
+		store: s,
+		blob: snapshotBlob{
+			index:         storage.Index(index),
+			term:          storage.Term(term),
+			configIndex:   configIndex,
+			configuration: hraft.EncodeConfiguration(configuration),
+		},
+	}, nil
 }
 
 // List returns one snapshot. While NewRaft looks for a state to restore, that is the replayed state. Later only a leader calls List, for a
@@ -96,7 +99,8 @@ func (s *snapshotStore) load(index storage.Index) (*snapshotBlob, error) {
 		return nil, fmt.Errorf("raft: snapshot at index %d: %w", index, err)
 	}
 	if blob.index != snap.Index || blob.term != snap.Term {
-		return nil, rpc.Malformed("snapshot", "it has index %d and term %d, but the log says %d and %d", blob.index, blob.term, snap.Index, snap.Term)
+		return nil, rpc.Malformed("snapshot", "it has index %d and term %d, but the log says %d and %d",
+			blob.index, blob.term, snap.Index, snap.Term)
 	}
 	return blob, nil
 }

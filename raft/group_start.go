@@ -137,7 +137,8 @@ func (g *Group) checkState() (empty bool, err error) {
 	case !exists:
 		return false, &StableError{Group: g.cfg.ID, Reason: "they are missing, but the log has entries"}
 	case storage.Term(vote.Term) < lastTerm:
-		return false, &StableError{Group: g.cfg.ID, Reason: fmt.Sprintf("the term is %d, but the log has entries of term %d", vote.Term, lastTerm)}
+		reason := fmt.Sprintf("the term is %d, but the log has entries of term %d", vote.Term, lastTerm)
+		return false, &StableError{Group: g.cfg.ID, Reason: reason}
 	}
 	return false, nil
 }
@@ -156,7 +157,11 @@ func (g *Group) bootstrap() error {
 func configurationOf(voters []ServerID) []byte {
 	var c hraft.Configuration
 	for _, v := range voters {
-		c.Servers = append(c.Servers, hraft.Server{Suffrage: hraft.Voter, ID: hraft.ServerID(v), Address: hraft.ServerAddress(v)})
+		c.Servers = append(c.Servers, hraft.Server{
+			Suffrage: hraft.Voter,
+			ID:       hraft.ServerID(v),
+			Address:  hraft.ServerAddress(v),
+		})
 	}
 	return hraft.EncodeConfiguration(c)
 }

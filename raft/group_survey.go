@@ -20,8 +20,12 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	}
 	r := g.current()
 	a := &rpc.SurveyResponse{
-		Leads: r != nil && r.raft.State() == hraft.Leader, // read before the end, which a leader may still move
-		Doubt: g.lacks(), Torn: g.torn(), Committed: g.committed(), Applied: g.Applied(), Members: g.Members(),
+		Leads:     r != nil && r.raft.State() == hraft.Leader, // read before the end, which a leader may still move
+		Doubt:     g.lacks(),
+		Torn:      g.torn(),
+		Committed: g.committed(),
+		Applied:   g.Applied(),
+		Members:   g.Members(),
 	}
 	var err error
 	if req.Snapshot && a.Applied+1 >= req.To {

@@ -139,7 +139,9 @@ func (t *transport) callBriefly(to hraft.ServerID, request, response any) error 
 // AppendEntries sends entries or a heartbeat. raft calls it from goroutines that do not notice a hung
 // disk. If a leader with a hung disk continued to send heartbeats, its followers would never elect
 // another leader (hashicorp/raft #666). So while a write takes too long, it sends only entries.
-func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
+) error {
 	f, ctx := t.followers.get(t.ctx, id, req.Term)
 	if f == nil {
 		return t.group.notLeader()
@@ -163,7 +165,9 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 }
 
 // sendEntries sends raft's own append, and opens a pipeline if the follower accepts it.
-func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
+func (t *transport) sendEntries(
+	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
+) error {
 	t.followers.shortenAfterBreak(f, req)
 	err := t.load(req)
 	if err != nil {
@@ -218,7 +222,9 @@ func (t *transport) AppendEntriesPipeline(hraft.ServerID, hraft.ServerAddress) (
 	return nil, hraft.ErrPipelineReplicationNotSupported
 }
 
-func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestVoteRequest, resp *hraft.RequestVoteResponse) error {
+func (t *transport) RequestVote(
+	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestVoteRequest, resp *hraft.RequestVoteResponse,
+) error {
 	if err := t.group.mayCampaign(); err != nil {
 		return err
 	}
@@ -235,19 +241,25 @@ func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *h
 	return err
 }
 
-func (t *transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse,
+) error {
 	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one (doubts.hear).
 	err := t.callBriefly(id, req, resp)
 	return cmp.Or(t.group.mayCampaign(), err)
 }
 
-func (t *transport) TimeoutNow(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.TimeoutNowRequest, resp *hraft.TimeoutNowResponse) error {
+func (t *transport) TimeoutNow(
+	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.TimeoutNowRequest, resp *hraft.TimeoutNowResponse,
+) error {
 	return t.callBriefly(id, req, resp)
 }
 
 // InstallSnapshot sends the log-start snapshot, which has a few KB. The entries follow as ordinary appends. If older records are settled,
 // the follower first fetches those that it lacks. That may take long, so the call ends with the leadership.
-func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, body io.Reader) error {
+func (t *transport) InstallSnapshot(
+	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, body io.Reader,
+) error {
 	f, ctx := t.followers.get(t.ctx, id, req.Term)
 	if f == nil {
 		return t.group.notLeader()

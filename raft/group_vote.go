@@ -125,7 +125,10 @@ func (g *Group) asVoter(candidate hraft.RPCHeader, end rpc.Position) hraft.RPCHe
 func (r *run) forgetSilentLeader() error {
 	term := r.raft.CurrentTerm() // read first, so that raft ignores the heartbeat if it has a later term by then
 	_, leader := r.raft.LeaderWithID()
-	if leader == "" || r.raft.State() != hraft.Candidate || time.Since(r.raft.LastContact()) < r.trans.group.cfg.HeartbeatTimeout {
+	if leader == "" || r.raft.State() != hraft.Candidate {
+		return nil
+	}
+	if time.Since(r.raft.LastContact()) < r.trans.group.cfg.HeartbeatTimeout {
 		return nil
 	}
 	nobody := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}

@@ -54,12 +54,13 @@ func (y *yielding) caughtUp() {
 // write appends entries with that many bytes of payload to the log.
 func (y *yielding) write(log *storage.Log, entries []storage.Entry, bytes int, commit storage.Index) error {
 	y.usualWrite += (bytes - y.usualWrite) / 4
+	hasRecords := func(e storage.Entry) bool { return e.Records > 0 }
 	switch {
 	case bytes >= bulkWrite && y.hurries.Load():
 		defer y.gate.UrgentStep(bytes)()
 	case bytes >= bulkWrite:
 		defer y.gate.Step(bytes)()
-	case max(bytes, y.usualWrite) < smallWrite && slices.ContainsFunc(entries, func(e storage.Entry) bool { return e.Records > 0 }):
+	case max(bytes, y.usualWrite) < smallWrite && slices.ContainsFunc(entries, hasRecords):
 		defer y.gate.EndSmall(y.gate.BeginSmall())
 	}
 	return log.Append(entries, commit)

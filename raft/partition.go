@@ -91,8 +91,18 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 	}
 	p := newPartition(cfg)
 	_, err := StartGroup(GroupConfig{
-		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: partitionMachine{p},
-		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
+		ID:               cfg.ID,
+		Server:           cfg.Server,
+		Log:              cfg.Log,
+		Stable:           cfg.Stable,
+		Machine:          partitionMachine{p},
+		Logger:           cfg.Logger,
+		Fatal:            cfg.Fatal,
+		Peers:            cfg.Peers,
+		Voters:           cfg.Voters,
+		Join:             cfg.Join,
+		Full:             cfg.Full,
+		Damaged:          cfg.Damaged,
 		Room:             cfg.Room,
 		Joining:          cfg.Joining,
 		Holders:          cfg.Holders,
@@ -102,9 +112,11 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,
 		Observer:         cfg.Observer,
-		HeartbeatTimeout: cfg.HeartbeatTimeout, ElectionTimeout: cfg.ElectionTimeout,
-		CommitTimeout: cfg.CommitTimeout, LeaderLease: cfg.LeaderLease,
-		rule: partitionRule{},
+		HeartbeatTimeout: cfg.HeartbeatTimeout,
+		ElectionTimeout:  cfg.ElectionTimeout,
+		CommitTimeout:    cfg.CommitTimeout,
+		LeaderLease:      cfg.LeaderLease,
+		rule:             partitionRule{},
 		ready: func(g *Group) {
 			p.group = g
 			p.to = g
@@ -277,7 +289,8 @@ func (p *Partition) leadership(leading bool, term storage.Term) {
 	if leading {
 		if !p.isIdleLocked() {
 			// Raft resolves the barrier's future after the futures of all earlier entries, so none can be left.
-			panic(fmt.Sprintf("raft: group %d leads in term %d with %d entries of an older term", p.cfg.ID, term, len(p.inFlight)))
+			panic(fmt.Sprintf("raft: group %d leads in term %d with %d entries of an older term",
+				p.cfg.ID, term, len(p.inFlight)))
 		}
 		p.term = term
 		p.number = 0

@@ -97,12 +97,22 @@ func (p *Partition) sealLocked(o *outgoing) {
 	o.number = p.number
 	o.sealed = time.Now()
 	h := entryfmt.Header{
-		Kind: entryfmt.KindData, Term: p.term, Number: p.number, Follows: p.number - 1,
-		Batches: uint32(len(o.pendings)), Records: uint32(o.records),
-		Time: p.stamp, Region: uint32(len(o.buf) - entryfmt.HeaderBytes),
+		Kind:    entryfmt.KindData,
+		Term:    p.term,
+		Number:  p.number,
+		Follows: p.number - 1,
+		Batches: uint32(len(o.pendings)),
+		Records: uint32(o.records),
+		Time:    p.stamp,
+		Region:  uint32(len(o.buf) - entryfmt.HeaderBytes),
 	}
 	for _, pend := range o.pendings {
-		o.buf = entryfmt.AppendDescriptor(o.buf, Descriptor{Producer: pend.Producer, Epoch: pend.Epoch, Sequence: pend.Sequence, Count: pend.Count})
+		o.buf = entryfmt.AppendDescriptor(o.buf, Descriptor{
+			Producer: pend.Producer,
+			Epoch:    pend.Epoch,
+			Sequence: pend.Sequence,
+			Count:    pend.Count,
+		})
 	}
 	if len(o.ids) > 0 {
 		h.Kind = entryfmt.KindIDs

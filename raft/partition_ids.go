@@ -193,7 +193,12 @@ func (p *Partition) applyIDsLocked(e storage.Entry, h entryfmt.Header) {
 		var next entryfmt.ID
 		next, ids = entryfmt.NextID(ids)
 		p.warnOfFullWindowLocked()
-		p.state.ids.add(storedID{id: next.Id, offset: e.Base + storage.Offset(next.Record), clock: p.state.ids.clock, time: p.state.time})
+		p.state.ids.add(storedID{
+			id:     next.Id,
+			offset: e.Base + storage.Offset(next.Record),
+			clock:  p.state.ids.clock,
+			time:   p.state.time,
+		})
 		delete(p.claimed, next.Id)
 	}
 	if len(p.claimed) == 0 {

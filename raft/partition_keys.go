@@ -67,7 +67,13 @@ func (r *recentKeys) add(keys *Keys, offset storage.Offset, count uint32) {
 			*r = recentKeys{}
 			return
 		}
-		*r = recentKeys{on: true, from: r.middle, middle: offset, older: r.newer, newer: make(map[uint64]Newest, maxRecentKeys)}
+		*r = recentKeys{
+			on:     true,
+			from:   r.middle,
+			middle: offset,
+			older:  r.newer,
+			newer:  make(map[uint64]Newest, maxRecentKeys),
+		}
 	}
 	for i, k := range keys.Records {
 		r.newer[k.Hash] = Newest{offset + storage.Offset(i) + 1, k.Deletes}

@@ -31,8 +31,12 @@ type EntryTimes struct {
 // timesOf returns the times of an entry that is being applied. The FSM goroutine calls it.
 func (p *Partition) timesOf(o *outgoing, e storage.Entry) EntryTimes {
 	t := EntryTimes{
-		Batches: len(o.pendings), Records: uint64(e.Records), Bytes: len(Batches(e)),
-		Queued: o.opened, Proposed: o.sealed, Committed: time.Now(),
+		Batches:   len(o.pendings),
+		Records:   uint64(e.Records),
+		Bytes:     len(Batches(e)),
+		Queued:    o.opened,
+		Proposed:  o.sealed,
+		Committed: time.Now(),
 	}
 	if p.group != nil { // nil in tests that simulate raft
 		t.Storing, t.Stored = p.group.logs.writes.find(uint64(e.Index))

@@ -83,7 +83,8 @@ type producerTable struct {
 	summed    *producer // the producer that has been idle longest among those with checksums
 	sums      int       // number of producers with checksums
 	ranges    int       // number of ranges of all producers
-	expired   uint64    // the highest id that was ever forgotten; an unknown producer with an id up to this one may have been forgotten
+	// expired is the highest id that was ever forgotten. An unknown producer with an id up to this one may have been forgotten.
+	expired uint64
 }
 
 func newProducerTable(limits tableLimits) *producerTable {

@@ -73,7 +73,8 @@ func (p *Partition) endWait() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := &p.wait
-	if c.expected == 0 || time.Now().Before(c.until) { // the timer fired too late: that wait has ended, and another one may have begun
+	// The timer may have fired too late: its wait has ended, and another one may have begun.
+	if c.expected == 0 || time.Now().Before(c.until) {
 		return
 	}
 	c.expected = 0

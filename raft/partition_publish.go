@@ -198,7 +198,13 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	p.addKeysLocked(keys, pend.Count)
 	p.tail += storage.Offset(pend.Count)
 	if f != nil {
-		f.add(flightRange{sequence: pend.Sequence, count: uint64(pend.Count), entry: o, at: o.records, first: len(o.pendings) - 1}, pend.Epoch)
+		f.add(flightRange{
+			sequence: pend.Sequence,
+			count:    uint64(pend.Count),
+			entry:    o,
+			at:       o.records,
+			first:    len(o.pendings) - 1,
+		}, pend.Epoch)
 	}
 	o.records += uint64(pend.Count)
 	o.end = p.tail

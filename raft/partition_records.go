@@ -87,8 +87,13 @@ func eachBatch(e storage.Entry, visit func(storage.Offset, *wire.Batch) (bool, e
 
 // EntryOf returns a run of records as an entry, as if the log had it without its header. It copies the batches. Error: ErrFormat.
 func EntryOf(run *wire.Run) (storage.Entry, error) {
-	payload := append(make([]byte, 0, entryfmt.KeptHeaderBytes+len(run.Batches)), entryfmt.KeptVersion, entryfmt.KindKept, 0, 0, 0, 0)
-	e := storage.Entry{Base: storage.Offset(run.Base), Term: storage.Term(run.Epoch), Time: int64(run.Time), Payload: append(payload, run.Batches...)}
+	payload := newPart(make([]byte, 0, entryfmt.KeptHeaderBytes+len(run.Batches)))
+	e := storage.Entry{
+		Base:    storage.Offset(run.Base),
+		Term:    storage.Term(run.Epoch),
+		Time:    int64(run.Time),
+		Payload: append(payload, run.Batches...),
+	}
 	batches := uint32(0)
 	for rest := run.Batches; len(rest) > 0; batches++ {
 		b, err := wire.ParseBatch(rest)

@@ -90,7 +90,9 @@ func (p *Partition) Importing() bool {
 
 // Rewrite removes records from settled segments; see storage.Log.Rewrite. It returns the number of records that are left. Every replica does
 // this for itself.
-func (p *Partition) Rewrite(segments []storage.SettledSegment, what Thinning, pause func(bytes int64) error) (left uint64, err error) {
+func (p *Partition) Rewrite(
+	segments []storage.SettledSegment, what Thinning, pause func(bytes int64) error,
+) (left uint64, err error) {
 	how := storage.Rewriting{
 		Entry: func(e storage.Entry, add func(storage.Entry) error) error {
 			return what.Thin(e, func(part storage.Entry, records uint32) error {

@@ -66,7 +66,8 @@ func (s *partitionState) advance(ms int64) {
 }
 
 func (s *partitionState) encode() []byte {
-	b := make([]byte, 0, stateFixedBytes+len(s.table.producers)*32+s.table.ranges*8+s.ids.len()*(2+wire.IDBytes)+len(s.attached))
+	tableBytes := len(s.table.producers)*32 + s.table.ranges*8
+	b := make([]byte, 0, stateFixedBytes+tableBytes+s.ids.len()*(2+wire.IDBytes)+len(s.attached))
 	b = append(b, stateVersion)
 	b = binary.LittleEndian.AppendUint64(b, uint64(s.logStart))
 	b = binary.LittleEndian.AppendUint64(b, uint64(s.end))

@@ -142,12 +142,21 @@ func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	l.headers = l.headers[:0]
 	l.vector = l.vector[:0]
 	synced := uint32(at.position)
-	from := 0 // start of the header bytes that are not in the vector yet; a frame's padding is written together with the next header
+	// from is the start of the header bytes that are not in the vector yet. A frame's padding is written together with the next header.
+	from := 0
 	for i := range entries {
 		e := &entries[i]
 		f := frame{
-			length: uint32(len(e.Payload)), previous: at.crc, records: e.Records, index: e.Index, term: e.Term,
-			base: e.Base, time: e.Time, commit: commit, synced: synced, kind: e.Type,
+			length:   uint32(len(e.Payload)),
+			previous: at.crc,
+			records:  e.Records,
+			index:    e.Index,
+			term:     e.Term,
+			base:     e.Base,
+			time:     e.Time,
+			commit:   commit,
+			synced:   synced,
+			kind:     e.Type,
 		}
 		head := len(l.headers)
 		l.headers = l.headers[:head+frameBytes]
@@ -171,8 +180,15 @@ func (l *Log) publish(entries []Entry, at, end mark, commit Index) {
 	defer l.mu.Unlock()
 	for i := range entries {
 		e := &entries[i]
-		l.index.add(item{base: e.Base, time: e.Time, term: e.Term, position: uint32(at.position),
-			length: uint32(len(e.Payload)), records: e.Records, kind: e.Type})
+		l.index.add(item{
+			base:     e.Base,
+			time:     e.Time,
+			term:     e.Term,
+			position: uint32(at.position),
+			length:   uint32(len(e.Payload)),
+			records:  e.Records,
+			kind:     e.Type,
+		})
 		at.position += frameSize(len(e.Payload))
 		l.hot.push(e)
 	}
@@ -255,7 +271,14 @@ func (l *Log) roll(size int64) (*segment, error) {
 	at := l.tail
 	entries := l.index.n
 	l.mu.RUnlock()
-	next := segmentMeta{id: l.manifest.nextFile, salt: newSalt(), first: at.index + 1, base: at.offset, before: at.term, maxTime: math.MinInt64}
+	next := segmentMeta{
+		id:      l.manifest.nextFile,
+		salt:    newSalt(),
+		first:   at.index + 1,
+		base:    at.offset,
+		before:  at.term,
+		maxTime: math.MinInt64,
+	}
 	if n := len(l.manifest.segments); n > 0 {
 		last := &l.manifest.segments[n-1]
 		used := last.end.position

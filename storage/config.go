@@ -109,7 +109,8 @@ func (c Config) Validate() error {
 	}
 	inRange := c.SegmentBytes >= minSegmentBytes && c.SegmentBytes <= maxSegmentBytes
 	if c.SegmentBytes != 0 && !inRange {
-		errs = append(errs, fmt.Errorf("storage: Config.SegmentBytes is %d, not in [%d, %d]", c.SegmentBytes, minSegmentBytes, maxSegmentBytes))
+		errs = append(errs, fmt.Errorf("storage: Config.SegmentBytes is %d, not in [%d, %d]",
+			c.SegmentBytes, minSegmentBytes, maxSegmentBytes))
 	}
 	if c.Pool != nil && c.FS != nil && c.Pool.fs != c.FS {
 		errs = append(errs, errors.New("storage: Config.Pool uses another FS than Config.FS, so files cannot be moved into it"))
@@ -119,7 +120,8 @@ func (c Config) Validate() error {
 	}
 	replayable := c.FS != nil && c.Dir == PartitionDir(c.Partition)
 	if c.WAL != nil && !replayable {
-		errs = append(errs, fmt.Errorf("storage: Config.WAL needs Config.FS, and %s as Config.Dir", PartitionDir(c.Partition)))
+		errs = append(errs, fmt.Errorf("storage: Config.WAL needs Config.FS, and %s as Config.Dir",
+			PartitionDir(c.Partition)))
 	}
 	return errors.Join(errs...)
 }

@@ -285,7 +285,15 @@ func (f *frame) end() Offset { return f.base + Offset(f.records) }
 
 // entry returns the frame as an Entry with this payload.
 func (f *frame) entry(payload []byte) Entry {
-	return Entry{Index: f.index, Term: f.term, Type: f.kind, Records: f.records, Base: f.base, Time: f.time, Payload: payload}
+	return Entry{
+		Index:   f.index,
+		Term:    f.term,
+		Type:    f.kind,
+		Records: f.records,
+		Base:    f.base,
+		Time:    f.time,
+		Payload: payload,
+	}
 }
 
 // frameSize returns the size of a frame with n bytes of payload.

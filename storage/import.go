@@ -34,7 +34,8 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 		return im, nil
 	}
 	if after < l.head.index || after > l.tail.index {
-		return nil, fmt.Errorf("%w: import after entry %d, the log holds (%d, %d]", ErrOutOfRange, after, l.head.index, l.tail.index)
+		return nil, fmt.Errorf("%w: import after entry %d, the log holds (%d, %d]",
+			ErrOutOfRange, after, l.head.index, l.tail.index)
 	}
 	_, end, err := l.endBefore(after + 1)
 	switch {
@@ -61,7 +62,8 @@ func (im *Import) Add(e Entry) error {
 	}
 	indexFalls := !e.Lost() && e.Index < im.at.index
 	if indexFalls || e.Base < im.at.offset {
-		return fmt.Errorf("%w: entry %d at offset %d after entry %d and offset %d", ErrSequence, e.Index, e.Base, im.at.index, im.at.offset)
+		return fmt.Errorf("%w: entry %d at offset %d after entry %d and offset %d",
+			ErrSequence, e.Index, e.Base, im.at.index, im.at.offset)
 	}
 	if im.w != nil && im.w.at.position+frameSize(len(e.Payload)) > im.log.cfg.SegmentBytes {
 		if err := im.finish(im.at); err != nil {
@@ -113,7 +115,8 @@ func (im *Import) Commit(s Snapshot) error {
 	im.at.offset = max(im.at.offset, im.from)
 	coversRecords := s.Index > im.after && s.Index >= im.at.index && s.Offset >= im.at.offset
 	if !coversRecords || len(s.Data) > MaxSnapshotBytes {
-		return fmt.Errorf("%w: import up to entry %d and offset %d, but the records reach %d and %d", ErrSequence, s.Index, s.Offset, im.at.index, im.at.offset)
+		return fmt.Errorf("%w: import up to entry %d and offset %d, but the records reach %d and %d",
+			ErrSequence, s.Index, s.Offset, im.at.index, im.at.offset)
 	}
 	if err := im.begin(); err != nil {
 		return err

@@ -132,8 +132,12 @@ func (s *sparse) item(i int) sparseItem {
 	if crc32.Update(s.seed, castagnoli, p[:28]) != le.Uint32(p[28:]) {
 		panic(errBadIndex)
 	}
-	return sparseItem{index: Index(le.Uint64(p)), offset: Offset(le.Uint64(p[8:])), earlier: int64(le.Uint64(p[16:])),
-		position: int64(le.Uint32(p[24:]))}
+	return sparseItem{
+		index:    Index(le.Uint64(p)),
+		offset:   Offset(le.Uint64(p[8:])),
+		earlier:  int64(le.Uint64(p[16:])),
+		position: int64(le.Uint32(p[24:])),
+	}
 }
 
 // find returns the last item for which before returns true. before must be true for some number of items from the first on, and false for

@@ -41,7 +41,14 @@ func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
 	}
 	p := l.placeLocked(l.segmentOf(i), i)
 	if p.item != nil && !payload {
-		e := Entry{Index: i, Term: p.item.term, Type: p.item.kind, Records: p.item.records, Base: p.item.base, Time: p.item.time}
+		e := Entry{
+			Index:   i,
+			Term:    p.item.term,
+			Type:    p.item.kind,
+			Records: p.item.records,
+			Base:    p.item.base,
+			Time:    p.item.time,
+		}
 		l.mu.RUnlock()
 		return e, nil
 	}
@@ -164,7 +171,9 @@ func (l *Log) Scan(from, to Index, each func(Entry) error) error {
 }
 
 // scanPlace is Scan within one segment. It returns the next entry to read, and the window to use again.
-func (l *Log) scanPlace(p place, from, to Index, window []byte, each func(Entry) error) (next Index, kept []byte, err error) {
+func (l *Log) scanPlace(
+	p place, from, to Index, window []byte, each func(Entry) error,
+) (next Index, kept []byte, err error) {
 	if err := p.segment.hold(); err != nil {
 		return from, window, l.openError(p.segment, p.end, err)
 	}
@@ -179,7 +188,8 @@ func (l *Log) scanPlace(p place, from, to Index, window []byte, each func(Entry)
 		f, payload, g, err := scan.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			panic(fmt.Sprintf("storage: %s ends at entry %d, but the scan did not find entry %d", p.segment.name(), p.end.index, from))
+			panic(fmt.Sprintf("storage: %s ends at entry %d, but the scan did not find entry %d",
+				p.segment.name(), p.end.index, from))
 		case err != nil:
 			return from, scan.window, err
 		case g != nil && g.to.index >= from:
@@ -217,8 +227,13 @@ func (l *Log) openError(s *segment, end mark, err error) error {
 func (l *Log) corrupt(s *segment, g *gap) *CorruptError {
 	l.knownHeaders.forget()
 	return &CorruptError{
-		Path: s.name(), Position: g.from.position, FirstIndex: g.from.index + 1, EndIndex: g.to.index + 1,
-		Start: g.from.offset, End: g.to.offset, Reason: g.reason,
+		Path:       s.name(),
+		Position:   g.from.position,
+		FirstIndex: g.from.index + 1,
+		EndIndex:   g.to.index + 1,
+		Start:      g.from.offset,
+		End:        g.to.offset,
+		Reason:     g.reason,
 	}
 }
 

@@ -11,7 +11,8 @@ func (l *Log) AppendLost(last Entry, commit Index) error {
 	end := mark{index: last.Index, term: last.Term, offset: last.Base + Offset(last.Records)}
 	follows := end.index > b.Last && end.term >= b.LastTerm && end.offset >= b.End
 	if !follows || end.index-b.Last > maxItems {
-		return fmt.Errorf("%w: lost entries up to %d of term %d, after %d of term %d", ErrSequence, end.index, end.term, b.Last, b.LastTerm)
+		return fmt.Errorf("%w: lost entries up to %d of term %d, after %d of term %d",
+			ErrSequence, end.index, end.term, b.Last, b.LastTerm)
 	}
 	if err := l.beginWrite(); err != nil {
 		return err

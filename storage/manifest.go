@@ -205,8 +205,13 @@ func (s *segmentMeta) decode(b []byte) error {
 	s.capacity = int64(le.Uint64(b[16:]))
 	s.first = Index(le.Uint64(b[24:]))
 	s.base = Offset(le.Uint64(b[32:]))
-	s.end = mark{position: int64(le.Uint64(b[40:])), index: Index(le.Uint64(b[48:])), term: Term(le.Uint64(b[56:])),
-		offset: Offset(le.Uint64(b[64:])), crc: le.Uint32(b[80:])}
+	s.end = mark{
+		position: int64(le.Uint64(b[40:])),
+		index:    Index(le.Uint64(b[48:])),
+		term:     Term(le.Uint64(b[56:])),
+		offset:   Offset(le.Uint64(b[64:])),
+		crc:      le.Uint32(b[80:]),
+	}
 	s.maxTime = int64(le.Uint64(b[72:]))
 	s.before = Term(le.Uint64(b[88:]))
 	flags := le.Uint32(b[84:])
@@ -238,7 +243,8 @@ func (m *manifest) check() error {
 		case s.first == 0 || s.end.index+1 < s.first || s.end.offset < s.base:
 			return fmt.Errorf("segment file %d holds [%d, %d]", s.id, s.first, s.end.index)
 		case i == 0 && !coversHead:
-			return fmt.Errorf("segment file %d begins at entry %d and offset %d, the log after %d and at %d", s.id, s.first, s.base, at.index, m.start)
+			return fmt.Errorf("segment file %d begins at entry %d and offset %d, the log after %d and at %d",
+				s.id, s.first, s.base, at.index, m.start)
 		case i > 0 && !continues:
 			return fmt.Errorf("segment file %d begins at entry %d, not %d", s.id, s.first, at.index+1)
 		case !s.sealed && i != len(m.segments)-1:

@@ -28,8 +28,14 @@ func (l *Log) checkOrphans(m *manifest, names []string) error {
 			return err
 		}
 		if holds {
-			return &CorruptError{Path: join(l.dir, manifestName), FirstIndex: m.head.index + 1, EndIndex: m.head.index + 1,
-				Start: m.start, End: m.start, Reason: "the manifest is older than " + n}
+			return &CorruptError{
+				Path:       join(l.dir, manifestName),
+				FirstIndex: m.head.index + 1,
+				EndIndex:   m.head.index + 1,
+				Start:      m.start,
+				End:        m.start,
+				Reason:     "the manifest is older than " + n,
+			}
 		}
 	}
 	return nil

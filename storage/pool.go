@@ -74,7 +74,13 @@ func NewPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 
 // newPool does what NewPool does, but starts no goroutine.
 func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
-	p := &Pool{fs: fsys, dir: dir, max: cmp.Or(maxBytes, defaultPoolBytes), wake: make(chan struct{}, 1), logs: make(map[*Log]struct{})}
+	p := &Pool{
+		fs:   fsys,
+		dir:  dir,
+		max:  cmp.Or(maxBytes, defaultPoolBytes),
+		wake: make(chan struct{}, 1),
+		logs: make(map[*Log]struct{}),
+	}
 	if err := makeDir(fsys, dir); err != nil {
 		return nil, fmt.Errorf("storage: pool: %w", err)
 	}

@@ -308,7 +308,8 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 				r.position = min(r.scan.known.offset, limit)
 				return nil, errGone
 			}
-			panic(fmt.Sprintf("storage: %s ends at offset %d, but the scan did not find offset %d", r.segment.name(), r.scan.known.offset, r.position))
+			panic(fmt.Sprintf("storage: %s ends at offset %d, but the scan did not find offset %d",
+				r.segment.name(), r.scan.known.offset, r.position))
 		case err != nil:
 			r.leave()
 			return nil, err

@@ -87,8 +87,13 @@ func (l *Log) open() error {
 		return err
 	}
 	if m.cluster != l.cfg.Cluster || m.partition != l.cfg.Partition {
-		return &ForeignError{Path: join(l.dir, manifestName), Cluster: m.cluster, Partition: m.partition,
-			WantedCluster: l.cfg.Cluster, WantedPartition: l.cfg.Partition}
+		return &ForeignError{
+			Path:            join(l.dir, manifestName),
+			Cluster:         m.cluster,
+			Partition:       m.partition,
+			WantedCluster:   l.cfg.Cluster,
+			WantedPartition: l.cfg.Partition,
+		}
 	}
 	// If a process died after it renamed the manifest and before it synced the directory, a power cut can still restore the old manifest.
 	// So Open syncs the directory before it acts on this manifest.
@@ -229,12 +234,22 @@ func (l *Log) checkHeader(s *segment) error {
 	if err != nil {
 		at := s.beginning()
 		at.position = 0
-		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &gap{from: at, to: at, reason: "segment header: " + err.Error()}))
+		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &gap{
+			from:   at,
+			to:     at,
+			reason: "segment header: " + err.Error(),
+		}))
 		return nil
 	}
 	if id != s.id {
-		return &ForeignError{Path: s.name(), Cluster: id.cluster, Partition: id.partition, Segment: id.id,
-			WantedCluster: l.cfg.Cluster, WantedPartition: l.cfg.Partition}
+		return &ForeignError{
+			Path:            s.name(),
+			Cluster:         id.cluster,
+			Partition:       id.partition,
+			Segment:         id.id,
+			WantedCluster:   l.cfg.Cluster,
+			WantedPartition: l.cfg.Partition,
+		}
 	}
 	return nil
 }
@@ -261,7 +276,15 @@ type found struct {
 // end, which every write clears. It also looks for good frames, which belong to a torn write.
 func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 	end := roundUp(max(size, s.meta.end.position), frameAlign)
-	scan := scanner{file: s.file, seed: s.seed, chunk: 4 * scanChunk, end: end, known: s.meta.end, at: s.beginning(), chained: true}
+	scan := scanner{
+		file:    s.file,
+		seed:    s.seed,
+		chunk:   4 * scanChunk,
+		end:     end,
+		known:   s.meta.end,
+		at:      s.beginning(),
+		chained: true,
+	}
 	all := found{end: scan.at, index: newDense(s.meta.first), proven: s.meta.end.position}
 	type open struct {
 		gap
@@ -290,8 +313,15 @@ func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 			}
 			continue
 		}
-		all.index.add(item{base: f.base, time: f.time, term: f.term, position: uint32(pos), length: f.length,
-			records: f.records, kind: f.kind})
+		all.index.add(item{
+			base:     f.base,
+			time:     f.time,
+			term:     f.term,
+			position: uint32(pos),
+			length:   f.length,
+			records:  f.records,
+			kind:     f.kind,
+		})
 		all.commit = max(all.commit, f.commit)
 		all.proven = max(all.proven, int64(f.synced))
 	}
@@ -400,7 +430,11 @@ func (l *Log) checkSealed() error {
 		size, err := l.fs.Size(s.name())
 		switch {
 		case isMissing(err):
-			l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &gap{from: s.beginning(), to: s.meta.end, reason: "the file is missing"}))
+			l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &gap{
+				from:   s.beginning(),
+				to:     s.meta.end,
+				reason: "the file is missing",
+			}))
 		case err != nil:
 			return fmt.Errorf("storage: size of %s: %w", s.name(), err)
 		case size < s.meta.end.position:

@@ -49,7 +49,14 @@ func (l *Log) Repair(i Index, how Repairing) (Repaired, error) {
 	if err != nil {
 		return Repaired{}, err
 	}
-	r := &repair{log: l, old: s, meta: meta, how: how, w: w, done: Repaired{First: meta.first, EndIndex: meta.end.index + 1, Base: meta.base, End: meta.end.offset}}
+	r := &repair{
+		log:  l,
+		old:  s,
+		meta: meta,
+		how:  how,
+		w:    w,
+		done: Repaired{First: meta.first, EndIndex: meta.end.index + 1, Base: meta.base, End: meta.end.offset},
+	}
 	if err := r.run(); err != nil || len(r.done.Filled) == 0 {
 		w.discard()
 		return r.done, err
@@ -65,7 +72,9 @@ func (l *Log) sealedWith(i Index) (*segment, segmentMeta, error) {
 			l.mu.RUnlock()
 			return nil, segmentMeta{}, ErrClosed
 		}
-		at := slices.IndexFunc(l.segments, func(s *segment) bool { return i >= s.meta.first && i <= l.endLocked(s).index && !s.meta.thin })
+		at := slices.IndexFunc(l.segments, func(s *segment) bool {
+			return i >= s.meta.first && i <= l.endLocked(s).index && !s.meta.thin
+		})
 		if at < 0 {
 			l.mu.RUnlock()
 			return nil, segmentMeta{}, fmt.Errorf("%w: entry %d is in no segment that holds whole entries", ErrNotFound, i)
@@ -123,7 +132,8 @@ func (r *repair) run() error {
 		return err
 	}
 	if at, end := r.w.at, r.meta.end; at.index != end.index || at.offset != end.offset {
-		return fmt.Errorf("%w: the repaired segment ends at entry %d and offset %d, not at %d and %d", ErrSequence, at.index, at.offset, end.index, end.offset)
+		return fmt.Errorf("%w: the repaired segment ends at entry %d and offset %d, not at %d and %d",
+			ErrSequence, at.index, at.offset, end.index, end.offset)
 	}
 	return r.w.end()
 }
@@ -184,7 +194,8 @@ func (r *repair) add(e Entry) error {
 	switch {
 	case e.Index <= at.index, e.Index > to.index, e.Term < at.term, e.Term > to.term, e.Base < at.offset, end > to.offset,
 		e.Index == at.index+1 && e.Base != at.offset, e.Index == to.index && end != to.offset:
-		return fmt.Errorf("%w: entry %d of term %d with offsets [%d, %d) does not fit between entry %d of term %d, offset %d, and entry %d of term %d, offset %d",
+		return fmt.Errorf("%w: entry %d of term %d with offsets [%d, %d) does not fit between "+
+			"entry %d of term %d, offset %d, and entry %d of term %d, offset %d",
 			ErrSequence, e.Index, e.Term, e.Base, end, at.index, at.term, at.offset, to.index+1, to.term, to.offset)
 	}
 	if err := r.leave(mark{index: e.Index - 1, term: at.term, offset: e.Base}); err != nil {
@@ -245,7 +256,8 @@ func (r *repair) commit() error {
 		return err
 	}
 	defer l.writeMu.Unlock()
-	at := slices.IndexFunc(l.segments, func(s *segment) bool { return s.meta == r.meta }) // only writers change the segments, so reading them needs no lock
+	// Only writers change the segments, so reading them needs no lock.
+	at := slices.IndexFunc(l.segments, func(s *segment) bool { return s.meta == r.meta })
 	if at < 0 {
 		r.w.discard()
 		return errReplaced

@@ -122,7 +122,8 @@ func (s *segment) closeLocked() {
 
 func (s *segment) recycleLocked() {
 	s.gone = true
-	_ = s.fs.Remove(indexName(s.dir, s.id.id)) // missing if the segment was never sealed; if this fails, the next Open removes the file
+	// The index is missing if the segment was never sealed. If the removal fails, the next Open repeats it.
+	_ = s.fs.Remove(indexName(s.dir, s.id.id))
 	if s.hinted.Load() {
 		_ = s.fs.Remove(hintName(s.dir, s.id.id))
 	}
@@ -135,8 +136,14 @@ func (s *segment) scanner(end mark) scanner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	scan := scanner{
-		seed: s.seed, chunk: scanChunk, end: end.position, known: end, lenient: true, thin: s.meta.thin,
-		at: s.beginning(), chained: true,
+		seed:    s.seed,
+		chunk:   scanChunk,
+		end:     end.position,
+		known:   end,
+		lenient: true,
+		thin:    s.meta.thin,
+		at:      s.beginning(),
+		chained: true,
 	}
 	if s.file != nil {
 		scan.file = s

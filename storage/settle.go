@@ -64,7 +64,14 @@ func (l *Log) Settled() []SettledSegment {
 		if !m.sealed || m.end.index > l.head.index {
 			break
 		}
-		out = append(out, SettledSegment{ID: m.id, Base: m.base, End: m.end.offset, Bytes: m.end.position, Compacted: m.thin, LastRecord: m.maxTime})
+		out = append(out, SettledSegment{
+			ID:         m.id,
+			Base:       m.base,
+			End:        m.end.offset,
+			Bytes:      m.end.position,
+			Compacted:  m.thin,
+			LastRecord: m.maxTime,
+		})
 	}
 	return out
 }
@@ -199,7 +206,8 @@ func (l *Log) rewriteDamaged(s *segment, g *gap, w *thinWriter, how *Rewriting) 
 		indexFits := e.Index >= w.at.index && e.Index <= last
 		offsetsFit := e.Base >= max(w.at.offset, g.from.offset) && end <= g.to.offset
 		if !indexFits || !offsetsFit {
-			return fmt.Errorf("%w: entry %d with offsets [%d, %d) is not in the corrupt range: %w", ErrSequence, e.Index, e.Base, end, damage)
+			return fmt.Errorf("%w: entry %d with offsets [%d, %d) is not in the corrupt range: %w",
+				ErrSequence, e.Index, e.Base, end, damage)
 		}
 		return w.add(e)
 	})

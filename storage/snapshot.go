@@ -64,8 +64,12 @@ func decodeSnapshot(b []byte, path string) (cluster [16]byte, partition uint64, 
 	}
 	le := binary.LittleEndian
 	copy(cluster[:], b[16:])
-	s = Snapshot{Index: Index(le.Uint64(b[40:])), Term: Term(le.Uint64(b[48:])), Offset: Offset(le.Uint64(b[56:])),
-		Data: b[snapshotHead:]}
+	s = Snapshot{
+		Index:  Index(le.Uint64(b[40:])),
+		Term:   Term(le.Uint64(b[48:])),
+		Offset: Offset(le.Uint64(b[56:])),
+		Data:   b[snapshotHead:],
+	}
 	if le.Uint64(b[64:]) != uint64(len(s.Data)) {
 		return cluster, 0, s, fmt.Errorf("%d bytes of data are not %d", len(s.Data), le.Uint64(b[64:]))
 	}
@@ -116,7 +120,8 @@ func (l *Log) SaveSnapshot(s Snapshot) error {
 		}
 		l.setSnapshots()
 		if replaced {
-			_ = l.fs.Remove(snapshotName(l.dir, newest.file)) // the manifest does not list it, so if this fails, the next Open removes it
+			// The manifest does not list it, so if this fails, the next Open removes it.
+			_ = l.fs.Remove(snapshotName(l.dir, newest.file))
 		}
 		return nil
 	})
@@ -133,8 +138,14 @@ func (l *Log) newestSnapshot() SnapshotInfo {
 // writeSnapshot durably writes the file of s, with the next file number.
 func (l *Log) writeSnapshot(s *Snapshot) (SnapshotInfo, error) {
 	b := encodeSnapshot(l.cfg.Cluster, l.cfg.Partition, s)
-	info := SnapshotInfo{Index: s.Index, Term: s.Term, Offset: s.Offset, Bytes: int64(len(s.Data)), file: l.manifest.nextFile,
-		crc: binary.LittleEndian.Uint32(b[12:])}
+	info := SnapshotInfo{
+		Index:  s.Index,
+		Term:   s.Term,
+		Offset: s.Offset,
+		Bytes:  int64(len(s.Data)),
+		file:   l.manifest.nextFile,
+		crc:    binary.LittleEndian.Uint32(b[12:]),
+	}
 	if err := writeFile(l.fs, snapshotName(l.dir, info.file), b); err != nil {
 		return info, l.fail("write snapshot", err)
 	}
@@ -179,7 +190,14 @@ func (l *Log) LoadSnapshot(i Index) (Snapshot, error) {
 
 	name := snapshotName(l.dir, info.file)
 	damaged := func(reason string) (Snapshot, error) {
-		return Snapshot{}, &CorruptError{Path: name, FirstIndex: i, EndIndex: i, Start: info.Offset, End: info.Offset, Reason: reason}
+		return Snapshot{}, &CorruptError{
+			Path:       name,
+			FirstIndex: i,
+			EndIndex:   i,
+			Start:      info.Offset,
+			End:        info.Offset,
+			Reason:     reason,
+		}
 	}
 	b, err := readFile(l.fs, name, snapshotHead+MaxSnapshotBytes)
 	if isMissing(err) {

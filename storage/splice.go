@@ -77,7 +77,8 @@ func (r Remains) Splice(others []Remains) (Entry, bool) {
 	}
 	copies := [][]byte{r[head:]}
 	for _, o := range others {
-		if len(o) == len(r) && len(copies) < spliceCopies && !slices.ContainsFunc(copies, func(c []byte) bool { return slices.Equal(c, o[head:]) }) {
+		same := func(c []byte) bool { return slices.Equal(c, o[head:]) }
+		if len(o) == len(r) && len(copies) < spliceCopies && !slices.ContainsFunc(copies, same) {
 			copies = append(copies, o[head:])
 		}
 	}

@@ -23,7 +23,12 @@ const thinChunk = 1 << 20
 
 // newThinWriter creates the file of a segment that begins after the entry at before.
 func (l *Log) newThinWriter(before mark, wait func(int64) error) (*thinWriter, error) {
-	w, err := l.newWholeWriter(segmentMeta{first: before.index + 1, base: before.offset, before: before.term, thin: true}, wait)
+	w, err := l.newWholeWriter(segmentMeta{
+		first:  before.index + 1,
+		base:   before.offset,
+		before: before.term,
+		thin:   true,
+	}, wait)
 	if err == nil {
 		sealVersion(w.buffer, magicSegment, settledVersion)
 	}
@@ -51,8 +56,16 @@ func (w *thinWriter) create(meta segmentMeta) error {
 		return err
 	}
 	defer l.writeMu.Unlock()
-	w.segment = l.newSegment(segmentMeta{id: l.manifest.nextFile, salt: newSalt(), first: meta.first, base: meta.base, before: meta.before,
-		maxTime: math.MinInt64, sealed: true, thin: meta.thin})
+	w.segment = l.newSegment(segmentMeta{
+		id:      l.manifest.nextFile,
+		salt:    newSalt(),
+		first:   meta.first,
+		base:    meta.base,
+		before:  meta.before,
+		maxTime: math.MinInt64,
+		sealed:  true,
+		thin:    meta.thin,
+	})
 	return l.timed(func() error {
 		err := l.commitManifest(func(m *manifest) { m.nextFile++ })
 		if err != nil {
@@ -69,10 +82,20 @@ func (w *thinWriter) create(meta segmentMeta) error {
 // add appends e, or a part of an entry. It must not begin before the end of the last one.
 func (w *thinWriter) add(e Entry) error {
 	if e.Index < w.at.index || e.Base < w.at.offset {
-		panic(fmt.Sprintf("storage: entry %d at offset %d is added to a segment that ends at entry %d and offset %d", e.Index, e.Base, w.at.index, w.at.offset))
+		panic(fmt.Sprintf("storage: entry %d at offset %d is added to a segment that ends at entry %d and offset %d",
+			e.Index, e.Base, w.at.index, w.at.offset))
 	}
-	f := frame{length: uint32(len(e.Payload)), previous: w.at.crc, records: e.Records, index: e.Index, term: e.Term, base: e.Base, time: e.Time,
-		synced: headerBytes, kind: e.Type}
+	f := frame{
+		length:   uint32(len(e.Payload)),
+		previous: w.at.crc,
+		records:  e.Records,
+		index:    e.Index,
+		term:     e.Term,
+		base:     e.Base,
+		time:     e.Time,
+		synced:   headerBytes,
+		kind:     e.Type,
+	}
 	if len(e.Payload) > MaxPayloadBytes || w.at.position+f.size()+frameBytes > maxSegmentBytes {
 		return fmt.Errorf("%w: the rewritten segment would exceed %d bytes", ErrTooLarge, int64(maxSegmentBytes))
 	}

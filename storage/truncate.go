@@ -74,7 +74,13 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 		_, _, g, err := scan.next()
 		if err == nil && g != nil && g.to.index >= from-1 {
 			if snap := l.newestSnapshot(); snap.Index == from-1 { // the snapshot has the term that the damage hides
-				return keep, mark{position: g.from.position, index: snap.Index, term: snap.Term, offset: snap.Offset, crc: g.from.crc}, nil
+				return keep, mark{
+					position: g.from.position,
+					index:    snap.Index,
+					term:     snap.Term,
+					offset:   snap.Offset,
+					crc:      g.from.crc,
+				}, nil
 			}
 			err = l.corrupt(s, g)
 		}
@@ -89,7 +95,8 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 func (l *Log) cut(keep int, end mark) error {
 	active := l.activeLocked()
 	wasActive := active != nil && keep == len(l.segments)
-	leaves := keep > 0 && end.position < l.endLocked(l.segments[keep-1]).position // removed entries stay in the file, as old bytes
+	// Removed entries stay in the file, as old bytes.
+	leaves := keep > 0 && end.position < l.endLocked(l.segments[keep-1]).position
 	index := l.index
 	if wasActive {
 		index = l.index.clone()

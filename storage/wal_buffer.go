@@ -103,8 +103,15 @@ func (l *Log) writeAhead(s *segment, pos int64, last mark) error {
 			return err
 		}
 	}
-	r := walRecord{partition: s.id.partition, segment: s.id.id, seed: s.seed,
-		flushed: cmp.Or(b.frames.from, pos), position: pos, frames: bytes.Join(l.vector, nil), last: last}
+	r := walRecord{
+		partition: s.id.partition,
+		segment:   s.id.id,
+		seed:      s.seed,
+		flushed:   cmp.Or(b.frames.from, pos),
+		position:  pos,
+		frames:    bytes.Join(l.vector, nil),
+		last:      last,
+	}
 	if err := l.cfg.WAL.append(s, r); err != nil {
 		return err
 	}

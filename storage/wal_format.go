@@ -86,8 +86,13 @@ func (r *walRecord) appendItem(b []byte) []byte {
 // decodeItem returns a record without its frames, and their length, which may be up to room.
 func decodeItem(item []byte, room int) (r walRecord, length int, ok bool) {
 	le := binary.LittleEndian
-	r = walRecord{partition: le.Uint64(item), segment: le.Uint64(item[8:]), seed: le.Uint32(item[16:]),
-		flushed: int64(le.Uint32(item[20:])), position: int64(le.Uint32(item[24:]))}
+	r = walRecord{
+		partition: le.Uint64(item),
+		segment:   le.Uint64(item[8:]),
+		seed:      le.Uint32(item[16:]),
+		flushed:   int64(le.Uint32(item[20:])),
+		position:  int64(le.Uint32(item[24:])),
+	}
 	n := le.Uint32(item[28:])
 	placeFits := r.flushed >= headerBytes && r.position >= r.flushed && r.position-r.flushed <= maxWALBytes
 	return r, int(n), n <= uint32(room) && placeFits

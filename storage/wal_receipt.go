@@ -112,8 +112,13 @@ func (c receipt) confirm(found []walRecord) (records []walRecord, ok bool) {
 			r.corrupt = true
 		}
 		line = line[walItemBytes:]
-		r.last = mark{position: r.end(), index: Index(le.Uint64(line)), term: Term(le.Uint64(line[8:])),
-			offset: Offset(le.Uint64(line[16:])), crc: le.Uint32(line[24:])}
+		r.last = mark{
+			position: r.end(),
+			index:    Index(le.Uint64(line)),
+			term:     Term(le.Uint64(line[8:])),
+			offset:   Offset(le.Uint64(line[16:])),
+			crc:      le.Uint32(line[24:]),
+		}
 		records = append(records, r)
 		room -= length
 	}

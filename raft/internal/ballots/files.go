@@ -38,7 +38,8 @@ type Files struct {
 	openFile func(path string) (ballotFile, error) // creates the file if there is none
 	repaired func(path string, damage error)       // called for each file that was rebuilt
 
-	writing sync.Mutex // held during a write, so that there is one at a time. Guards files, failed and changes of ballots; taken before mu
+	// writing is held during a write, so that there is one at a time. It guards files, failed and changes of ballots, and is taken before mu.
+	writing sync.Mutex
 	files   [2]ballotFile
 	failed  error // error of the first failed write; no write is tried after it
 
@@ -162,7 +163,9 @@ func (s *Files) catchUp(i int, held map[uint64][]byte) error {
 }
 
 // openCopy opens a file and reads all of it, so that it finds damage to any page with ballots.
-func openCopy(path string, open func(string) (ballotFile, error)) (f ballotFile, ballots map[uint64][]byte, older bool, err error) {
+func openCopy(
+	path string, open func(string) (ballotFile, error),
+) (f ballotFile, ballots map[uint64][]byte, older bool, err error) {
 	err = callBolt(path, func() (err error) {
 		f, err = open(path)
 		if err != nil {

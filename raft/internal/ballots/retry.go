@@ -11,7 +11,9 @@ type retryingFile struct {
 	retry func(write func() error) error
 }
 
-func withRetry(open func(string) (ballotFile, error), retry func(write func() error) error) func(string) (ballotFile, error) {
+func withRetry(
+	open func(string) (ballotFile, error), retry func(write func() error) error,
+) func(string) (ballotFile, error) {
 	if retry == nil {
 		return open
 	}

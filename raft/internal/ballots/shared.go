@@ -65,7 +65,8 @@ func (f *sharedFile) read() (ballots map[uint64][]byte, older bool, err error) {
 					if len(key) != 8 {
 						return rpc.Malformed("vote", "key of %d bytes", len(key))
 					}
-					all[binary.BigEndian.Uint64(key)] = append([]byte{}, record...) // copied, because record belongs to the transaction
+					// The record is copied, because it belongs to the transaction.
+					all[binary.BigEndian.Uint64(key)] = append([]byte{}, record...)
 					return nil
 				})
 			})

@@ -88,7 +88,10 @@ func readBallot(b []byte) (group uint64, _ Ballot, err error) {
 		}
 		last := candidate[len(candidate)-missingBytes:]
 		candidate = candidate[:len(candidate)-missingBytes]
-		missing = rpc.Position{Term: storage.Term(binary.LittleEndian.Uint64(last)), Index: storage.Index(binary.LittleEndian.Uint64(last[8:]))}
+		missing = rpc.Position{
+			Term:  storage.Term(binary.LittleEndian.Uint64(last)),
+			Index: storage.Index(binary.LittleEndian.Uint64(last[8:])),
+		}
 	}
 	if int(b[33]) != len(candidate) {
 		return 0, Ballot{}, rpc.Malformed("vote", "candidate of %d bytes in a record of %d", b[33], len(b))
@@ -218,7 +221,8 @@ func (s *Stable) updateLocked(next Ballot) error {
 	}
 	next.revision++
 	if err := s.box.Store(s.group, next.encode(s.group)); err != nil {
-		return fmt.Errorf("raft: storing term and vote of group %d: %w", s.group, &storage.FailedError{Op: "write of term and vote", Err: err})
+		return fmt.Errorf("raft: storing term and vote of group %d: %w",
+			s.group, &storage.FailedError{Op: "write of term and vote", Err: err})
 	}
 	s.current = next
 	s.exists = true

@@ -39,7 +39,8 @@ func keptDescriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
 		rest = rest[len(b.Bytes):]
 	}
 	if offset != e.Base+storage.Offset(e.Records) || len(all) != BatchCount(e) {
-		return nil, rpc.Malformed("entry", "%d batches with %d offsets, but the log says %d", len(all), offset-e.Base, e.Records)
+		return nil, rpc.Malformed("entry", "%d batches with %d offsets, but the log says %d",
+			len(all), offset-e.Base, e.Records)
 	}
 	return func(yield func(Descriptor) bool) {
 		for _, d := range all {

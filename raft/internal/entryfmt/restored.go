@@ -22,7 +22,14 @@ const maxRestoredBytes = wire.MaxFilteredBatch
 // EncodeRestored encodes a restored entry.
 func EncodeRestored(base storage.Offset, offsets uint32, time int64, batches int, region []byte) []byte {
 	b := make([]byte, HeaderBytes, HeaderBytes+len(region))
-	h := Header{Kind: KindRestored, Number: uint64(base), Batches: uint32(batches), Records: offsets, Time: time, Region: uint32(len(region))}
+	h := Header{
+		Kind:    KindRestored,
+		Number:  uint64(base),
+		Batches: uint32(batches),
+		Records: offsets,
+		Time:    time,
+		Region:  uint32(len(region)),
+	}
 	h.Put(b)
 	return append(b, region...)
 }
@@ -41,7 +48,8 @@ func checkRestored(b []byte, h Header) error {
 		rest = rest[len(one.Bytes):]
 	}
 	if batches != h.Batches || offsets > uint64(h.Records) {
-		return rpc.Malformed("entry", "%d restored batches with %d offsets, but the header says %d and %d", batches, offsets, h.Batches, h.Records)
+		return rpc.Malformed("entry", "%d restored batches with %d offsets, but the header says %d and %d",
+			batches, offsets, h.Batches, h.Records)
 	}
 	return nil
 }

@@ -223,7 +223,8 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 		// The payload is not copied. head becomes the whole frame without the payload.
 		m.Head = r.AppendTo(make([]byte, 0, wire.HeaderBytes+binary.MaxVarintLen64+1+len(m.Head)+rpc.SumBytes), corr)
 		binary.LittleEndian.PutUint32(m.Head, uint32(len(m.Head)+m.Size+rpc.SumBytes-4))
-		m.Body = append(m.Body, binary.LittleEndian.AppendUint32(m.Head[len(m.Head):], sum)) // uses the rest of the memory of head
+		// The checksum uses the rest of the memory of head.
+		m.Body = append(m.Body, binary.LittleEndian.AppendUint32(m.Head[len(m.Head):], sum))
 		if m.Size <= BulkBytes {
 			c.ready = append(c.ready, m)
 		} else {

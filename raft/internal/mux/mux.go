@@ -201,7 +201,9 @@ func (m *Mux) Ask(ctx context.Context, to rpc.ServerID, kind uint8, request []by
 }
 
 // exchange sends a message and returns the answer. If wait is true, it waits for a connection.
-func (m *Mux) exchange(ctx context.Context, to rpc.ServerID, msg rpc.Message, wait bool, mode rpc.SendMode) ([]byte, error) {
+func (m *Mux) exchange(
+	ctx context.Context, to rpc.ServerID, msg rpc.Message, wait bool, mode rpc.SendMode,
+) ([]byte, error) {
 	m.mu.Lock()
 	l := m.links[to]
 	closed := m.closed

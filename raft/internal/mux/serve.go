@@ -39,16 +39,21 @@ func (m *Mux) Serve(conn net.Conn, from rpc.ServerID) {
 
 	ctx, cancel := context.WithCancel(rpc.WithOrigin(m.ctx, from))
 	s := &server{
-		mux: m, from: from, muxConn: newMuxConn(ctx, conn, m.activity(from)),
-		slots: make(chan struct{}, maxServing), jobs: make(chan job), queues: appendQueues{waiting: map[uint64][]job{}},
-		sender: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)},
+		mux:     m,
+		from:    from,
+		muxConn: newMuxConn(ctx, conn, m.activity(from)),
+		slots:   make(chan struct{}, maxServing),
+		jobs:    make(chan job),
+		queues:  appendQueues{waiting: map[uint64][]job{}},
+		sender:  hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)},
 	}
 	err := s.run(ctx)
 	s.close()
 	cancel()
 	m.all.Go(s.background.Wait)
 	if m.ctx.Err() == nil && !s.isData.Load() && !errors.Is(err, io.EOF) {
-		m.cfg.Logger.Info("another node's connection to this node was lost", zap.String("server", string(from)), zap.Error(err))
+		m.cfg.Logger.Info("another node's connection to this node was lost",
+			zap.String("server", string(from)), zap.Error(err))
 	}
 }
 

@@ -34,8 +34,11 @@ type incomingAnswer struct {
 
 func newSession(ctx context.Context, conn net.Conn, to rpc.ServerID, peer *peerActivity) *session {
 	return &session{
-		muxConn: newMuxConn(ctx, conn, peer), to: to, hasData: make(chan struct{}),
-		calls: map[uint32]call{}, unanswered: semaphore.NewWeighted(unansweredBytes),
+		muxConn:    newMuxConn(ctx, conn, peer),
+		to:         to,
+		hasData:    make(chan struct{}),
+		calls:      map[uint32]call{},
+		unanswered: semaphore.NewWeighted(unansweredBytes),
 	}
 }
 
@@ -144,7 +147,13 @@ func (c call) end() <-chan struct{} {
 // begin sends a request; only start may give it a bulk frame. The session forgets the call when the answer arrives, also
 // if nobody waits for it.
 func (s *session) begin(m rpc.Message, mode rpc.SendMode) (call, error) {
-	c := call{session: s, group: m.Group, size: int64(min(m.Size, unansweredBytes)), entries: m.Entries, answer: make(chan incomingAnswer, 1)}
+	c := call{
+		session: s,
+		group:   m.Group,
+		size:    int64(min(m.Size, unansweredBytes)),
+		entries: m.Entries,
+		answer:  make(chan incomingAnswer, 1),
+	}
 	if c.entries {
 		s.appends.Add(1)
 	}

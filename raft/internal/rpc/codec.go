@@ -184,7 +184,9 @@ func (m *Message) Check() error {
 // header of the request. ReadAppend also returns sum, updated with the bytes that it read.
 //
 // Errors: ErrFormat, before memory is allocated for the entries; errors of r.
-func ReadAppend(r *bufio.Reader, size int, sender hraft.RPCHeader, sum uint32) (*hraft.AppendEntriesRequest, uint32, error) {
+func ReadAppend(
+	r *bufio.Reader, size int, sender hraft.RPCHeader, sum uint32,
+) (*hraft.AppendEntriesRequest, uint32, error) {
 	if size < AppendHeadBytes {
 		return nil, 0, Malformed("append", "%d bytes are fewer than the head's %d", size, AppendHeadBytes)
 	}
@@ -263,10 +265,19 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 	switch kind {
 	case KindVote:
 		request = &hraft.RequestVoteRequest{
-			RPCHeader: sender, Term: d.u64(), LastLogIndex: d.u64(), LastLogTerm: d.u64(), LeadershipTransfer: d.bool(),
+			RPCHeader:          sender,
+			Term:               d.u64(),
+			LastLogIndex:       d.u64(),
+			LastLogTerm:        d.u64(),
+			LeadershipTransfer: d.bool(),
 		}
 	case KindPreVote:
-		request = &hraft.RequestPreVoteRequest{RPCHeader: sender, Term: d.u64(), LastLogIndex: d.u64(), LastLogTerm: d.u64()}
+		request = &hraft.RequestPreVoteRequest{
+			RPCHeader:    sender,
+			Term:         d.u64(),
+			LastLogIndex: d.u64(),
+			LastLogTerm:  d.u64(),
+		}
 	case KindTimeoutNow:
 		request = &hraft.TimeoutNowRequest{RPCHeader: sender}
 	case KindInstall:
@@ -306,8 +317,12 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 
 func (d *unpacker) install(sender hraft.RPCHeader) (r *hraft.InstallSnapshotRequest, body []byte) {
 	r = &hraft.InstallSnapshotRequest{
-		RPCHeader: sender, SnapshotVersion: hraft.SnapshotVersionMax,
-		Term: d.u64(), LastLogIndex: d.u64(), LastLogTerm: d.u64(), ConfigurationIndex: d.u64(),
+		RPCHeader:          sender,
+		SnapshotVersion:    hraft.SnapshotVersionMax,
+		Term:               d.u64(),
+		LastLogIndex:       d.u64(),
+		LastLogTerm:        d.u64(),
+		ConfigurationIndex: d.u64(),
 	}
 	r.Configuration = d.take(uint64(d.u32()))
 	body = d.take(uint64(len(d.b)))

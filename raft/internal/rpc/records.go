@@ -62,8 +62,14 @@ func AppendEntry(b []byte, e storage.Entry) []byte {
 func EachEntry(b []byte, add func(storage.Entry) error) error {
 	d := unpacker{b: b}
 	for len(d.b) > 0 {
-		e := storage.Entry{Index: storage.Index(d.u64()), Term: storage.Term(d.u64()), Type: d.u8(), Records: d.u32(),
-			Base: storage.Offset(d.u64()), Time: int64(d.u64())}
+		e := storage.Entry{
+			Index:   storage.Index(d.u64()),
+			Term:    storage.Term(d.u64()),
+			Type:    d.u8(),
+			Records: d.u32(),
+			Base:    storage.Offset(d.u64()),
+			Time:    int64(d.u64()),
+		}
 		e.Payload = d.take(uint64(d.u32()))
 		if d.bad {
 			return Malformed("message", "records are cut short")
