@@ -1,7 +1,7 @@
 // Package raft replicates data. A Group is one hashicorp/raft group that stores its entries in one storage.Log. A Partition is a group
 // whose log is the data log of one partition of a stream. Only this package and those below it import hashicorp/raft.
 //
-// The name of most files begins with their owner, group or partition. What knows neither has a package of its own.
+// The name of most files begins with their owner, group or partition. Code that knows neither has a package of its own.
 // aliases.go, mux.go and stable.go export what callers need of these:
 //
 //	internal/rpc        the messages between replicas, and the Transport of a group
@@ -45,7 +45,7 @@
 // snapshot, so it normally reads at most about one segment.
 //
 // The first entry of a new group names its voters. Each voter writes that entry from its own configuration, so no leader is needed for it.
-// A group of one server leads at once, and uses no timers until another server is added (group_members.go).
+// A group of one server leads at once, and uses no timers until another server is added (group_reconcile.go).
 //
 // # Several replicas
 //
@@ -56,7 +56,8 @@
 //	group_readindex.go   the leader proves that it still leads, without a write
 //	group_vote.go        a voter waits for the winner of an election
 //	group_forward.go     a replica sends a request to the leader
-//	group_members.go     adds and removes servers, and transfers leadership
+//	group_reconcile.go   adds and removes servers
+//	group_transfer.go    transfers leadership
 //	group_damage.go      handles damaged entries
 //	group_doubt.go       limits the votes of a replica that may have forgotten entries
 //	group_survey.go      asks the other replicas about their logs, without a leader

@@ -177,8 +177,7 @@ func TestUnknownControlEntryEndsTheGroup(t *testing.T) {
 	}
 }
 
-// Programs that are older than control entries compare the version, and refuse any above 1 (entries) or 3 (state). Before the first control
-// entry, everything has the old versions.
+// Before the first control entry, entries have version 1 and the state has version 3.
 func TestControlVersions(t *testing.T) {
 	state := sampleState()
 	old := state.encode()

@@ -170,7 +170,7 @@ func TestIDsAreForgotten(t *testing.T) {
 	wantDuplicates(t, s.offer(named("a", "b")), DuplicateRecord{0, 123})
 }
 
-// Older programs refuse any version above 4. The state has version 5 only as long as there are ids.
+// The state has version 5 only as long as there are ids.
 func TestStateWithIDs(t *testing.T) {
 	for _, attached := range [][]byte{nil, []byte("positions")} {
 		b := stateWithIDs(attached).encode()

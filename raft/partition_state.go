@@ -24,7 +24,6 @@ import (
 //	in version 4: the state of the attachment, at least one byte, up to the end; in later versions likewise, if there is one
 //
 // Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an entry with a window.
-// So an older program can read the partition until these are used.
 // A partition with age marks has version 7: Version u8 | the marks (ageMarks.append) | a state of version 3 to 6.
 // Version 2 has no checksums. A batch that is sent again is then not compared with one that was published before.
 const (

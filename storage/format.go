@@ -91,8 +91,7 @@
 //	ID           u64  of the segment
 //	Count        u64  items
 //	End          u64  a position in the segment; 0 in version 1
-//	Bookkeeping  u64  bytes before End in frames without records; 0 in version 1. A build that reads only version 1
-//	                  rebuilds a file of version 2
+//	Bookkeeping  u64  bytes before End in frames without records; 0 in version 1.
 //
 //	0       8        16         24         28    32
 //	+-------+--------+----------+----------+-----+
@@ -107,8 +106,7 @@
 // # Settled records
 //
 // A log that keeps only the newest records of each key settles its older entries (Log.Settle): a snapshot stands for them, so they can no
-// longer be read by index, but their records can still be read by offset. The manifest then has version 2, which programs that do not know
-// settled records refuse.
+// longer be read by index, but their records can still be read by offset. The manifest then has version 2.
 //
 // Log.Rewrite replaces settled segments by a compacted segment. Its header has version 2, and its frames are as above, with these
 // differences: Index and Base may skip values, and an index may repeat, because a frame holds what is left of an entry, or a part of that.

@@ -16,8 +16,7 @@ import (
 // frame of the item; Offset is the one after its records.
 //
 // The padding of a write ends with the receipt of the write before. Older receipts precede that as far as there is
-// room, so they are read backwards, up to a Count of 0 or one that does not fit. Receipts are optional: some builds
-// neither write nor read them.
+// room, so they are read backwards, up to a Count of 0 or one that does not fit. A stored WAL may lack receipts.
 const (
 	receiptLineBytes = walItemBytes + 3*8 + 4
 	receiptFootBytes = 8 + 2 + 2 + 4

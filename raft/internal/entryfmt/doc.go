@@ -25,7 +25,7 @@
 //	Batches       u32  number of descriptors at the end; at least 1
 //	Records       u32  the sum of their counts; at least 1
 //	Time          i64  the leader's time, Unix milliseconds, never below that of the previous entry
-//	Region        u32  bytes of the batches, at most MaxEntryBytes; of a single batch, at most wire.MaxLargeBatch (format 21)
+//	Region        u32  bytes of the batches, at most MaxEntryBytes; of a single batch, at most wire.MaxLargeBatch
 //
 // A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with every number zero.
 // In place of the batches it has an offset (u64): the offset at which the log now starts. A control entry also has a header of zeros. The
