@@ -1,5 +1,6 @@
-// Package raft replicates data. A Group is one hashicorp/raft group that stores its entries in one storage.Log. A Partition is a group
-// whose log is the data log of one partition of a stream. Only this package and those below it import hashicorp/raft.
+// Package raft replicates data. A Group is one hashicorp/raft group that stores its entries in one storage.Log. A
+// Partition is a group whose log is the data log of one partition of a stream. Only this package and those below it
+// import hashicorp/raft.
 //
 // The name of most files begins with their owner, group or partition. Code that knows neither has a package of its own.
 // aliases.go, mux.go and stable.go export what callers need of these:
@@ -16,36 +17,40 @@
 // A large append is written once, to its segment. With a storage.WAL, a small one is written twice: first to the WAL, where
 // many logs share one sync, and later to its segment.
 //
-// Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same offsets.
-// The state machine reads headers and descriptors and never copies payload. Consumers read from the log itself, below the high watermark.
+// Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same
+// offsets. The state machine reads headers and descriptors and never copies payload. Consumers read from the log
+// itself, below the high watermark.
 //
 // # Void entries
 //
-// One Raft.Apply call can fail while later ones succeed. For example, during a leadership transfer raft refuses entry N, but appends entry
-// N+1, which was already queued. If N+1 then got offsets, the records of one producer would be in the log in the wrong order.
+// One Raft.Apply call can fail while later ones succeed. For example, during a leadership transfer raft refuses entry
+// N, but appends entry N+1, which was already queued. If N+1 then got offsets, the records of one producer would be in
+// the log in the wrong order.
 //
-// So StoreLogs makes such an entry void: it gives the entry zero records, in the same way on every replica. An entry is valid only if
-// ProposerTerm is the term of the log entry, and Follows is the Number of the last valid entry of that term (0 if there is none). The
-// leader proposes a void entry again, with the same bytes (partition_flight.go).
+// So StoreLogs makes such an entry void: it gives the entry zero records, in the same way on every replica. An entry is
+// valid only if ProposerTerm is the term of the log entry, and Follows is the Number of the last valid entry of that
+// term (0 if there is none). The leader proposes a void entry again, with the same bytes (partition_flight.go).
 //
 // # Contents of a snapshot
 //
-// A snapshot holds only metadata, a few KB: Raft's index, term and configuration, the state that decides about void entries (the chain),
-// and the state of the state machine. It never holds the log itself.
+// A snapshot holds only metadata, a few KB: Raft's index, term and configuration, the state that decides about void
+// entries (the chain), and the state of the state machine. It never holds the log itself.
 //
 //	Magic "TWSN" | Version u8 | Index u64 | Term u64 | ConfigurationIndex u64 |
 //	len u32, configuration | len u32, body | CRC-32C u32 of everything before it
 //
-// The body is the part that raft sends to a follower: ChainTerm u64 | ChainNumber u64 | End u64 (the offset after the last record) | state.
+// The body is the part that raft sends to a follower: ChainTerm u64 | ChainNumber u64 | End u64 (the offset after the
+// last record) | state.
 //
 // # Start
 //
-// Before it starts raft, a group applies all entries that the log itself proves to be committed. It reads them in one pass (group_replay.go).
-// raft then restores that state as if it were a snapshot, and replays only the rest, which is the last write. The pass starts at the newest
-// snapshot, so it normally reads at most about one segment.
+// Before it starts raft, a group applies all entries that the log itself proves to be committed. It reads them in one
+// pass (group_replay.go). raft then restores that state as if it were a snapshot, and replays only the rest, which is
+// the last write. The pass starts at the newest snapshot, so it normally reads at most about one segment.
 //
-// The first entry of a new group names its voters. Each voter writes that entry from its own configuration, so no leader is needed for it.
-// A group of one server leads at once, and uses no timers until another server is added (group_reconcile.go).
+// The first entry of a new group names its voters. Each voter writes that entry from its own configuration, so no
+// leader is needed for it. A group of one server leads at once, and uses no timers until another server is added
+// (group_reconcile.go).
 //
 // # Several replicas
 //
@@ -81,10 +86,12 @@
 //
 // # Problems of hashicorp/raft
 //
-// Version 1.7.3 has open reports about safety and liveness. This package works around each of them, and has a test that names it:
+// Version 1.7.3 has open reports about safety and liveness. This package works around each of them, and has a test that
+// names it:
 //
 //   - A follower commits more entries than the leader's request covers. group_serve.go lowers the commit index.
-//   - Heartbeats change term and state while the main goroutine writes, #695. Here they take the same path as other requests (group_transport.go).
+//   - Heartbeats change term and state while the main goroutine writes, #695. Here they take the same path as other
+//     requests (group_transport.go).
 //   - installSnapshot leaves a stale last entry, #697. It never runs (group_install.go).
 //   - The term and the candidate of a vote are two writes, #661. Here they are one write (internal/ballots).
 //   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (group_transport.go).

@@ -14,15 +14,15 @@ import (
 var (
 	// ErrNotLeader: nothing was written. Ask the leader. Retriable.
 	ErrNotLeader = rpc.ErrNotLeader
-	// ErrUnknownOutcome: this node lost leadership while the entry was in flight, so the entry may or may not be committed. Retriable with
-	// the same sequence, because the leader recognises duplicates.
+	// ErrUnknownOutcome: this node lost leadership while the entry was in flight, so the entry may or may not be
+	// committed. Retriable with the same sequence, because the leader recognises duplicates.
 	ErrUnknownOutcome = rpc.ErrUnknownOutcome
 	// ErrOverloaded: a queue is full, and nothing was written. Retriable after the delay.
 	ErrOverloaded = errors.New("raft: overloaded")
 	// ErrSequenceGap: an earlier batch of the producer is missing. Retriable from the expected sequence.
 	ErrSequenceGap = errors.New("raft: gap in the producer's sequence")
-	// ErrBadSequence: the batch overlaps published records only in part, or has other records than were published under its sequence, or is
-	// older than the sequences that the partition remembers.
+	// ErrBadSequence: the batch overlaps published records only in part, or has other records than were published under
+	// its sequence, or is older than the sequences that the partition remembers.
 	ErrBadSequence = errors.New("raft: sequence overlaps published records")
 	// errOtherRecords is a kind of ErrBadSequence.
 	errOtherRecords = fmt.Errorf("%w, with other records", ErrBadSequence)
@@ -87,7 +87,8 @@ func (e *SequenceError) Error() string {
 }
 func (e *SequenceError) Unwrap() error { return e.reason }
 
-// DuplicateError says which records of a batch have ids that the partition has already. They are committed. Nothing was written.
+// DuplicateError says which records of a batch have ids that the partition has already. They are committed. Nothing was
+// written.
 type DuplicateError struct {
 	Records        []DuplicateRecord // ordered by Index
 	Quorum, Voters uint8

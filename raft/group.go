@@ -33,7 +33,8 @@ type Group struct {
 	wasOnlyVoter atomic.Bool
 	// learners are the members without a vote; nil if there is none.
 	learners atomic.Pointer[map[ServerID]bool]
-	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's timers depend on it.
+	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's
+	// timers depend on it.
 	single   atomic.Bool
 	refused  atomic.Bool   // the last entries of a leader were refused with ErrFull
 	cutOff   atomic.Bool   // see SetCutOff
@@ -128,7 +129,8 @@ func (g *Group) IsLeader() bool {
 	return g.leads
 }
 
-// leadsOnceTold is IsLeader for a goroutine that GroupConfig.Leadership may have started, and that may be faster than that call.
+// leadsOnceTold is IsLeader for a goroutine that GroupConfig.Leadership may have started, and that may be faster than
+// that call.
 func (g *Group) leadsOnceTold() bool {
 	g.gaining.Lock()
 	defer g.gaining.Unlock()
@@ -167,7 +169,8 @@ func (g *Group) Quorum() (quorum, voters uint8) {
 	return uint8(n/2 + 1), uint8(n)
 }
 
-// OnlyVoter reports whether this server is the only one with a vote. A server that joins or was removed may see one voter too, but another one.
+// OnlyVoter reports whether this server is the only one with a vote. A server that joins or was removed may see one
+// voter too, but another one.
 func (g *Group) OnlyVoter() bool { return g.onlyVoter.Load() }
 
 // Alone reports whether the group certainly has no other replica, not even a learner.

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// chain identifies the last valid data entry: its term and its number in that term. The next data entry must follow it to get offsets (see
-// "Void entries" in the package comment).
+// chain identifies the last valid data entry: its term and its number in that term. The next data entry must follow it
+// to get offsets (see "Void entries" in the package comment).
 type chain struct {
 	term   storage.Term
 	number uint64
@@ -38,7 +38,8 @@ func (c chain) accepts(term storage.Term, h entryfmt.Header) bool {
 // entryRule decides how many records an entry holds. It gives the same results
 // on every replica, because all replicas store the entries in the same order.
 type entryRule interface {
-	// evaluate returns how many records the entry holds, its time, and the chain after it. end is where the log ends before it.
+	// evaluate returns how many records the entry holds, its time, and the chain after it. end is where the log ends
+	// before it.
 	evaluate(c chain, end storage.Offset, term storage.Term, payload []byte) (records uint32, ms int64, after chain, err error)
 	// chainAfter returns the chain after a valid entry with this payload. Errors: errKeepsChain; ErrFormat.
 	chainAfter(term storage.Term, payload []byte) (chain, error)
@@ -108,8 +109,9 @@ func (partitionRule) published(payload []byte) bool {
 // rebuildChain finds the chain after the last entry of the log. It walks back to the
 // last valid entry, but not beyond entry from, because the chain before from is known.
 //
-// If damage hides the chain, it returns the highest term that the damage can have as lost: data entries of terms up to lost cannot be checked. A group that
-// elects a new leader can still continue, because the chain starts again with each term.
+// If damage hides the chain, it returns the highest term that the damage can have as lost: data entries of terms up to
+// lost cannot be checked. A group that elects a new leader can still continue, because the chain starts again with each
+// term.
 func rebuildChain(
 	log entryReader, rule entryRule, b storage.Bounds, from storage.Index, known chain,
 ) (c chain, lost storage.Term, err error) {

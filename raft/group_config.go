@@ -31,19 +31,20 @@ type GroupConfig struct {
 	Machine StateMachine
 	// Logger receives raft's messages, for example about elections, at debug level. Default: none.
 	Logger *zap.Logger
-	// Fatal is called once, with the error of the first write that failed: of the log, of term and vote, or of a snapshot. The contents of
-	// the disk are then unknown, so the process must exit. Fatal should not return, and must not call the group. If it does return, the
-	// group acknowledges nothing, does not vote and sends nothing. Required.
+	// Fatal is called once, with the error of the first write that failed: of the log, of term and vote, or of a
+	// snapshot. The contents of the disk are then unknown, so the process must exit. Fatal should not return, and must
+	// not call the group. If it does return, the group acknowledges nothing, does not vote and sends nothing. Required.
 	Fatal func(error)
 	// Peers sends requests to other nodes. Default: NoPeers.
 	Peers Transport
-	// Voters are the voters of a new group. An empty log begins with an entry that names them. Give each of them the same list in the same
-	// order. The first voter starts an election at once. Default: Server alone.
+	// Voters are the voters of a new group. An empty log begins with an entry that names them. Give each of them the
+	// same list in the same order. The first voter starts an election at once. Default: Server alone.
 	Voters []ServerID
-	// Join makes an empty log wait for the leader of an existing group, instead of writing a first entry of its own. Default: false.
+	// Join makes an empty log wait for the leader of an existing group, instead of writing a first entry of its own.
+	// Default: false.
 	Join bool
-	// Joining reports that this replica is being added to the group, until it is a voter. It must be set if the server may have had a
-	// replica of the group before. It must not block. Default: false.
+	// Joining reports that this replica is being added to the group, until it is a voter. It must be set if the server
+	// may have had a replica of the group before. It must not block. Default: false.
 	Joining func() bool
 	// Holders returns all servers whose disks may have entries of the group; members are the newest that a log names.
 	// A replica gives up an entry only after all of them have answered. Default: the members.
@@ -51,46 +52,50 @@ type GroupConfig struct {
 	// GoodCopy returns the first offset of [from, to) of which another replica may have a good copy, or to. This one sends
 	// the corrupt records before it as lost. It may block. Default: from.
 	GoodCopy func(from, to storage.Offset) storage.Offset
-	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
-	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.
+	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the
+	// leader sends them again later. It still accepts votes, heartbeats and entries that free space. Default: never
+	// full.
 	Full func() bool
 	// Room reserves that many more bytes of a full disk for settled records, if it can; a negative number releases them.
 	// An erasure ends only after the replica has fetched these records. Default: it can.
 	Room func(bytes int64) bool
-	// Damaged is called with damaged entries of the log that Raft, or another replica, needs. It may be called often for the same entries.
-	// It must not block. The caller should have them repaired (Group.Repair). Default: none.
+	// Damaged is called with damaged entries of the log that Raft, or another replica, needs. It may be called often
+	// for the same entries. It must not block. The caller should have them repaired (Group.Repair). Default: none.
 	Damaged func(*storage.CorruptError)
 	// Learners limits how fast this replica sends entries to learners while it leads. Default: no limit.
 	Learners *Throttle
 	// Bulk makes large writes yield to the small ones of all groups that share it. Default: they do not.
 	Bulk *bulk.Gate
-	// Forwarded handles the requests that replicas send with Forward, while this replica leads. Default: the group refuses them.
+	// Forwarded handles the requests that replicas send with Forward, while this replica leads. Default: the group
+	// refuses them.
 	Forwarded func(ctx context.Context, request []byte) error
-	// Compact makes the group trim its log with every snapshot. Only the entries after the previous snapshot stay. It is for state machines
-	// whose log nobody reads, such as the catalog. Default: false; only retention deletes entries.
+	// Compact makes the group trim its log with every snapshot. Only the entries after the previous snapshot stay. It
+	// is for state machines whose log nobody reads, such as the catalog. Default: false; only retention deletes
+	// entries.
 	Compact bool
 	// Leadership is called when this node begins to lead and when it stops. When it begins, the
 	// node has applied everything that was committed before. The calls alternate and come from
 	// one goroutine. Leadership must not block, and must not call Propose, Barrier or Stop.
 	Leadership func(leading bool, term storage.Term)
-	// ReadersWait reports whether a reader waits on this replica for the next commit. If none does, a follower may learn of a commit up to
-	// 10 ms late, which saves messages. It must not block. Default: readers always wait.
+	// ReadersWait reports whether a reader waits on this replica for the next commit. If none does, a follower may
+	// learn of a commit up to 10 ms late, which saves messages. It must not block. Default: readers always wait.
 	ReadersWait func() bool
 	// Observer receives measurements of the group. Default: none.
 	Observer Observer
 
-	// HeartbeatTimeout is how long a follower waits for its leader before it starts an election. raft adds a random time of up to as much
-	// again. Default 2 s. On a node without peers, HeartbeatTimeout, ElectionTimeout and LeaderLease default to one hour.
+	// HeartbeatTimeout is how long a follower waits for its leader before it starts an election. raft adds a random
+	// time of up to as much again. Default 2 s. On a node without peers, HeartbeatTimeout, ElectionTimeout and
+	// LeaderLease default to one hour.
 	HeartbeatTimeout time.Duration
 	// ElectionTimeout is how long an election may take before the next one starts. Default 2 s; at least HeartbeatTimeout.
 	// It grows while votes are slow (group_timers.go).
 	ElectionTimeout time.Duration
-	// CommitTimeout is how often an idle leader sends an append to each follower. With it the leader notices a follower that has lost
-	// entries. Default 1 s. A shorter time costs CPU in every group.
+	// CommitTimeout is how often an idle leader sends an append to each follower. With it the leader notices a follower
+	// that has lost entries. Default 1 s. A shorter time costs CPU in every group.
 	CommitTimeout time.Duration
-	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is HeartbeatTimeout. During a
-	// slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more,
-	// an idle group sends no heartbeats: it relies on the connections between its nodes.
+	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is
+	// HeartbeatTimeout. During a slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more, an
+	// idle group sends no heartbeats: it relies on the connections between its nodes.
 	LeaderLease time.Duration
 	// MaxAppendEntries is the length of the queue in front of raft, and the largest number of entries in the first append
 	// to a follower. Default 32; from 16 to 1024. raft allocates that many pointers for every append.
@@ -157,8 +162,9 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	return c
 }
 
-// singleTimeout is the timeout of groups with a single server. Such a leader has nobody to wait for. With short timers it would wake up
-// once in each lease, in every group, only to find that it still has itself (1,000 idle streams: 9 % of a core).
+// singleTimeout is the timeout of groups with a single server. Such a leader has nobody to wait for. With short timers
+// it would wake up once in each lease, in every group, only to find that it still has itself (1,000 idle streams: 9 %
+// of a core).
 const singleTimeout = time.Hour
 
 // Validate returns an error for every invalid field.
@@ -186,8 +192,8 @@ func (c GroupConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Some places in the queue in front of raft are reserved: for the entries that a partition has in flight, and for the barrier. Propose
-// never uses them. So sending to that queue never blocks (see Group.submit).
+// Some places in the queue in front of raft are reserved: for the entries that a partition has in flight, and for the
+// barrier. Propose never uses them. So sending to that queue never blocks (see Group.submit).
 const (
 	reservedSlots    = 8
 	minAppendEntries = 2 * reservedSlots

@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Confirm returns when this replica has applied everything that was acknowledged before the call. It works on any replica, and writes
-// nothing (group_readindex.go). While no leader can be reached, Confirm waits until ctx ends or the replica is cut off.
+// Confirm returns when this replica has applied everything that was acknowledged before the call. It works on any
+// replica, and writes nothing (group_readindex.go). While no leader can be reached, Confirm waits until ctx ends or the
+// replica is cut off.
 //
 // Errors: that of ctx, together with the reason why the leader could not answer; ErrNotLeader; ErrClosed; ErrFailed.
 func (g *Group) Confirm(ctx context.Context) error {

@@ -55,8 +55,8 @@ func (g *Group) onlyMember(found foundMembers) bool {
 	return g.torn() && !g.cfg.Joining() // a new replica may have been alone once
 }
 
-// damaged is called with the error of a damaged entry that this replica cannot skip. If this replica leads, a follower needs the entry, so
-// it transfers leadership to a voter that already has it.
+// damaged is called with the error of a damaged entry that this replica cannot skip. If this replica leads, a follower
+// needs the entry, so it transfers leadership to a voter that already has it.
 func (g *Group) damaged(err error) {
 	damage, ok := errors.AsType[*storage.CorruptError](err)
 	if !ok {

@@ -94,7 +94,8 @@ func (g *Group) resolveDoubt(r *run) {
 		return
 	}
 	g.goBackground(func() {
-		// A read index is not enough: the leader may still commit a later entry by an answer that this replica has forgotten.
+		// A read index is not enough: the leader may still commit a later entry by an answer that this replica has
+		// forgotten.
 		if g.confirm(r.trans.ctx, &rpc.ConfirmRequest{}, never, never) == nil {
 			g.endDoubt(r)
 		}

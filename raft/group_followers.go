@@ -90,7 +90,8 @@ func (s *followers) forget(id hraft.ServerID) {
 	s.witness.forget(ServerID(id))
 }
 
-// lost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory until it comes back.
+// lost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory
+// until it comes back.
 func (s *followers) lost(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

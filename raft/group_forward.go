@@ -9,11 +9,13 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no leader can be
-// reached, it waits until ctx ends or the replica is cut off. The caller must not change request until Forward returns.
+// Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no
+// leader can be reached, it waits until ctx ends or the replica is cut off. The caller must not change request until
+// Forward returns.
 //
-// Errors: those of Forwarded, as Transport.Call returns them; ErrUnknownOutcome if the connection was lost or the leader was
-// deposed after the request was sent; ErrNotLeader, alone or together with the error of ctx; ErrClosed; ErrFailed.
+// Errors: those of Forwarded, as Transport.Call returns them; ErrUnknownOutcome if the connection was lost or the
+// leader was deposed after the request was sent; ErrNotLeader, alone or together with the error of ctx; ErrClosed;
+// ErrFailed.
 func (g *Group) Forward(ctx context.Context, request []byte) error {
 	return g.atLeader(ctx, atleader.NotTaken, g.CutOff, func(ctx context.Context, leader ServerID) error {
 		if leader == g.cfg.Server {
@@ -34,8 +36,8 @@ func (g *Group) forwardHere(ctx context.Context, request []byte) error {
 	return g.cfg.Forwarded(ctx, request)
 }
 
-// SetCutOff tells the group whether this replica is cut off: it gets nothing from a leader, and that will not change soon. While it is,
-// Confirm and Forward do not wait for a leader.
+// SetCutOff tells the group whether this replica is cut off: it gets nothing from a leader, and that will not change
+// soon. While it is, Confirm and Forward do not wait for a leader.
 func (g *Group) SetCutOff(is bool) { g.cutOff.Store(is) }
 
 // CutOff returns what SetCutOff has set last.
@@ -44,8 +46,8 @@ func (g *Group) CutOff() bool { return g.cutOff.Load() }
 // leaderRetry is how long to wait before looking for a leader again.
 const leaderRetry = 20 * time.Millisecond
 
-// atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which again returns false.
-// If giveUp returns true, atLeader returns a *NotLeaderError instead of repeating.
+// atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which
+// again returns false. If giveUp returns true, atLeader returns a *NotLeaderError instead of repeating.
 func (g *Group) atLeader(
 	ctx context.Context, again func(error) bool, giveUp func() bool, ask func(context.Context, ServerID) error,
 ) error {

@@ -10,11 +10,11 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// StateMachine is the state that a group replicates. The group calls its methods one at a time: during the start from the goroutine that
-// starts the group, and afterwards from a single goroutine of raft.
+// StateMachine is the state that a group replicates. The group calls its methods one at a time: during the start from
+// the goroutine that starts the group, and afterwards from a single goroutine of raft.
 type StateMachine interface {
-	// Apply applies one committed entry. Entries come in log order. Apply must not change or keep e.Payload. Its result goes to the
-	// proposer's Future. The new state and the result may depend only on the old state and the entry.
+	// Apply applies one committed entry. Entries come in log order. Apply must not change or keep e.Payload. Its result
+	// goes to the proposer's Future. The new state and the result may depend only on the old state and the entry.
 	//
 	// If e.Payload is nil, the entry was damaged and no other copy exists. The records at its e.Records offsets are lost.
 	Apply(e storage.Entry) any
@@ -27,7 +27,8 @@ type StateMachine interface {
 	Restore(data []byte) error
 }
 
-// recordMachine is a StateMachine whose entries hold records. Only a group with such a machine sends outlines (group_seed.go).
+// recordMachine is a StateMachine whose entries hold records. Only a group with such a machine sends outlines
+// (group_seed.go).
 type recordMachine interface {
 	StateMachine
 
@@ -40,14 +41,16 @@ type recordMachine interface {
 	// knownSince returns rpc.InstallRecordsRequest.Since, if tombstones stay for grace.
 	knownSince(grace time.Duration) int64
 
-	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps its log.
+	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps
+	// its log.
 	release(to storage.Offset, leader ServerID) error
 }
 
-// fsm gives committed entries to a StateMachine (hraft.BatchingFSM). It does not copy their payload. On the leader, that is the slice that
-// was proposed; on other replicas it is mostly in the log's memory.
+// fsm gives committed entries to a StateMachine (hraft.BatchingFSM). It does not copy their payload. On the leader,
+// that is the slice that was proposed; on other replicas it is mostly in the log's memory.
 //
-// With ApplyBatch, raft also counts configurations as applied. So an idle group can take a snapshot after a change of members.
+// With ApplyBatch, raft also counts configurations as applied. So an idle group can take a snapshot after a change of
+// members.
 type fsm struct {
 	machine StateMachine
 	header  func(storage.Index) (storage.Entry, error) // reads the header of an entry; an error ends the group
@@ -104,8 +107,8 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 	return out
 }
 
-// read returns the entry of a command. The number of its records was decided when it was stored. raft has the payload only if the entry was
-// proposed here (see logStore.GetLog).
+// read returns the entry of a command. The number of its records was decided when it was stored. raft has the payload
+// only if the entry was proposed here (see logStore.GetLog).
 func (f *fsm) read(l *hraft.Log) (storage.Entry, error) {
 	if l.Data == nil {
 		return f.entry(storage.Index(l.Index))
@@ -134,8 +137,8 @@ func (f *fsm) command(e storage.Entry) any {
 // StoreConfiguration handles a committed configuration. raft calls it if it does not batch.
 func (f *fsm) StoreConfiguration(_ uint64, c hraft.Configuration) { f.configured(c) }
 
-// Snapshot returns the state to be saved. It runs on the FSM goroutine and delays Apply, but saving the state does not. After a failure it
-// returns an error, because raft counts entries as applied that ApplyBatch skipped.
+// Snapshot returns the state to be saved. It runs on the FSM goroutine and delays Apply, but saving the state does not.
+// After a failure it returns an error, because raft counts entries as applied that ApplyBatch skipped.
 func (f *fsm) Snapshot() (hraft.FSMSnapshot, error) {
 	if err := f.failed(); err != nil {
 		return nil, err

@@ -9,16 +9,19 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Install installs a snapshot that a leader sent. It shuts down raft, replaces the log by an empty one that begins after the snapshot, and
-// starts raft again. That is the same as a crash, a repair of the files and a restart, so it is as safe as a restart. Until raft is shut
-// down, it may still acknowledge entries, so Install checks the log again afterwards.
+// Install installs a snapshot that a leader sent. It shuts down raft, replaces the log by an empty one that begins
+// after the snapshot, and starts raft again. That is the same as a crash, a repair of the files and a restart, so it is
+// as safe as a restart. Until raft is shut down, it may still acknowledge entries, so Install checks the log again
+// afterwards.
 //
-// raft's own installSnapshot never runs. It does not update raft's last entry, so the follower would refuse every append after the snapshot
-// (hashicorp/raft #697). Worse, the follower would vote according to its old last entry, so a candidate without the entries of the snapshot
-// could win. With a monotonic store, it also deletes acknowledged entries if the snapshot is older than they are.
+// raft's own installSnapshot never runs. It does not update raft's last entry, so the follower would refuse every
+// append after the snapshot (hashicorp/raft #697). Worse, the follower would vote according to its old last entry, so a
+// candidate without the entries of the snapshot could win. With a monotonic store, it also deletes acknowledged entries
+// if the snapshot is older than they are.
 //
-// body is the body of the snapshot. req has its index, term and configuration. If the log already holds the last entry of the snapshot,
-// Install changes nothing and succeeds (Raft §7, figure 13, rule 6). Any error after raft was shut down ends the group.
+// body is the body of the snapshot. req has its index, term and configuration. If the log already holds the last entry
+// of the snapshot, Install changes nothing and succeeds (Raft §7, figure 13, rule 6). Any error after raft was shut
+// down ends the group.
 func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
 	m, state, err := splitBody(body)
 	if err != nil {

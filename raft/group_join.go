@@ -10,12 +10,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A server may leave a group, remove its replica, and get a new one later. The new replica receives the log from its beginning, with all
-// earlier configurations, and raft acts on the last one that it has. So for a while the replica takes itself for the voter that it once was,
-// although it has forgotten what it acknowledged. If it lost the leader then, it could elect another one, with other such replicas or alone.
+// A server may leave a group, remove its replica, and get a new one later. The new replica receives the log from its
+// beginning, with all earlier configurations, and raft acts on the last one that it has. So for a while the replica
+// takes itself for the voter that it once was, although it has forgotten what it acknowledged. If it lost the leader
+// then, it could elect another one, with other such replicas or alone.
 //
-// So a new replica stores where the leader's log ended when it was added, as a position that it misses (group_doubt.go). Until its own log
-// reaches that far, it does not stand for election, and votes only for logs that do. The leader makes it a voter only after that.
+// So a new replica stores where the leader's log ended when it was added, as a position that it misses
+// (group_doubt.go). Until its own log reaches that far, it does not stand for election, and votes only for logs that
+// do. The leader makes it a voter only after that.
 //
 // The replica has forgotten its term too. A leader that was removed long ago would take it for its old voter, and commit
 // entries with it. So the replica takes its first term only from a leader that a majority has just confirmed.

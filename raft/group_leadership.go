@@ -38,8 +38,9 @@ func (b *barrier) resolved(f hraft.Future, err error) {
 // barrierRetry is how long to wait if a leadership transfer keeps raft from accepting the barrier.
 const barrierRetry = 10 * time.Millisecond
 
-// followLeadership handles raft's gains and losses of leadership. The group leads only after its barrier is applied. Before that, the state
-// machine may lack entries of earlier terms, and a batch that is sent again could look like a new one.
+// followLeadership handles raft's gains and losses of leadership. The group leads only after its barrier is applied.
+// Before that, the state machine may lack entries of earlier terms, and a batch that is sent again could look like a
+// new one.
 func (g *Group) followLeadership(r *run) {
 	var (
 		term  storage.Term // the term in which the last gain was noticed

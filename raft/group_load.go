@@ -14,9 +14,9 @@ import (
 // smallEntryBytes is the size up to which an entry joins a request beyond rpc.MaxAppendBytes.
 const smallEntryBytes = 16 << 10
 
-// load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed rpc.MaxAppendBytes. raft counts only the
-// remaining ones, and sends the others next. Small entries stay in the same request as the records before them, because a replica with a
-// full disk accepts records only together with an entry that frees space.
+// load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed rpc.MaxAppendBytes.
+// raft counts only the remaining ones, and sends the others next. Small entries stay in the same request as the records
+// before them, because a replica with a full disk accepts records only together with an entry that frees space.
 func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 	size := 0
 	for i, l := range req.Entries {

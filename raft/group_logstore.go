@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// logStore lets raft use a storage.Log (hraft.LogStore). It writes each entry that raft gives to StoreLogs exactly once. It never deletes
-// old entries: only retention does (storage.Log.Trim).
+// logStore lets raft use a storage.Log (hraft.LogStore). It writes each entry that raft gives to StoreLogs exactly
+// once. It never deletes old entries: only retention does (storage.Log.Trim).
 //
 // raft calls StoreLogs and DeleteRange from its main goroutine, and GetLog from any goroutine.
 type logStore struct {
@@ -24,8 +24,9 @@ type logStore struct {
 	commit func() storage.Index // returns the highest index known to be committed
 	// applied returns the highest index given to the state machine. Entries up to it must never be removed as a conflict.
 	applied func() storage.Index
-	// single reports whether this server is the only one of the group. Then no other copy of a damaged entry exists, and none is sent to
-	// others, so the entry is treated as one without payload. In a larger group, that holds only for lost entries.
+	// single reports whether this server is the only one of the group. Then no other copy of a damaged entry exists,
+	// and none is sent to others, so the entry is treated as one without payload. In a larger group, that holds only
+	// for lost entries.
 	single func() bool
 	lost   lostEntries
 	// first is the configuration that this server wrote as entry 1, and replaces
@@ -45,7 +46,8 @@ type logStore struct {
 	rolled func() // called after a segment was sealed; must not block
 	logger *zap.Logger
 
-	// chainLost is the term up to which damage hides the chain of commands (see rebuildChain), or 0. StoreLogs refuses those commands.
+	// chainLost is the term up to which damage hides the chain of commands (see rebuildChain), or 0. StoreLogs refuses
+	// those commands.
 	chainLost atomic.Uint64
 
 	// After the start, only raft's main goroutine uses the fields below.
@@ -77,7 +79,8 @@ func (s *logStore) open() error {
 	return err
 }
 
-// snapshotChain returns the chain at the newest snapshot, and the index after that snapshot. If there is no snapshot, the chain is zero.
+// snapshotChain returns the chain at the newest snapshot, and the index after that snapshot. If there is no snapshot,
+// the chain is zero.
 func (s *logStore) snapshotChain() (next storage.Index, known chain, err error) {
 	infos := s.log.Snapshots()
 	if len(infos) == 0 {
@@ -105,8 +108,9 @@ func logStartSnapshot(log *storage.Log) (storage.SnapshotInfo, bool) {
 	return storage.SnapshotInfo{}, false
 }
 
-// FirstIndex always returns 0, which means "no entries". raft uses it for two things: for compaction, which is off (TrailingLogs), and for
-// a gauge. For that gauge, every leader would read its oldest entry from disk every ten seconds, up to 1 MiB, in every group.
+// FirstIndex always returns 0, which means "no entries". raft uses it for two things: for compaction, which is off
+// (TrailingLogs), and for a gauge. For that gauge, every leader would read its oldest entry from disk every ten
+// seconds, up to 1 MiB, in every group.
 func (s *logStore) FirstIndex() (uint64, error) { return 0, nil }
 
 // LastIndex returns the index of the last entry, or 0 if there is none. It also returns 0 if the
@@ -125,9 +129,9 @@ func (s *logStore) LastIndex() (uint64, error) {
 	return uint64(b.Last), nil
 }
 
-// GetLog reads one entry. It returns commands without their payload, because raft reads up to MaxAppendEntries of them at a time, of up to
-// 1.4 MB each. raft reads commands to learn their term, to send them to followers, and to apply them after a restart or on a follower.
-// transport.load and fsm read each payload when they need it.
+// GetLog reads one entry. It returns commands without their payload, because raft reads up to MaxAppendEntries of them
+// at a time, of up to 1.4 MB each. raft reads commands to learn their term, to send them to followers, and to apply
+// them after a restart or on a follower. transport.load and fsm read each payload when they need it.
 //
 // If the entry is missing, GetLog returns exactly hraft.ErrLogNotFound, because raft compares with ==.
 func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
@@ -144,8 +148,8 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 		*out = hraft.Log{Index: index, Term: uint64(e.Term), Type: hraft.LogType(e.Type), Data: e.Payload}
 		return nil
 	case errors.Is(err, storage.ErrNotFound):
-		// The snapshot at the log start stands for the last entry that was deleted. raft asks a follower for the term of that entry when
-		// the first entry after it arrives. The payload is gone, but raft does not need it.
+		// The snapshot at the log start stands for the last entry that was deleted. raft asks a follower for the term
+		// of that entry when the first entry after it arrives. The payload is gone, but raft does not need it.
 		if start, ok := logStartSnapshot(s.log); ok && start.Index == i {
 			*out = hraft.Log{Index: index, Term: uint64(start.Term), Type: hraft.LogNoop}
 			return nil
@@ -218,8 +222,8 @@ func (s *logStore) storeFirst() error {
 // StoreLog stores one entry.
 func (s *logStore) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Log{l}) }
 
-// StoreLogs decides which entries are void, and writes all of them with one pwritev and one fdatasync. When it returns nil, they are
-// durable. The log keeps the Data of each entry, so nobody may ever change it.
+// StoreLogs decides which entries are void, and writes all of them with one pwritev and one fdatasync. When it returns
+// nil, they are durable. The log keeps the Data of each entry, so nobody may ever change it.
 //
 // Any error ends the group. raft itself would continue after an error, with a wrong last index.
 func (s *logStore) StoreLogs(logs []*hraft.Log) error {
@@ -303,8 +307,8 @@ func (s *logStore) refuse(err error) error {
 	return err
 }
 
-// DeleteRange removes the entries [low, high]. raft calls it only for a conflict, to remove entries at the end of the log that were never
-// committed. Any other range is refused and ends the group.
+// DeleteRange removes the entries [low, high]. raft calls it only for a conflict, to remove entries at the end of the
+// log that were never committed. Any other range is refused and ends the group.
 func (s *logStore) DeleteRange(low, high uint64) error {
 	if err := s.failed(); err != nil {
 		return err
@@ -325,5 +329,6 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	return nil
 }
 
-// IsMonotonic reports that the log does not accept gaps in the index. raft asks only in installSnapshot and Restore, which never run.
+// IsMonotonic reports that the log does not accept gaps in the index. raft asks only in installSnapshot and Restore,
+// which never run.
 func (s *logStore) IsMonotonic() bool { return true }

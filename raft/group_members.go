@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Members returns the latest configuration, which may not be committed yet. It returns nil if the group is stopped or waits for a leader.
-// While Repairing, it returns the latest one that can be read.
+// Members returns the latest configuration, which may not be committed yet. It returns nil if the group is stopped or
+// waits for a leader. While Repairing, it returns the latest one that can be read.
 func (g *Group) Members() []Member {
 	r := g.current()
 	if r == nil {
@@ -63,9 +63,10 @@ func (s *followers) progress(id hraft.ServerID) (matched storage.Index, contact 
 // answers reports whether the leader has heard from the server recently.
 func (g *Group) answers(m Member) bool { return time.Since(m.Contact) < g.cfg.HeartbeatTimeout }
 
-// membersCommitted handles a committed configuration. A server that is no longer the only voter stores that in a snapshot. Otherwise damage
-// in its log could hide the other voters from it after a restart, and it would elect itself beside their leader. raft refuses a snapshot if
-// the next configuration is already committed, so each later one asks again.
+// membersCommitted handles a committed configuration. A server that is no longer the only voter stores that in a
+// snapshot. Otherwise damage in its log could hide the other voters from it after a restart, and it would elect itself
+// beside their leader. raft refuses a snapshot if the next configuration is already committed, so each later one asks
+// again.
 func (g *Group) membersCommitted(c hraft.Configuration) {
 	g.configured(c)
 	if r := g.current(); r != nil {

@@ -20,11 +20,13 @@ func SnapshotState(data []byte) ([]byte, error) {
 	return s.state, nil
 }
 
-// Recover makes server the only member of a group that has lost its majority for good. The server leads when the group is started next, and
-// Reconcile can then add others. Call it while the group is stopped, and only on one survivor: the one whose log reaches furthest.
+// Recover makes server the only member of a group that has lost its majority for good. The server leads when the group
+// is started next, and Reconcile can then add others. Call it while the group is stopped, and only on one survivor: the
+// one whose log reaches furthest.
 //
-// Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data again, because a
-// majority of them would elect a leader of their own, unless the group gets a new generation (Mux.Transport).
+// Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data
+// again, because a majority of them would elect a leader of their own, unless the group gets a new generation
+// (Mux.Transport).
 //
 // Unless command is nil, the state machine applies it when the group is started next, before StartGroup returns. It must be
 // nil for a partition.
@@ -91,9 +93,10 @@ func lastTime(log *storage.Log) int64 {
 	return time.Now().UnixMilli()
 }
 
-// Elected reads a file of terms and votes, of the partitions or of the catalog, and the second copy beside it. No node may have them open.
-// It returns the groups that have had a leader. Their logs hold entries, so if such a log is empty, its entries were lost. Elected changes
-// nothing. It ignores a damaged copy, because the other copy has the same contents.
+// Elected reads a file of terms and votes, of the partitions or of the catalog, and the second copy beside it. No node
+// may have them open. It returns the groups that have had a leader. Their logs hold entries, so if such a log is empty,
+// its entries were lost. Elected changes nothing. It ignores a damaged copy, because the other copy has the same
+// contents.
 //
 // If neither file can be read, it returns the error of the first: that of
 // opening it, for example fs.ErrNotExist, or ErrStable if it is damaged.

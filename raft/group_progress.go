@@ -47,7 +47,8 @@ func (p *progress) removeLocked(w *appliedWaiter) {
 	}
 }
 
-// waitApplied waits until this replica has applied the log up to index. If giveUp returns true first, the error is ErrNotLeader.
+// waitApplied waits until this replica has applied the log up to index. If giveUp returns true first, the error is
+// ErrNotLeader.
 func (g *Group) waitApplied(ctx context.Context, index storage.Index, giveUp func() bool) error {
 	p := &g.fsm.applied
 	if p.Load() >= uint64(index) {
@@ -86,8 +87,8 @@ func (g *Group) waitApplied(ctx context.Context, index storage.Index, giveUp fun
 	return nil
 }
 
-// nothingToApply reports whether everything up to index is committed, and all entries that are not applied are raft's own, which are never
-// applied. After a restart the leader may count such entries as applied while a follower does not.
+// nothingToApply reports whether everything up to index is committed, and all entries that are not applied are raft's
+// own, which are never applied. After a restart the leader may count such entries as applied while a follower does not.
 func (g *Group) nothingToApply(index storage.Index) bool {
 	applied := max(g.Applied(), g.cfg.Log.Bounds().First-1) // read first, because it only grows
 	if g.commitIndex() < index {

@@ -9,8 +9,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Propose replicates data and applies it on every replica. data must not be empty, and the caller must not change it afterwards. While
-// there are too many proposals in progress, Propose waits until ctx ends, so do not call it on an event loop.
+// Propose replicates data and applies it on every replica. data must not be empty, and the caller must not change it
+// afterwards. While there are too many proposals in progress, Propose waits until ctx ends, so do not call it on an
+// event loop.
 func (g *Group) Propose(ctx context.Context, data []byte) Future {
 	if len(data) == 0 || len(data) > storage.MaxPayloadBytes {
 		return failedProposal(fmt.Errorf("%w: a proposal of %d bytes", ErrTooLarge, len(data)))
@@ -51,11 +52,12 @@ func (g *Group) Barrier(ctx context.Context) error {
 // submit gives data to raft and w to the resolver. It never blocks. So it may be
 // called on an event loop, or while holding a lock that the state machine takes.
 //
-// Proof, for raft 1.7.3: ApplyLog sends to applyCh in a select without timeout. With BatchApplyCh, that channel has MaxAppendEntries places
-// (NewRaft). Each taken place belongs to a future that raft's main goroutine has not received, so its entry is not written. There are
-// at most this many such futures: MaxAppendEntries-reservedSlots of Propose and Barrier (they hold a slot of g.slots until they are
-// resolved); MaxInFlight of a partition (it submits more only while all of its entries are written); and one barrier of a new
-// leadership. That is less than MaxAppendEntries, so a place is free. The rest of ApplyLog only counts a metric.
+// Proof, for raft 1.7.3: ApplyLog sends to applyCh in a select without timeout. With BatchApplyCh, that channel has
+// MaxAppendEntries places (NewRaft). Each taken place belongs to a future that raft's main goroutine has not received,
+// so its entry is not written. There are at most this many such futures: MaxAppendEntries-reservedSlots of Propose and
+// Barrier (they hold a slot of g.slots until they are resolved); MaxInFlight of a partition (it submits more only while
+// all of its entries are written); and one barrier of a new leadership. That is less than MaxAppendEntries, so a place
+// is free. The rest of ApplyLog only counts a metric.
 func (g *Group) submit(data []byte, w waiter) error {
 	return g.submitFuture(w, func(r *hraft.Raft) hraft.Future { return r.ApplyLog(hraft.Log{Data: data}, 0) })
 }

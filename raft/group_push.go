@@ -10,20 +10,21 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// hashicorp/raft tells followers that an entry is committed only with the next entry, or after CommitTimeout. Readers on the followers
-// would wait that long. So the leader pushes the commit index in an empty append: after it has applied entries, and after a follower has
-// acknowledged some. The append names the last entry that the follower has acknowledged in this term, so Raft's own checks make it safe.
+// hashicorp/raft tells followers that an entry is committed only with the next entry, or after CommitTimeout. Readers
+// on the followers would wait that long. So the leader pushes the commit index in an empty append: after it has applied
+// entries, and after a follower has acknowledged some. The append names the last entry that the follower has
+// acknowledged in this term, so Raft's own checks make it safe.
 //
-// A push costs both nodes a system call and a switch of threads. So the follower does not answer it, and a follower without readers gets at
-// most one in pushEvery: in between, the next entry carries the commit index. Its push also waits for the next write to
-// its node, which on a busy node is an entry of another group. After each answered heartbeat, the leader repeats the
-// last push with an answer, because it may have been lost. An idle group sends none.
+// A push costs both nodes a system call and a switch of threads. So the follower does not answer it, and a follower
+// without readers gets at most one in pushEvery: in between, the next entry carries the commit index. Its push also
+// waits for the next write to its node, which on a busy node is an entry of another group. After each answered
+// heartbeat, the leader repeats the last push with an answer, because it may have been lost. An idle group sends none.
 
 const (
 	// pushEvery is how long a follower without readers may wait for a commit: in a pause, or for a write.
 	pushEvery = mux.GatherTime
-	// readersFor is how long a follower counts as one with readers after a reader last waited. A reader that keeps up does not wait while
-	// it gets records.
+	// readersFor is how long a follower counts as one with readers after a reader last waited. A reader that keeps up
+	// does not wait while it gets records.
 	readersFor = time.Second
 )
 
@@ -106,7 +107,8 @@ func (t *transport) repeatPush(f *follower) {
 	}
 }
 
-// pushWithAnswerLocked pushes from another goroutine, which waits for the answer. Nothing is sent during an ordinary append.
+// pushWithAnswerLocked pushes from another goroutine, which waits for the answer. Nothing is sent during an ordinary
+// append.
 func (t *transport) pushWithAnswerLocked(f *follower) {
 	s := &t.followers
 	if f.appending {
@@ -136,8 +138,9 @@ func (t *transport) awaitPush(ctx context.Context, f *follower, req *hraft.Appen
 	}
 }
 
-// Returned tells the group that a server may have restarted. A server does not store the commit index on disk, so the leader sends it
-// again, now and, if that fails, after the next heartbeat. A learner may have a Seed now, so the leader also tries outlines again.
+// Returned tells the group that a server may have restarted. A server does not store the commit index on disk, so the
+// leader sends it again, now and, if that fails, after the next heartbeat. A learner may have a Seed now, so the leader
+// also tries outlines again.
 func (g *Group) Returned(server ServerID) {
 	r := g.current()
 	if r == nil {

@@ -13,13 +13,13 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Reconcile changes the configuration one step towards the given voters and learners. It makes at most one change and returns when that is
-// committed. settled is true if nothing is left to do. Otherwise, call it again: at once after a change, or a little later if a server
-// still has to catch up. It works only on the leader.
+// Reconcile changes the configuration one step towards the given voters and learners. It makes at most one change and
+// returns when that is committed. settled is true if nothing is left to do. Otherwise, call it again: at once after a
+// change, or a little later if a server still has to catch up. It works only on the leader.
 //
-// A new voter is a learner until it has caught up. Reconcile makes no change that would leave fewer answering voters than a majority. Four
-// voters survive no more failures than three, so Reconcile promotes voters in pairs if it can. It removes unwanted servers last. If the
-// leader itself is unwanted, it first transfers leadership.
+// A new voter is a learner until it has caught up. Reconcile makes no change that would leave fewer answering voters
+// than a majority. Four voters survive no more failures than three, so Reconcile promotes voters in pairs if it can. It
+// removes unwanted servers last. If the leader itself is unwanted, it first transfers leadership.
 //
 // Errors: ErrNotLeader; ErrUnknownOutcome if leadership was lost during
 // the change; the error of ctx, after which the change may still happen.
@@ -44,7 +44,8 @@ func (g *Group) Reconcile(ctx context.Context, voters, learners []ServerID) (set
 	return false, change(ctx)
 }
 
-// prepareToGrow restarts raft in a group of one server, with timers that notice a silent server, so that others can be added.
+// prepareToGrow restarts raft in a group of one server, with timers that notice a silent server, so that others can be
+// added.
 func (g *Group) prepareToGrow(ctx context.Context) error {
 	r := g.current()
 	switch {
@@ -56,7 +57,8 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	applied := g.Applied()
 	g.takeSnapshot(r)
 	if infos := g.cfg.Log.Snapshots(); len(infos) == 0 || infos[len(infos)-1].Index < applied {
-		// A damaged entry that this server has skipped may be above the snapshot. The restart would wait for a good copy (see prepare).
+		// A damaged entry that this server has skipped may be above the snapshot. The restart would wait for a good
+		// copy (see prepare).
 		return fmt.Errorf("raft: group %d needs a newer snapshot before servers can be added", g.cfg.ID)
 	}
 	g.growing.Store(true)

@@ -13,9 +13,10 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A replica that has settled its older entries (storage.Log.Settle) cannot send them to a follower that lacks them. Instead it sends its
-// newest snapshot, and the follower fetches the records in between by offset. Offsets are the same on every replica, however much each has
-// removed. The follower gets only what is left of the records, and no entry for each of the removed ones.
+// A replica that has settled its older entries (storage.Log.Settle) cannot send them to a follower that lacks them.
+// Instead it sends its newest snapshot, and the follower fetches the records in between by offset. Offsets are the same
+// on every replica, however much each has removed. The follower gets only what is left of the records, and no entry for
+// each of the removed ones.
 
 // lastTime returns the time of the last record, if the group is that of a partition.
 func (g *Group) lastTime() int64 {
@@ -76,10 +77,11 @@ func (g *Group) serveRecords(ctx context.Context, r *rpc.RecordsRequest, bytes i
 	return a, g.slowDownAnswer(ctx, len(a.Entries))
 }
 
-// InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as usual. Only then does it
-// shut down raft and replace the log, as Install does.
+// InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as
+// usual. Only then does it shut down raft and replace the log, as Install does.
 //
-// The fetch outlasts ctx if that is the context of a connection. The leader then sends the request again, which waits for it.
+// The fetch outlasts ctx if that is the context of a connection. The leader then sends the request again, which waits
+// for it.
 func (g *Group) InstallRecords(
 	ctx context.Context, req *rpc.InstallRecordsRequest, body []byte,
 ) (*hraft.InstallSnapshotResponse, error) {

@@ -50,12 +50,12 @@ type Repaired struct {
 	Settled bool
 }
 
-// Repair fetches damaged entries again from other replicas, and writes their segment again; see storage.Log.Repair. It repairs the other
-// damage of that segment too. If no replica sends any of the entries, it changes nothing, and Left is damage. For pause see
-// storage.Repairing.
+// Repair fetches damaged entries again from other replicas, and writes their segment again; see storage.Log.Repair. It
+// repairs the other damage of that segment too. If no replica sends any of the entries, it changes nothing, and Left is
+// damage. For pause see storage.Repairing.
 //
-// Errors: storage.ErrNotFound if the segment was replaced or removed meanwhile, or has only what is left of the records (Partition.Rewrite);
-// those of ctx and pause; ErrClosed; ErrFailed.
+// Errors: storage.ErrNotFound if the segment was replaced or removed meanwhile, or has only what is left of the records
+// (Partition.Rewrite); those of ctx and pause; ErrClosed; ErrFailed.
 func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause func(bytes int64) error) (Repaired, error) {
 	b := g.cfg.Log.Bounds()
 	noRecordsLeft := damage.End <= b.Start || damage.End == damage.Start
@@ -176,8 +176,9 @@ func (g *Group) recordsOf(
 	return c.at, err
 }
 
-// RepairRecords fetches damaged records of a settled segment again from another replica, which cannot send their entries any more. It is for
-// partitions that keep all records: there, the replicas have the same ones, except for those that are being erased.
+// RepairRecords fetches damaged records of a settled segment again from another replica, which cannot send their
+// entries any more. It is for partitions that keep all records: there, the replicas have the same ones, except for
+// those that are being erased.
 //
 // Errors: those of Records and Rewrite.
 func (p *Partition) RepairRecords(

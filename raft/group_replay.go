@@ -11,12 +11,13 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// replay applies all entries that the log itself proves to be committed (storage.Bounds.CommitHint). It returns the state after them, which
-// NewRaft restores as if it were a snapshot, or nil if there is none. It stops at corrupt entries, and returns them.
+// replay applies all entries that the log itself proves to be committed (storage.Bounds.CommitHint). It returns the
+// state after them, which NewRaft restores as if it were a snapshot, or nil if there is none. It stops at corrupt
+// entries, and returns them.
 //
-// raft itself would replay the same entries from the last snapshot on. But it would read each into new memory, up to a whole segment, which
-// takes ten times as long as reading through one window. It would also have to find out first what is committed. After replay, raft has
-// only the few entries of the last write left.
+// raft itself would replay the same entries from the last snapshot on. But it would read each into new memory, up to a
+// whole segment, which takes ten times as long as reading through one window. It would also have to find out first what
+// is committed. After replay, raft has only the few entries of the last write left.
 func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 	began := time.Now()
 	state := &snapshotBlob{}

@@ -11,9 +11,9 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// An idle group rests: the connection between two nodes stands in for the heartbeats between their replicas. A rest is one request of the
-// leader that the follower answers only when the rest ends. Until then, the leader's transport answers raft's heartbeats itself while the
-// connection is alive, and the follower's timers do not run.
+// An idle group rests: the connection between two nodes stands in for the heartbeats between their replicas. A rest is
+// one request of the leader that the follower answers only when the rest ends. Until then, the leader's transport
+// answers raft's heartbeats itself while the connection is alive, and the follower's timers do not run.
 //
 //	what ends a rest                                  how the other replica learns of it
 //	the follower gets any request, or its raft stops  the follower answers
@@ -21,13 +21,15 @@ import (
 //	leadership ends, or the leader's disk hangs       the leader sends a last heartbeat
 //	the connection ends                               each end notices that within lostAfter
 //
-// So no message that ends a rest can be lost without ending it. A rest changes only when elections begin, which Raft's safety does not
-// depend on. But raft's VerifyLeader counts the transport's own answers, so its result proves nothing; Confirm sends its own probes.
+// So no message that ends a rest can be lost without ending it. A rest changes only when elections begin, which Raft's
+// safety does not depend on. But raft's VerifyLeader counts the transport's own answers, so its result proves nothing;
+// Confirm sends its own probes.
 
 const (
 	// restAfter is how many heartbeats in a row a follower answers without an entry in between before it is asked to rest.
 	restAfter = 5
-	// restLease is the shortest LeaderLease with which a group rests. The transport answers a heartbeat only after up to mux.RestBeat.
+	// restLease is the shortest LeaderLease with which a group rests. The transport answers a heartbeat only after up
+	// to mux.RestBeat.
 	restLease = 3 * time.Second
 )
 
@@ -88,8 +90,9 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 	return f.rest
 }
 
-// isSecondLocked is true for every second follower, in the order of their names. If the followers take turns, the leader's last contact
-// to a majority is never older than half a beat. So its lease outlasts a longer pause of the process.
+// isSecondLocked is true for every second follower, in the order of their names. If the followers take turns, the
+// leader's last contact to a majority is never older than half a beat. So its lease outlasts a longer pause of the
+// process.
 func (s *followers) isSecondLocked(f *follower) (second bool) {
 	for id := range s.byServer {
 		second = second != (id < f.id)
@@ -103,8 +106,8 @@ func (t *transport) endRest(f *follower) {
 	f.endRestLocked()
 }
 
-// endRestLocked ends the rest of f, if it has one. The follower may have ended it because its raft has restarted, so it is sent the commit
-// index again.
+// endRestLocked ends the rest of f, if it has one. The follower may have ended it because its raft has restarted, so it
+// is sent the commit index again.
 func (f *follower) endRestLocked() {
 	if f.rest == nil {
 		return
@@ -123,8 +126,9 @@ type followerRest struct {
 	wake atomic.Pointer[func()] // ends the rest; nil if there is none
 }
 
-// BeginRest lets this replica rest, if it agrees with the leader about everything. It reports whether it does, and then calls ended when the
-// rest ends, at the latest with conn. It does not block, so that a connection can call it before it reads the next request.
+// BeginRest lets this replica rest, if it agrees with the leader about everything. It reports whether it does, and then
+// calls ended when the rest ends, at the latest with conn. It does not block, so that a connection can call it before
+// it reads the next request.
 func (g *Group) BeginRest(conn context.Context, req *rpc.RestRequest, ended func()) bool {
 	r := g.current()
 	if r == nil || !r.trans.rest.mu.TryLock() {
@@ -143,7 +147,8 @@ func (g *Group) BeginRest(conn context.Context, req *rpc.RestRequest, ended func
 	var release func() bool
 	wake := func() {
 		release()
-		// Without this heartbeat, raft would find that it has not heard from its leader for long, and would start an election at once.
+		// Without this heartbeat, raft would find that it has not heard from its leader for long, and would start an
+		// election at once.
 		_, _ = t.handOver(req.Heartbeat()) // fails only if raft stops
 		r.setTimers(func(s *timers) { s.resting = false })
 		ended()

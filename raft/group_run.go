@@ -78,7 +78,8 @@ func (g *Group) start() error {
 	return nil
 }
 
-// newRaft starts raft. raft panics if it cannot read the log. newRaft returns that panic as an error, so that other groups continue.
+// newRaft starts raft. raft panics if it cannot read the log. newRaft returns that panic as an error, so that other
+// groups continue.
 func (g *Group) newRaft(r *run) (raft *hraft.Raft, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -93,8 +94,9 @@ func (g *Group) newRaft(r *run) (raft *hraft.Raft, err error) {
 	return hraft.NewRaft(conf, g.fsm, g.logs, guardedStable{g.cfg.Stable, g}, g.snaps, r.trans)
 }
 
-// halt ends a run. It accepts no new futures, waits until raft has resolved all others, shuts down raft and waits for the goroutines. The
-// order matters, because raft never resolves futures that it still holds when it shuts down (see resolver).
+// halt ends a run. It accepts no new futures, waits until raft has resolved all others, shuts down raft and waits for
+// the goroutines. The order matters, because raft never resolves futures that it still holds when it shuts down (see
+// resolver).
 func (g *Group) halt(r *run) {
 	g.mu.Lock()
 	r.closing = true

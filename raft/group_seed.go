@@ -18,21 +18,23 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A new replica can take the batches of its entries from a Seed, such as a backup. A backup has only batches. It lacks the indexes of entries,
-// their producers, and all entries without records. So the leader sends a learner the outline of each append: the append without its batches,
-// and the SHA-256 of the batches. The learner reads the batches from its Seed, compares the checksum, and puts the append together again.
+// A new replica can take the batches of its entries from a Seed, such as a backup. A backup has only batches. It lacks
+// the indexes of entries, their producers, and all entries without records. So the leader sends a learner the outline
+// of each append: the append without its batches, and the SHA-256 of the batches. The learner reads the batches from
+// its Seed, compares the checksum, and puts the append together again.
 //
-// raft gets exactly the bytes that the leader has, so nothing depends on what the Seed holds. If the learner lacks the batches, the leader sends
-// the whole append. A learner without a Seed refuses the first outline, and gets no more in that term. Voters get no
-// outlines, nor do learners that are about to become voters, so commits do not wait for a Seed.
+// raft gets exactly the bytes that the leader has, so nothing depends on what the Seed holds. If the learner lacks the
+// batches, the leader sends the whole append. A learner without a Seed refuses the first outline, and gets no more in
+// that term. Voters get no outlines, nor do learners that are about to become voters, so commits do not wait for a
+// Seed.
 
 // Seed is a copy of the batches of a partition. It may be incomplete or wrong. The group calls its methods one at a time.
 type Seed interface {
-	// Read returns the batches that begin at the offsets [from, to), back to back. They should have size bytes. Read must return soon after ctx
-	// ends, and must limit its own time: the replica gets no entries meanwhile.
+	// Read returns the batches that begin at the offsets [from, to), back to back. They should have size bytes. Read
+	// must return soon after ctx ends, and must limit its own time: the replica gets no entries meanwhile.
 	Read(ctx context.Context, from, to storage.Offset, size int) ([]byte, error)
-	// Skip tells the Seed why the leader sends the batches at from. why is the error of Read, or ErrSeedDiffers. Skip returns the next offset
-	// that is worth a call of Read, or SeedEnd.
+	// Skip tells the Seed why the leader sends the batches at from. why is the error of Read, or ErrSeedDiffers. Skip
+	// returns the next offset that is worth a call of Read, or SeedEnd.
 	Skip(from storage.Offset, why error) storage.Offset
 }
 
@@ -53,8 +55,8 @@ type seeding struct {
 	appended atomic.Int64 // bytes of all entries that the replica has got
 }
 
-// UseSeed lets this replica take batches from s while it is a learner. When the replica has caught up, it logs how many bytes came from s, and
-// drops s. Call UseSeed before other nodes can reach the group.
+// UseSeed lets this replica take batches from s while it is a learner. When the replica has caught up, it logs how many
+// bytes came from s, and drops s. Call UseSeed before other nodes can reach the group.
 func (p *Partition) UseSeed(s Seed) { p.group.seeding.Store(&seeding{seed: s}) }
 
 // mayHaveSeed reports whether f may be able to take the batches of req from a Seed.
@@ -98,7 +100,8 @@ func (t *transport) sendOutline(
 	return t.call(ctx, f.id, req, resp, nil)
 }
 
-// outline returns the outline of an append. It returns nil if the append has no batches, or if they begin below the offset first.
+// outline returns the outline of an append. It returns nil if the append has no batches, or if they begin below the
+// offset first.
 func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *rpc.OutlineRequest {
 	rest := *req
 	rest.Entries = slices.Clone(req.Entries)
@@ -164,7 +167,8 @@ func (g *Group) deliverOutline(ctx context.Context, o *rpc.OutlineRequest) (*rpc
 	return &rpc.OutlineResponse{Appended: *response.(*hraft.AppendEntriesResponse)}, nil
 }
 
-// complete returns the append of an outline. If the Seed lacks the batches, it returns the offset for the next outline instead.
+// complete returns the append of an outline. If the Seed lacks the batches, it returns the offset for the next outline
+// instead.
 func (s *seeding) complete(
 	ctx context.Context, o *rpc.OutlineRequest,
 ) (req *hraft.AppendEntriesRequest, resume storage.Offset, err error) {
@@ -183,7 +187,8 @@ func (s *seeding) complete(
 	return req, 0, nil
 }
 
-// deliverEntries is Deliver for an append, of which seeded bytes came from the Seed. It drops the Seed when the replica has caught up.
+// deliverEntries is Deliver for an append, of which seeded bytes came from the Seed. It drops the Seed when the replica
+// has caught up.
 func (g *Group) deliverEntries(req *hraft.AppendEntriesRequest, seeded int) (any, error) {
 	response, err := g.Deliver(req)
 	s := g.seeding.Load()

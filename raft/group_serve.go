@@ -10,11 +10,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Serve answers a request that another replica sent with Transport.Call. body is the snapshot of an *hraft.InstallSnapshotRequest, otherwise
-// nil. ctx limits the wait of an rpc.ConfirmRequest or an rpc.ForwardRequest. The other requests take as long as this replica's disk needs.
+// Serve answers a request that another replica sent with Transport.Call. body is the snapshot of an
+// *hraft.InstallSnapshotRequest, otherwise nil. ctx limits the wait of an rpc.ConfirmRequest or an rpc.ForwardRequest.
+// The other requests take as long as this replica's disk needs.
 //
-// Errors: those of Deliver, Install and GroupConfig.Forwarded; ErrNotLeader if only the leader can answer. After ErrFailed and ErrClosed,
-// the caller must not send any answer.
+// Errors: those of Deliver, Install and GroupConfig.Forwarded; ErrNotLeader if only the leader can answer. After
+// ErrFailed and ErrClosed, the caller must not send any answer.
 func (g *Group) Serve(ctx context.Context, request any, body []byte) (response any, err error) {
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
@@ -42,12 +43,12 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 	return g.Deliver(request)
 }
 
-// Deliver gives a request from another node to raft and returns the answer, after all writes that the request needs. The log keeps the
-// payload of each entry for ever, so each must be a separate slice, not part of a larger buffer.
+// Deliver gives a request from another node to raft and returns the answer, after all writes that the request needs.
+// The log keeps the payload of each entry for ever, so each must be a separate slice, not part of a larger buffer.
 //
 // Errors:
-//   - ErrRefused for a snapshot. Install handles snapshots, because raft's own installSnapshot leaves a stale last entry, and the group
-//     would then grant votes that it must refuse (hashicorp/raft #697).
+//   - ErrRefused for a snapshot. Install handles snapshots, because raft's own installSnapshot leaves a stale last
+//     entry, and the group would then grant votes that it must refuse (hashicorp/raft #697).
 //   - ErrFull for records while the disk has no room.
 //   - ErrFailed and ErrClosed: the caller must not send any answer.
 func (g *Group) Deliver(request any) (any, error) {
@@ -141,12 +142,13 @@ func (g *Group) published(entries []*hraft.Log) bool {
 	return len(entries) > 0
 }
 
-// capped returns the request with a commit index that is not above the last entry that the request covers. raft 1.7.3 commits min(leader's
-// commit index, its own last index), but Raft (figure 2) says "index of last new entry". The difference is the entries that a former leader
-// left at the end of the log. The new leader did not send them, and they are not committed.
+// capped returns the request with a commit index that is not above the last entry that the request covers. raft 1.7.3
+// commits min(leader's commit index, its own last index), but Raft (figure 2) says "index of last new entry". The
+// difference is the entries that a former leader left at the end of the log. The new leader did not send them, and they
+// are not committed.
 //
-// capped also removes entries that are already applied here. raft would look for them in the log, where retention may have deleted them or
-// they may be damaged, and would store them again after a snapshot.
+// capped also removes entries that are already applied here. raft would look for them in the log, where retention may
+// have deleted them or they may be damaged, and would store them again after a snapshot.
 func (g *Group) capped(r *hraft.AppendEntriesRequest) *hraft.AppendEntriesRequest {
 	last, _ := rpc.LastOf(r)
 	applied := uint64(g.Applied())

@@ -20,8 +20,8 @@ const (
 	markBytes          = 24
 )
 
-// snapshotBlob is the content of a snapshot: everything that raft needs after a restart, and the state of the state machine, with one
-// checksum. The package comment has its layout.
+// snapshotBlob is the content of a snapshot: everything that raft needs after a restart, and the state of the state
+// machine, with one checksum. The package comment has its layout.
 type snapshotBlob struct {
 	index         storage.Index
 	term          storage.Term
@@ -105,7 +105,8 @@ func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	return s, err
 }
 
-// mark describes the state of the state machine: the chain after the last applied entry, and the offset after the last record.
+// mark describes the state of the state machine: the chain after the last applied entry, and the offset after the last
+// record.
 type mark struct {
 	chain chain
 	end   storage.Offset
@@ -141,7 +142,8 @@ func cut(b []byte) (field, rest []byte, ok bool) {
 	return b[4 : 4+n : 4+n], b[4+n:], true
 }
 
-// decodeConfiguration decodes a configuration. hashicorp/raft panics on bytes that it cannot read; decodeConfiguration returns an error.
+// decodeConfiguration decodes a configuration. hashicorp/raft panics on bytes that it cannot read; decodeConfiguration
+// returns an error.
 func decodeConfiguration(b []byte) (c hraft.Configuration, err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -15,9 +15,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// snapshotStore stores raft's snapshots beside the log (hraft.SnapshotStore). They hold only metadata, a few KB. storage keeps each
-// snapshot until retention has passed it. The oldest one is at the log start. A follower that lacks entries below the log start gets that
-// snapshot, and then the log as ordinary appends.
+// snapshotStore stores raft's snapshots beside the log (hraft.SnapshotStore). They hold only metadata, a few KB.
+// storage keeps each snapshot until retention has passed it. The oldest one is at the log start. A follower that lacks
+// entries below the log start gets that snapshot, and then the log as ordinary appends.
 type snapshotStore struct {
 	log  *storage.Log
 	fail func(error)
@@ -42,9 +42,10 @@ func (s *snapshotStore) Create(_ hraft.SnapshotVersion, index, term uint64, conf
 	}, nil
 }
 
-// List returns one snapshot. While NewRaft looks for a state to restore, that is the replayed state. Later only a leader calls List, for a
-// follower that lacks entries below the log start, and gets the log-start snapshot. If older records are settled, the follower gets the
-// newest snapshot: it has to fetch records anyway, and the log-start snapshot may be gone before it has them.
+// List returns one snapshot. While NewRaft looks for a state to restore, that is the replayed state. Later only a
+// leader calls List, for a follower that lacks entries below the log start, and gets the log-start snapshot. If older
+// records are settled, the follower gets the newest snapshot: it has to fetch records anyway, and the log-start
+// snapshot may be gone before it has them.
 func (s *snapshotStore) List() ([]*hraft.SnapshotMeta, error) {
 	if blob := s.boot.Load(); blob != nil {
 		meta, err := blob.meta()
@@ -126,7 +127,8 @@ func (k *snapshotSink) Cancel() error {
 	return nil
 }
 
-// Close saves the snapshot. When it returns nil, the snapshot is durable. Like any failed write, a failed one here ends the group.
+// Close saves the snapshot. When it returns nil, the snapshot is durable. Like any failed write, a failed one here ends
+// the group.
 func (k *snapshotSink) Close() error {
 	if k.done {
 		return nil

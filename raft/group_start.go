@@ -16,8 +16,8 @@ import (
 // unless cfg.Join is set. If this server is the only voter, it leads at once, without waiting for timers;
 // see Leading. If the group is new and has several voters, the first one starts an election at once.
 //
-// Errors: an invalid cfg; ErrStable if term and vote are missing or older than the log; ErrLogLost if the log ends before its snapshot, or
-// is empty although the group has voted; errors of the log.
+// Errors: an invalid cfg; ErrStable if term and vote are missing or older than the log; ErrLogLost if the log ends
+// before its snapshot, or is empty although the group has voted; errors of the log.
 func StartGroup(cfg GroupConfig) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -107,8 +107,9 @@ func (g *Group) checkState() (empty bool, err error) {
 	vote, exists := g.cfg.Stable.State()
 	hasEntries := b.Last >= b.First
 	if !hasEntries && len(snaps) == 0 && b.First <= 1 {
-		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves that there were
-		// entries (Stable.RecordEntries). If the log was cut before its first entry, it is not lost: the ballot records what it held.
+		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves
+		// that there were entries (Stable.RecordEntries). If the log was cut before its first entry, it is not lost:
+		// the ballot records what it held.
 		alone := !g.cfg.Join && len(g.cfg.Voters) == 1
 		tornAlone := alone && vote.Missing.Index == rpc.UnknownIndex
 		noted := vote.Missing != (rpc.Position{}) && !tornAlone
@@ -143,8 +144,8 @@ func (g *Group) checkState() (empty bool, err error) {
 	return false, nil
 }
 
-// bootstrap writes entry 1 of term 1, which names the voters. hraft.BootstrapCluster writes the same, but cannot be repeated after a crash
-// between its two writes. Every voter writes the same bytes.
+// bootstrap writes entry 1 of term 1, which names the voters. hraft.BootstrapCluster writes the same, but cannot be
+// repeated after a crash between its two writes. Every voter writes the same bytes.
 func (g *Group) bootstrap() error {
 	if err := g.cfg.Stable.AdvanceTerm(1); err != nil {
 		g.fail(err)

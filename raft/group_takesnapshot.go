@@ -49,8 +49,8 @@ func (g *Group) takeSnapshots() {
 	}
 }
 
-// takeSnapshot saves the state of the state machine beside the log. It does no harm if raft refuses: the next segment causes another
-// snapshot, and until then a restart replays more entries.
+// takeSnapshot saves the state of the state machine beside the log. It does no harm if raft refuses: the next segment
+// causes another snapshot, and until then a restart replays more entries.
 func (g *Group) takeSnapshot(r *run) {
 	before := g.cfg.Log.Snapshots()
 	began := time.Now()

@@ -10,8 +10,8 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// Throttle limits how many bytes a node sends to new replicas in a second. All groups of the node share it. So replicas that move leave the
-// disks and the network to publishers. It is safe for concurrent use.
+// Throttle limits how many bytes a node sends to new replicas in a second. All groups of the node share it. So replicas
+// that move leave the disks and the network to publishers. It is safe for concurrent use.
 type Throttle struct {
 	mu     sync.Mutex // guards the fields below
 	rate   int64

@@ -30,8 +30,8 @@ func (g *Group) Campaign() error {
 	return r.trans.timeoutNow()
 }
 
-// Transfer transfers leadership to another voter. If to is "", it chooses the most up-to-date voter that answers. It returns when this node
-// has lost leadership. During the transfer, proposals are refused and batches wait.
+// Transfer transfers leadership to another voter. If to is "", it chooses the most up-to-date voter that answers. It
+// returns when this node has lost leadership. During the transfer, proposals are refused and batches wait.
 //
 // Errors: ErrNotLeader; ErrNoPeer if that voter, or every other voter, does not answer;
 // other errors if the voter did not take over in time. This node then still leads.
@@ -73,8 +73,8 @@ func (g *Group) Transfer(ctx context.Context, to ServerID) error {
 	}
 }
 
-// successor returns the voter to which Transfer transfers leadership. It chooses only a voter that answers, because raft would wait for any
-// other, and refuse every proposal meanwhile.
+// successor returns the voter to which Transfer transfers leadership. It chooses only a voter that answers, because
+// raft would wait for any other, and refuse every proposal meanwhile.
 func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 	for {
 		if !g.IsLeader() {

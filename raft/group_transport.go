@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// transport connects one run of raft to the network. It has no Close method, because raft would call it when one group shuts down, but all
-// groups share the connections behind Peers.
+// transport connects one run of raft to the network. It has no Close method, because raft would call it when one group
+// shuts down, but all groups share the connections behind Peers.
 type transport struct {
 	group *Group
 
@@ -52,11 +52,13 @@ func (t *transport) LocalAddr() hraft.ServerAddress { return hraft.ServerAddress
 func (t *transport) EncodePeer(id hraft.ServerID, _ hraft.ServerAddress) []byte { return []byte(id) }
 func (t *transport) DecodePeer(b []byte) hraft.ServerAddress                    { return hraft.ServerAddress(b) }
 
-// SetHeartbeatHandler ignores the handler. With it, raft would handle heartbeats on the goroutine of the transport. They would change term
-// and state while the main goroutine is writing or running an election. That can lead to two leaders in one term, or to two entries with
-// the same index and term (hashicorp/raft #695). So heartbeats take the same channel as every other request.
+// SetHeartbeatHandler ignores the handler. With it, raft would handle heartbeats on the goroutine of the transport.
+// They would change term and state while the main goroutine is writing or running an election. That can lead to two
+// leaders in one term, or to two entries with the same index and term (hashicorp/raft #695). So heartbeats take the
+// same channel as every other request.
 //
-// NewRaft calls this method after it has scanned the log and before it starts a goroutine, which is exactly the end of the start.
+// NewRaft calls this method after it has scanned the log and before it starts a goroutine, which is exactly the end of
+// the start.
 func (t *transport) SetHeartbeatHandler(func(hraft.RPC)) { t.booted() }
 
 // deliver ends a rest, and then gives a request to raft.
@@ -115,8 +117,8 @@ func (t *transport) close() {
 	t.followers.calls.Wait()
 }
 
-// call sends a request, unless the group has failed. After a failed write, the group's term and vote in memory may differ from those on
-// disk, so the group must not send anything.
+// call sends a request, unless the group has failed. After a failed write, the group's term and vote in memory may
+// differ from those on disk, so the group must not send anything.
 func (t *transport) call(ctx context.Context, to hraft.ServerID, request, response any, body io.Reader) error {
 	if err := t.group.Failed(); err != nil {
 		return err
@@ -217,7 +219,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // AppendEntriesPipeline returns an error, because the transport has its own pipeline. raft's would send only after the
-// leader's sync, only 32 entries for each new one, and can wait for ever for a decoder that has ended (hashicorp/raft #612).
+// leader's sync, only 32 entries for each new one, and can wait for ever for a decoder that has ended (hashicorp/raft
+// #612).
 func (t *transport) AppendEntriesPipeline(hraft.ServerID, hraft.ServerAddress) (hraft.AppendPipeline, error) {
 	return nil, hraft.ErrPipelineReplicationNotSupported
 }
@@ -255,8 +258,9 @@ func (t *transport) TimeoutNow(
 	return t.callBriefly(id, req, resp)
 }
 
-// InstallSnapshot sends the log-start snapshot, which has a few KB. The entries follow as ordinary appends. If older records are settled,
-// the follower first fetches those that it lacks. That may take long, so the call ends with the leadership.
+// InstallSnapshot sends the log-start snapshot, which has a few KB. The entries follow as ordinary appends. If older
+// records are settled, the follower first fetches those that it lacks. That may take long, so the call ends with the
+// leadership.
 func (t *transport) InstallSnapshot(
 	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, body io.Reader,
 ) error {
@@ -279,8 +283,8 @@ func (t *transport) InstallSnapshot(
 	}
 }
 
-// timeoutNow makes this server start an election at once, as it does when a leader transfers leadership to it. Without it, a server that is
-// the only voter would wait 2-4 s at every start.
+// timeoutNow makes this server start an election at once, as it does when a leader transfers leadership to it. Without
+// it, a server that is the only voter would wait 2-4 s at every start.
 func (t *transport) timeoutNow() error {
 	_, err := t.deliver(&hraft.TimeoutNowRequest{
 		ProtocolVersion: hraft.ProtocolVersionMax,

@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// winnerWithin is how soon after a vote the voter expects to hear from the new leader. The winner's node may have thousands of
-	// elections at once.
+	// winnerWithin is how soon after a vote the voter expects to hear from the new leader. The winner's node may have
+	// thousands of elections at once.
 	winnerWithin = time.Second
-	// standAfter is how long a replica that has refused a weaker candidate waits for the other voters to elect it all the same.
+	// standAfter is how long a replica that has refused a weaker candidate waits for the other voters to elect it all
+	// the same.
 	standAfter = 100 * time.Millisecond
 )
 
@@ -35,8 +36,8 @@ func (v *votes) storesSlowly() bool {
 	return began != nil && time.Since(*began) < maxElection
 }
 
-// Electing reports whether this replica is about to vote, or has just done so and has not heard from a leader since. A leader
-// may have been elected then, and a call of Campaign would depose it.
+// Electing reports whether this replica is about to vote, or has just done so and has not heard from a leader since. A
+// leader may have been elected then, and a call of Campaign would depose it.
 func (g *Group) Electing() bool {
 	if g.votes.deciding.Load() > 0 || g.votes.storing.Load() != nil {
 		return true
@@ -141,7 +142,8 @@ func (g *Group) undecided(term uint64) bool {
 	return uint64(g.Term()) == term && g.Leader() == "" && g.votes.term.Load() != term
 }
 
-// outranks reports whether this replica's log reaches further than that of a rival. Of equal logs, the server with the lower id has the rank.
+// outranks reports whether this replica's log reaches further than that of a rival. Of equal logs, the server with the
+// lower id has the rank.
 func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	mine := endOf(g.cfg.Log)
 	theirs := rpc.Position{Term: storage.Term(rival.LastLogTerm), Index: storage.Index(rival.LastLogIndex)}
@@ -151,12 +153,12 @@ func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	return theirs.Below(mine)
 }
 
-// standNext begins the next election, if the one of a term is still open after standAfter. The candidate may have a shorter log than this
-// replica, or both have voted for themselves. Otherwise the group would wait for a timer. Only the replica with the higher rank calls it, so
-// the two do not collide again.
+// standNext begins the next election, if the one of a term is still open after standAfter. The candidate may have a
+// shorter log than this replica, or both have voted for themselves. Otherwise the group would wait for a timer. Only
+// the replica with the higher rank calls it, so the two do not collide again.
 //
-// raft ignores Campaign while it is a candidate. A request for a vote in a later term makes it a follower first. This one names no candidate
-// and no log: raft does not grant it, and keeps its term if it knows a leader by now.
+// raft ignores Campaign while it is a candidate. A request for a vote in a later term makes it a follower first. This
+// one names no candidate and no log: raft does not grant it, and keeps its term if it knows a leader by now.
 func (t *transport) standNext(term uint64) {
 	g := t.group
 	for due := true; due; {

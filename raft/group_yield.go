@@ -12,17 +12,19 @@ import (
 )
 
 const (
-	// A write of at least bulkWrite is bulk work. One of records is small if it and those before it are below smallWrite, so
-	// the last batches of a burst are not.
+	// A write of at least bulkWrite is bulk work. One of records is small if it and those before it are below
+	// smallWrite, so the last batches of a burst are not.
 	smallWrite, bulkWrite = turnBytes, 64 << 10
 
-	// A replica lags if it lacks more than nearEntries. It must then gain one entry for every entriesPerGain that it stores.
+	// A replica lags if it lacks more than nearEntries. It must then gain one entry for every entriesPerGain that it
+	// stores.
 	nearEntries, entriesPerGain = 8, 8
 )
 
 // yielding passes the writes of one replica through the node's bulk.Gate.
 //
-// The leader and the other replicas may have no small writes to yield to. So a replica yields only while it catches up fast enough.
+// The leader and the other replicas may have no small writes to yield to. So a replica yields only while it catches up
+// fast enough.
 type yielding struct {
 	gate       *bulk.Gate
 	usualWrite int // a moving average; only raft's main goroutine uses it

@@ -81,8 +81,8 @@ type Partition struct {
 	done      []*Pending
 }
 
-// StartPartition starts one replica. The high watermark begins at the last record that the log proves to be committed. The partition
-// accepts publishes once this node leads.
+// StartPartition starts one replica. The high watermark begins at the last record that the log proves to be committed.
+// The partition accepts publishes once this node leads.
 //
 // It returns the errors of StartGroup.
 func StartPartition(cfg PartitionConfig) (*Partition, error) {
@@ -224,12 +224,12 @@ type Older interface {
 	First() (first storage.Offset, ok bool)
 }
 
-// Restored returns how often the partition has begun with the state of a snapshot. If that changes, the log may have been replaced by that of
-// another replica.
+// Restored returns how often the partition has begun with the state of a snapshot. If that changes, the log may have
+// been replaced by that of another replica.
 func (p *Partition) Restored() uint64 { return p.restored.Load() }
 
-// LastTime returns the time of the last record that this replica has applied, Unix milliseconds. It never goes back, and is the same on every
-// replica. It may be far in the future, so StoredAt decides about the age of records.
+// LastTime returns the time of the last record that this replica has applied, Unix milliseconds. It never goes back,
+// and is the same on every replica. It may be far in the future, so StoredAt decides about the age of records.
 func (p *Partition) LastTime() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -245,8 +245,9 @@ func (p *Partition) Leading() <-chan struct{} { return p.group.Leading() }
 // Leader returns the leader ("" if none is known) and the current term.
 func (p *Partition) Leader() (ServerID, storage.Term) { return p.group.Leader(), p.group.Term() }
 
-// NextSequence returns the sequence that is expected next from a producer, counting batches in flight, and the producer's epoch. known is
-// false if the partition has never seen the producer or has forgotten it. Only the answer of the leader is useful.
+// NextSequence returns the sequence that is expected next from a producer, counting batches in flight, and the
+// producer's epoch. known is false if the partition has never seen the producer or has forgotten it. Only the answer of
+// the leader is useful.
 func (p *Partition) NextSequence(id uint64) (epoch uint16, next uint64, known bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -259,7 +260,8 @@ func (p *Partition) NextSequence(id uint64) (epoch uint16, next uint64, known bo
 	return 0, 0, false
 }
 
-// HighestProducer returns the highest id of all producers that have published here, as far as the partition knows; 0 if there is none.
+// HighestProducer returns the highest id of all producers that have published here, as far as the partition knows; 0 if
+// there is none.
 func (p *Partition) HighestProducer() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

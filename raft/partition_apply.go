@@ -65,8 +65,9 @@ type sequenceRun struct {
 	batches int
 }
 
-// applyData applies an entry with records. It first submits the next entry to raft, so that the disk is not idle, unless that entry waits
-// for more batches (producerWait). Then it updates the producer table, and then it answers the batches.
+// applyData applies an entry with records. It first submits the next entry to raft, so that the disk is not idle,
+// unless that entry waits for more batches (producerWait). Then it updates the producer table, and then it answers the
+// batches.
 func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.mu.Lock()
 	o := p.takeLocked(h.Term, h.Number)
@@ -158,8 +159,8 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	}
 	p.mu.Unlock()
 
-	// The high watermark moves before the acknowledgement, so that a producer that got its acknowledgement can read the records. Readers
-	// are told before producers, so they get the records one write earlier.
+	// The high watermark moves before the acknowledgement, so that a producer that got its acknowledgement can read the
+	// records. Readers are told before producers, so they get the records one write earlier.
 	p.raiseHighWatermark(p.state.end)
 	p.cfg.Advanced()
 	if answer {
@@ -179,7 +180,8 @@ func (p *Partition) setEndLocked(e storage.Entry) {
 	p.stamp = max(p.stamp, p.state.time)
 }
 
-// raiseHighWatermark raises the high watermark but never lowers it. After a restart it may be above the last applied record.
+// raiseHighWatermark raises the high watermark but never lowers it. After a restart it may be above the last applied
+// record.
 func (p *Partition) raiseHighWatermark(to storage.Offset) {
 	for {
 		now := p.highWatermark.Load()

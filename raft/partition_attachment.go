@@ -10,12 +10,15 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Attachment is a small state machine that is replicated together with a partition, for example the positions of its consumers. Its
-// commands travel in control entries (Partition.Control), and its state is part of the partition's snapshot.
+// Attachment is a small state machine that is replicated together with a partition, for example the positions of its
+// consumers. Its commands travel in control entries (Partition.Control), and its state is part of the partition's
+// snapshot.
 //
-// The partition calls these methods one at a time, as StateMachine describes. They must not block, and must not call the partition.
+// The partition calls these methods one at a time, as StateMachine describes. They must not block, and must not call
+// the partition.
 type Attachment interface {
-	// Apply applies the data of one control entry. It must not keep data. The new state may depend only on the old state and on data.
+	// Apply applies the data of one control entry. It must not keep data. The new state may depend only on the old
+	// state and on data.
 	//
 	// An error ends the group. Return one only if this program cannot read data, because a newer one wrote it.
 	Apply(data []byte) error
@@ -33,7 +36,8 @@ type Skipper interface {
 
 // Truncator is an Attachment with commands that also move the log start. So no failure can separate the two.
 type Truncator interface {
-	// LogStart is called before Apply, with the same data. It returns the offset below which that command deletes all records, or 0.
+	// LogStart is called before Apply, with the same data. It returns the offset below which that command deletes all
+	// records, or 0.
 	LogStart(data []byte) storage.Offset
 }
 
@@ -45,13 +49,14 @@ func (p *Partition) applyControl(data []byte) error {
 	return p.cfg.Attachment.Apply(data)
 }
 
-// Releaser is an Attachment that decides when a replica may give up its copy of records that are stored elsewhere (PartitionConfig.Older).
+// Releaser is an Attachment that decides when a replica may give up its copy of records that are stored elsewhere
+// (PartitionConfig.Older).
 type Releaser interface {
-	// Release returns nil if this replica may remove its records of [from, to). It may block, and is safe for concurrent use. After an error
-	// the replica keeps the records, and asks again later.
+	// Release returns nil if this replica may remove its records of [from, to). It may block, and is safe for
+	// concurrent use. After an error the replica keeps the records, and asks again later.
 	//
-	// leader is empty if the replica has applied the commands about these records. Otherwise only that server has them: it wants to replace
-	// the replica's log by a snapshot, or has told it of a new log start.
+	// leader is empty if the replica has applied the commands about these records. Otherwise only that server has them:
+	// it wants to replace the replica's log by a snapshot, or has told it of a new log start.
 	Release(ctx context.Context, from, to storage.Offset, leader ServerID) error
 }
 
@@ -84,8 +89,8 @@ func (noAttachment) Restore(data []byte) error {
 // transferPatience is how long Control waits for the end of a leadership transfer.
 const transferPatience = 5 * time.Second
 
-// Control gives data to the Attachment of every replica. It returns when the data is on stable storage on a majority of the replicas and
-// applied here. It works only on the leader. The caller must not change data afterwards.
+// Control gives data to the Attachment of every replica. It returns when the data is on stable storage on a majority of
+// the replicas and applied here. It works only on the leader. The caller must not change data afterwards.
 //
 // Each call costs an entry, which travels between the records. So make one call at a time, and collect commands meanwhile.
 //

@@ -44,8 +44,9 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 // windowMillis returns a window that is above 0 in ms. The times of entries are no finer.
 func windowMillis(window time.Duration) int64 { return max(window.Milliseconds(), 1) }
 
-// conditionsLocked checks the conditions of a batch that is not a duplicate. Then it claims the batch's ids until the batch is committed, or
-// leadership is lost. If the answer depends on records that are still in flight, it is ErrUndecided: they may yet be lost.
+// conditionsLocked checks the conditions of a batch that is not a duplicate. Then it claims the batch's ids until the
+// batch is committed, or leadership is lost. If the answer depends on records that are still in flight, it is
+// ErrUndecided: they may yet be lost.
 func (p *Partition) conditionsLocked(c *wire.Conditions) error {
 	if c.AtOffset && storage.Offset(c.Offset) != p.tail {
 		if at := storage.Offset(c.Offset); at >= p.state.end && at < p.tail {

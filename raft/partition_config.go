@@ -44,30 +44,35 @@ type PartitionConfig struct {
 	// ReadersWait is as in GroupConfig.
 	ReadersWait func() bool
 
-	// Committed receives the batches that Publish accepted, when they are committed or have failed (then Err is set). Each commit causes
-	// one call with all batches of the entry. Committed must not keep the slice done, and must not block. The partition makes one call at a
-	// time, from goroutines of its own, never from within Publish. After Fatal was called, every batch is answered with Err set. Required.
+	// Committed receives the batches that Publish accepted, when they are committed or have failed (then Err is set).
+	// Each commit causes one call with all batches of the entry. Committed must not keep the slice done, and must not
+	// block. The partition makes one call at a time, from goroutines of its own, never from within Publish. After Fatal
+	// was called, every batch is answered with Err set. Required.
 	Committed func(done []*Pending)
-	// Advanced is called after the high watermark moved. It is called before Committed, so that waiting readers get the records as early as
-	// possible. It must not block. Default: none.
+	// Advanced is called after the high watermark moved. It is called before Committed, so that waiting readers get the
+	// records as early as possible. It must not block. Default: none.
 	Advanced func()
 	// Leadership is called when this node begins to accept publishes, and when it stops. It must not block. Default: none.
 	Leadership func(leading bool, term storage.Term)
-	// Attachment is replicated together with the partition. Default: none; the partition then refuses control entries and their state.
+	// Attachment is replicated together with the partition. Default: none; the partition then refuses control entries
+	// and their state.
 	Attachment Attachment
-	// Older has records before the start of the log. What it has must follow from the state of the Attachment. Default: none.
+	// Older has records before the start of the log. What it has must follow from the state of the Attachment. Default:
+	// none.
 	Older Older
 	// Observer receives measurements of the partition. Default: none.
 	Observer Observer
 	// Budget limits how many bytes are queued and in flight on the whole node. Default: no limit.
 	Budget *Budget
-	// QueueBytes is how many bytes may wait in this partition. Default 32 MiB; at least MaxEntryBytes. A large queue adds latency, and a
-	// small one refuses bursts. If it is smaller than the 16 MiB that one connection may have in flight, a single producer must send most
-	// of its batches twice (with records of 1 KiB, throughput falls to a third).
+	// QueueBytes is how many bytes may wait in this partition. Default 32 MiB; at least MaxEntryBytes. A large queue
+	// adds latency, and a small one refuses bursts. If it is smaller than the 16 MiB that one connection may have in
+	// flight, a single producer must send most of its batches twice (with records of 1 KiB, throughput falls to a
+	// third).
 	QueueBytes int64
-	// InFlight is how many entries may be in raft's hands at a time. Default 1; at most MaxInFlight. With one, the next entry is filled
-	// while the current one is synced, and so gets as large as possible. With more, raft's main goroutine may sync the next entry before it
-	// commits the current one, which then waits for two syncs. More entries follow while these wait only for far replicas.
+	// InFlight is how many entries may be in raft's hands at a time. Default 1; at most MaxInFlight. With one, the next
+	// entry is filled while the current one is synced, and so gets as large as possible. With more, raft's main
+	// goroutine may sync the next entry before it commits the current one, which then waits for two syncs. More entries
+	// follow while these wait only for far replicas.
 	InFlight int
 	// Clock returns the time that records are stamped with. Default time.Now.
 	Clock func() time.Time

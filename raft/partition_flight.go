@@ -12,10 +12,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// outgoing is one entry on its way: first it is filled, then sealed, then in raft's hands, and finally answered. Partition.mu guards it.
+// outgoing is one entry on its way: first it is filled, then sealed, then in raft's hands, and finally answered.
+// Partition.mu guards it.
 //
-// buf belongs to raft after the entry was submitted and is never used for another entry, because raft, the appends to followers and the
-// log's memory refer to it. The other fields are used again after raft has resolved all futures of the entry.
+// buf belongs to raft after the entry was submitted and is never used for another entry, because raft, the appends to
+// followers and the log's memory refer to it. The other fields are used again after raft has resolved all futures of
+// the entry.
 type outgoing struct {
 	partition *Partition
 	buf       []byte // room for the header, and the batches; the whole entry once it is sealed
@@ -38,16 +40,17 @@ type outgoing struct {
 	futures  int  // futures of this entry that raft has not resolved yet
 }
 
-// duplicate is a batch that waits for the entry that holds the first copy of it. Or the entry holds a record because of which the batch will be
-// refused.
+// duplicate is a batch that waits for the entry that holds the first copy of it. Or the entry holds a record because of
+// which the batch will be refused.
 type duplicate struct {
 	pending *Pending
 	at      uint64 // number of records before it in the entry
 	refusal error  // nil: the batch is a copy
 }
 
-// submitQueuedLocked seals and submits entries from the queue, as long as there is room and the next entry need not wait for more
-// batches or for its turn. If raft has refused an entry, it submits nothing, because the next entry would be void.
+// submitQueuedLocked seals and submits entries from the queue, as long as there is room and the next entry need not
+// wait for more batches or for its turn. If raft has refused an entry, it submits nothing, because the next entry would
+// be void.
 func (p *Partition) submitQueuedLocked() {
 	for p.term != 0 && p.hasRoomLocked() && !p.anyRefusedLocked() {
 		if p.mustWaitLocked() || p.queueEmptyLocked() || !p.takeTurnLocked() {
@@ -188,8 +191,8 @@ func (p *Partition) void(h entryfmt.Header) {
 // proposes them again in their order. Their bytes stay the same, because each entry still names the one
 // that it follows. If this node no longer leads in their term, it answers them with an error instead.
 //
-// Until then nothing is submitted. If entries N and N+1 are in flight and raft refused N, then it also refuses N+1, or N+1 becomes void. So
-// the wait ends with the future of N+1.
+// Until then nothing is submitted. If entries N and N+1 are in flight and raft refused N, then it also refuses N+1, or
+// N+1 becomes void. So the wait ends with the future of N+1.
 func (p *Partition) retryRefusedLocked() {
 	for _, o := range p.inFlight {
 		if !o.refused {
@@ -217,8 +220,8 @@ func (p *Partition) retryRefusedLocked() {
 	p.submitQueuedLocked()
 }
 
-// resolved handles the result of a future, on the resolver's goroutine. After a success there is nothing to answer, because the entry was
-// applied before, and was then finished or found void.
+// resolved handles the result of a future, on the resolver's goroutine. After a success there is nothing to answer,
+// because the entry was applied before, and was then finished or found void.
 func (o *outgoing) resolved(_ hraft.Future, err error) {
 	p := o.partition
 	p.mu.Lock()
@@ -232,7 +235,8 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 	case o.finished:
 	case err == nil && failed == nil:
 	case err == nil || !notAppended(err):
-		// The entry was committed but not applied, because the group failed. Or leadership was lost, and the entry may still be in the log.
+		// The entry was committed but not applied, because the group failed. Or leadership was lost, and the entry may
+		// still be in the log.
 		p.stepDownLocked(p.to.notLeader())
 		p.dropLocked(o)
 		if err == nil {
@@ -267,7 +271,8 @@ func (p *Partition) dropLocked(o *outgoing) {
 	}
 }
 
-// transferRetry is how long the partition waits before it submits entries again that raft refused during a leadership transfer.
+// transferRetry is how long the partition waits before it submits entries again that raft refused during a leadership
+// transfer.
 const transferRetry = 10 * time.Millisecond
 
 // transferLocked delays the next attempt.

@@ -18,8 +18,9 @@ const (
 	MaxIDs = 1 << 18
 	// idRetention is how long a partition remembers an id at least, if there are no more than MaxIDs.
 	idRetention = 2 * time.Minute
-	// maxIDGap is the longest time between two entries that counts for idRetention. So if nobody else publishes to a partition, a producer
-	// can be away for any time, and its first new records do not make the partition forget the ids of those before.
+	// maxIDGap is the longest time between two entries that counts for idRetention. So if nobody else publishes to a
+	// partition, a producer can be away for any time, and its first new records do not make the partition forget the
+	// ids of those before.
 	maxIDGap = time.Second
 )
 
@@ -30,16 +31,16 @@ const (
 	idOverhead = 80
 )
 
-// idWindow has the ids of the newest records that were published with one. It changes only when entries are applied, in the same way on
-// every replica. So a new leader recognises duplicates at once.
+// idWindow has the ids of the newest records that were published with one. It changes only when entries are applied, in
+// the same way on every replica. So a new leader recognises duplicates at once.
 type idWindow struct {
 	slots map[wire.ID]uint32 // where ring has the id
 	ring  []storedID         // the length is a power of two
 	first uint64             // number of the oldest id; number n is in ring[n%len(ring)]
 	next  uint64             // number of the next id
 	clock int64              // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
-	// keep is the window of the last entry that had one, in ms; 0: none had. No id is forgotten sooner, unless there are MaxIDs. With keep, the
-	// times of the ids are a part of the state.
+	// keep is the window of the last entry that had one, in ms; 0: none had. No id is forgotten sooner, unless there
+	// are MaxIDs. With keep, the times of the ids are a part of the state.
 	keep int64
 }
 

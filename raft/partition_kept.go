@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// partBytes is about the largest size of a part with several batches. With small parts, a single record can be read quickly.
+	// partBytes is about the largest size of a part with several batches. With small parts, a single record can be read
+	// quickly.
 	partBytes = 4 << 10
 
 	batchCount = 10 // where a batch has its number of records (proto/wire)
@@ -29,18 +30,18 @@ type Thinning struct {
 	// Strip reports whether a tombstone replaces the record that Keep has just accepted. That record must have a TTL and a
 	// value of over 3 bytes, so that the tombstone fits. Its batch is never stuck. Default: none is replaced.
 	Strip func(storage.Offset) bool
-	// Stuck is called if a batch stays whole although Keep refused some of its records: without them, a compressed batch would get larger.
-	// from is the batch's first offset. Default: none.
+	// Stuck is called if a batch stays whole although Keep refused some of its records: without them, a compressed
+	// batch would get larger. from is the batch's first offset. Default: none.
 	Stuck func(from storage.Offset)
 	// All removes all records that Keep refuses, even if a compressed batch gets larger. Stuck is then never called.
 	All bool
-	// Damaged is called for each damaged range of a segment that is rewritten. It calls add with entries of another replica (Records), of
-	// which Keep then chooses the records. Default: damage is an error.
+	// Damaged is called for each damaged range of a segment that is rewritten. It calls add with entries of another
+	// replica (Records), of which Keep then chooses the records. Default: damage is an error.
 	Damaged func(damage *storage.CorruptError, add func(storage.Entry) error) error
 }
 
-// Thin removes records from an entry of a partition. It calls part for each part of the entry that is left, with the number of its records.
-// The payload of a part is valid only until part returns.
+// Thin removes records from an entry of a partition. It calls part for each part of the entry that is left, with the
+// number of its records. The payload of a part is valid only until part returns.
 //
 // Errors: ErrFormat; those of part.
 func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint32) error) error {

@@ -30,21 +30,22 @@ type Key struct {
 type Keys struct {
 	Records []Key // the key of each record
 
-	// Stored is the newest record of the key on which the batch has a condition. It takes all records below Known into account, and
-	// perhaps later ones.
+	// Stored is the newest record of the key on which the batch has a condition. It takes all records below Known into
+	// account, and perhaps later ones.
 	Stored Newest
 	Known  storage.Offset
-	// Lost is set if a newer record than Stored may be lost below Known. It refuses the batch, unless the key has a record from Known on.
+	// Lost is set if a newer record than Stored may be lost below Known. It refuses the batch, unless the key has a
+	// record from Known on.
 	Lost error
 
 	Scattered bool // other partitions may have records of the same keys
 }
 
-// recentKeys has the newest record of each key that this leader has accepted in its term. The caller's directory of keys only has records
-// that are committed, and lags behind. Together they know all records.
+// recentKeys has the newest record of each key that this leader has accepted in its term. The caller's directory of
+// keys only has records that are committed, and lags behind. Together they know all records.
 //
-// It works only while publishers use conditions on keys, so that others do not pay for it. It has two halves. When the newer one is full, it
-// becomes the older one, which is forgotten.
+// It works only while publishers use conditions on keys, so that others do not pay for it. It has two halves. When the
+// newer one is full, it becomes the older one, which is forgotten.
 type recentKeys struct {
 	on, asked    bool           // it works; there was a condition since the halves changed
 	from, middle storage.Offset // the older half has all records from here on; the newer one
@@ -87,7 +88,8 @@ func (r *recentKeys) find(hash uint64) Newest {
 	return r.older[hash]
 }
 
-// TracksKeys reports whether Enqueue needs the keys of all batches. Otherwise only batches with a condition on their key need them.
+// TracksKeys reports whether Enqueue needs the keys of all batches. Otherwise only batches with a condition on their
+// key need them.
 func (p *Partition) TracksKeys() bool { return p.tracksKeys.Load() }
 
 // addKeysLocked notes the keys of a batch that gets the next offset.
@@ -98,21 +100,24 @@ func (p *Partition) addKeysLocked(keys *Keys, count uint32) {
 	}
 }
 
-// ForgetKeys must be called after newest records of keys were removed. From then on, conditions on keys depend on what the caller says.
+// ForgetKeys must be called after newest records of keys were removed. From then on, conditions on keys depend on what
+// the caller says.
 func (p *Partition) ForgetKeys() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.forgetKeysLocked()
 }
 
-// forgetKeysLocked is called when this node begins or stops to lead. The records in flight may be lost, and others may get their offsets.
+// forgetKeysLocked is called when this node begins or stops to lead. The records in flight may be lost, and others may
+// get their offsets.
 func (p *Partition) forgetKeysLocked() {
 	p.keys = recentKeys{}
 	p.tracksKeys.Store(false)
 }
 
-// keyConditionLocked checks a condition on the key of the batch's only record. Records in flight count as stored: if they are lost, so is the
-// batch. If one of them is in the way, waits is true: the batch will be refused as soon as that record is committed.
+// keyConditionLocked checks a condition on the key of the batch's only record. Records in flight count as stored: if
+// they are lost, so is the batch. If one of them is in the way, waits is true: the batch will be refused as soon as
+// that record is committed.
 func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *Keys) (waits bool, err error) {
 	if keys == nil || len(keys.Records) != 1 {
 		return false, rpc.Malformed("batch", "a condition on a key, and no key")

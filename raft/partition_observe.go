@@ -7,7 +7,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Observer receives measurements of a group. Its methods must not block, because Entry runs on the goroutine of the state machine.
+// Observer receives measurements of a group. Its methods must not block, because Entry runs on the goroutine of the
+// state machine.
 type Observer interface {
 	// Entry is called for each entry with records that this node has proposed, after its batches were answered.
 	Entry(EntryTimes)
@@ -44,8 +45,8 @@ func (p *Partition) timesOf(o *outgoing, e storage.Entry) EntryTimes {
 	return t
 }
 
-// writeTimes records when the last few writes to the log began and ended. It has room for more entries than can be stored but not yet
-// applied: maxPipelined of a partition, and a few that raft writes itself.
+// writeTimes records when the last few writes to the log began and ended. It has room for more entries than can be
+// stored but not yet applied: maxPipelined of a partition, and a few that raft writes itself.
 type writeTimes struct {
 	mu   sync.Mutex // used by raft's main goroutine and by the FSM goroutine
 	ring [maxPipelined + reservedSlots]writeTime

@@ -78,7 +78,8 @@ func (p *Partition) hasRoomLocked() bool {
 	return false
 }
 
-// Distance returns the round trip to a majority if the network is what entries wait for, and otherwise 0. It does not block.
+// Distance returns the round trip to a majority if the network is what entries wait for, and otherwise 0. It does not
+// block.
 func (p *Partition) Distance() time.Duration {
 	if !p.pace.far.Load() {
 		return 0

@@ -14,8 +14,8 @@ const (
 	maxRanges = 256
 	// maxProducers is how many producers a partition remembers.
 	maxProducers = 100_000
-	// maxTotalRanges limits the memory that malicious producers can use in a partition, to about 40 MiB. At least 4096 producers can have
-	// all their ranges; ordinary producers need one or two.
+	// maxTotalRanges limits the memory that malicious producers can use in a partition, to about 40 MiB. At least 4096
+	// producers can have all their ranges; ordinary producers need one or two.
 	maxTotalRanges = 1 << 20
 	// producerRetention is how long a partition remembers an idle producer, in elapsed time (partition_state.go).
 	producerRetention = 7 * 24 * time.Hour
@@ -51,7 +51,8 @@ type producer struct {
 	next  uint64 // the sequence that is expected next
 	last  int64  // partitionState.elapsed at its last entry, in ms
 
-	// ranges[dropped:] are the producer's last ranges, ascending. Earlier ones are dropped, and append removes them from the slice later.
+	// ranges[dropped:] are the producer's last ranges, ascending. Earlier ones are dropped, and append removes them
+	// from the slice later.
 	ranges  []seqRange
 	dropped int
 
@@ -73,8 +74,8 @@ func (p *producer) find(sequence, count uint64) (seqRange, bool) {
 	return seqRange{}, false
 }
 
-// producerTable makes publishing idempotent. For each producer it has the sequences of the last batches and their offsets. It changes only
-// when entries are applied, in the same way on every replica.
+// producerTable makes publishing idempotent. For each producer it has the sequences of the last batches and their
+// offsets. It changes only when entries are applied, in the same way on every replica.
 type producerTable struct {
 	limits    tableLimits
 	producers map[uint64]*producer
@@ -83,7 +84,8 @@ type producerTable struct {
 	summed    *producer // the producer that has been idle longest among those with checksums
 	sums      int       // number of producers with checksums
 	ranges    int       // number of ranges of all producers
-	// expired is the highest id that was ever forgotten. An unknown producer with an id up to this one may have been forgotten.
+	// expired is the highest id that was ever forgotten. An unknown producer with an id up to this one may have been
+	// forgotten.
 	expired uint64
 }
 
@@ -142,8 +144,8 @@ func (t *producerTable) append(p *producer, r seqRange) {
 	}
 }
 
-// expire forgets producers that have been idle too long. ms is the elapsed time. If the table exceeds its limits, it also forgets the
-// producers that have been idle longest. It runs after the producers of an entry were recorded.
+// expire forgets producers that have been idle too long. ms is the elapsed time. If the table exceeds its limits, it
+// also forgets the producers that have been idle longest. It runs after the producers of an entry were recorded.
 func (t *producerTable) expire(ms int64) {
 	cutoff := ms - t.limits.retention.Milliseconds()
 	for p := t.oldest; p != nil; p = t.oldest {

@@ -2,7 +2,8 @@ package raft
 
 import "time"
 
-// producerWait delays the next entry briefly, so that the producers whose batches were just acknowledged can add their next batches to it.
+// producerWait delays the next entry briefly, so that the producers whose batches were just acknowledged can add their
+// next batches to it.
 //
 // These producers send again as soon as they get the acknowledgement. Without the wait, the next entry would leave with
 // only the batches that arrived earlier. The others would miss it by one round trip and travel with the entry after it.
@@ -15,9 +16,10 @@ import "time"
 // expected number of batches has arrived, or after the average time that an entry takes. After a
 // wrong guess, some entries do not wait: 1 after the first, then 3, 7 and so on, at most maxSkipped.
 //
-// If fewer than fewBatches batches are expected, the wait is half as long: these producers gain less, and as many batches may arrive by
-// chance. (If all waits were that short, every third entry of 64 batches would leave too early. The full wait costs three connections with
-// 1,000 records a second each: they gain nothing and sometimes wait for each other, and their p50 is 1.11 ms instead of 0.99 ms.)
+// If fewer than fewBatches batches are expected, the wait is half as long: these producers gain less, and as many
+// batches may arrive by chance. (If all waits were that short, every third entry of 64 batches would leave too early.
+// The full wait costs three connections with 1,000 records a second each: they gain nothing and sometimes wait for each
+// other, and their p50 is 1.11 ms instead of 0.99 ms.)
 type producerWait struct {
 	expected int         // batches; 0: no entry waits
 	until    time.Time   // the end of the wait
@@ -33,8 +35,8 @@ const (
 	maxSkipped = 63
 )
 
-// recordLatencyLocked adds the time that an entry took, from seal to apply, to the average. If an entry took more than four times the
-// average, the disk stood still or there was no leader. It then counts as about four times the average.
+// recordLatencyLocked adds the time that an entry took, from seal to apply, to the average. If an entry took more than
+// four times the average, the disk stood still or there was no leader. It then counts as about four times the average.
 func (p *Partition) recordLatencyLocked(d time.Duration) {
 	p.latency += (min(d, 4*p.latency+time.Millisecond) - p.latency) / 8
 }

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// batchOverhead is the memory that a waiting batch needs in addition to its bytes, for its Pending, descriptor and bookkeeping.
+	// batchOverhead is the memory that a waiting batch needs in addition to its bytes, for its Pending, descriptor and
+	// bookkeeping.
 	batchOverhead = 96
 	// maxBatches limits the batches of one entry, so that answering them never takes long.
 	maxBatches = 1 << 14
@@ -21,8 +22,8 @@ const (
 // maxRecords is the largest number of records that the entry's 32-bit count can express.
 const maxRecords = 1<<32 - 1
 
-// Pending is one batch that was given to Publish. The caller fills in the upper half. Committed returns the batch with the lower half
-// filled in. In between, only the partition may use it.
+// Pending is one batch that was given to Publish. The caller fills in the upper half. Committed returns the batch with
+// the lower half filled in. In between, only the partition may use it.
 type Pending struct {
 	Producer uint64 // 0 if the producer is not idempotent
 	Epoch    uint16
@@ -31,22 +32,24 @@ type Pending struct {
 	Owner    any    // for the caller's own use
 	Client   string // if not empty, the batches with this name cannot take all of the Budget
 	sum      uint32 // checksum of the batch
-	// Kafka applies the rules that Kafka's producers expect. A batch that is sent again may have other bytes, such as new times. A producer
-	// that the partition may have forgotten goes on at any sequence. Sequence has only 31 bits, and Enqueue replaces it with the whole number.
+	// Kafka applies the rules that Kafka's producers expect. A batch that is sent again may have other bytes, such as
+	// new times. A producer that the partition may have forgotten goes on at any sequence. Sequence has only 31 bits,
+	// and Enqueue replaces it with the whole number.
 	Kafka bool
 	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
 	If *wire.Conditions
-	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that lasts while the
-	// partition remembers the id.
+	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that
+	// lasts while the partition remembers the id.
 	Window time.Duration
-	// KeepFor has all replicas keep each id for at least that long, as long as it is among the last 262,144. Default: Window. Without
-	// both, ids last two minutes.
+	// KeepFor has all replicas keep each id for at least that long, as long as it is among the last 262,144. Default:
+	// Window. Without both, ids last two minutes.
 	KeepFor time.Duration
 	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
 	Keys *Keys
 	// Times, if not nil, receives the times of the entry that held the batch, unless Err or Duplicate is set.
 	Times *EntryTimes
-	// Buffer, if not nil, has the batch at the start of its Bytes. Enqueue then keeps it instead of a copy, and sets it to nil.
+	// Buffer, if not nil, has the batch at the start of its Bytes. Enqueue then keeps it instead of a copy, and sets it
+	// to nil.
 	Buffer *LargeBuffer
 	// Refusal, if not nil, is the error of Enqueue, unless the batch was sent before.
 	Refusal error
@@ -70,8 +73,9 @@ func (p *Partition) Publish(pend *Pending, b []byte) error {
 	return nil
 }
 
-// Flush submits the queued batches to raft if fewer than InFlight entries are in raft's hands. Otherwise the partition submits them when
-// one of those entries is done, together with all batches that arrive until then. It may also wait a little longer (see producerWait and turn).
+// Flush submits the queued batches to raft if fewer than InFlight entries are in raft's hands. Otherwise the partition
+// submits them when one of those entries is done, together with all batches that arrive until then. It may also wait a
+// little longer (see producerWait and turn).
 func (p *Partition) Flush() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,28 +88,31 @@ func (p *Partition) flushLocked() {
 	}
 }
 
-// Enqueue copies the batch b into the entry that is being filled, and returns at once. The caller must call Flush when it has no more
-// batches. For example, an event loop enqueues all batches of one read and then flushes. If it flushed after each, the first batch would
-// travel alone and all others would wait for it. (64 producers with one batch of 128 B in flight each: 75,000 batches/s if flushed one by
-// one, 120,000 if flushed together, with half the fdatasyncs.)
+// Enqueue copies the batch b into the entry that is being filled, and returns at once. The caller must call Flush when
+// it has no more batches. For example, an event loop enqueues all batches of one read and then flushes. If it flushed
+// after each, the first batch would travel alone and all others would wait for it. (64 producers with one batch of 128
+// B in flight each: 75,000 batches/s if flushed one by one, 120,000 if flushed together, with half the fdatasyncs.)
 //
-// b is the batch as it will be stored and delivered, at most wire.MaxLargeBatch. Enqueue reads only its checksum, to tell a batch that is sent
-// again from a different one. pend describes the batch. The partition answers it through Committed, unless Enqueue returns an error. In
-// that case the batch was not accepted, and pend belongs to the caller again. If the batch was committed before, the answer has its first
-// offset. If it is still in flight, it is answered together with its entry.
+// b is the batch as it will be stored and delivered, at most wire.MaxLargeBatch. Enqueue reads only its checksum, to
+// tell a batch that is sent again from a different one. pend describes the batch. The partition answers it through
+// Committed, unless Enqueue returns an error. In that case the batch was not accepted, and pend belongs to the caller
+// again. If the batch was committed before, the answer has its first offset. If it is still in flight, it is answered
+// together with its entry.
 //
 // A batch above MaxEntryBytes gets an entry of its own. Its bytes count neither for QueueBytes nor for the Budget, where
 // they would crowd out all other batches: the caller limits how many such batches wait.
 //
-// The sequences of a producer count its records. They begin at 0 for a producer that is new to the partition or has a higher epoch.
+// The sequences of a producer count its records. They begin at 0 for a producer that is new to the partition or has a
+// higher epoch.
 //
 // If pend has conditions, the batch is stored only if they hold. Batches in flight count as stored.
 //
-// Errors: ErrNotLeader; ErrOverloaded with a delay; ErrSequenceGap and ErrBadSequence with the expected sequence; ErrProducerFenced;
-// ErrProducerExpired; ErrTooLarge; ErrClosed; ErrFailed. With conditions also *DuplicateError; ErrOffset; ErrKey; ErrUndecided with a delay;
-// ErrRepeatedID.
+// Errors: ErrNotLeader; ErrOverloaded with a delay; ErrSequenceGap and ErrBadSequence with the expected sequence;
+// ErrProducerFenced; ErrProducerExpired; ErrTooLarge; ErrClosed; ErrFailed. With conditions also *DuplicateError;
+// ErrOffset; ErrKey; ErrUndecided with a delay; ErrRepeatedID.
 //
-// Publish, Enqueue and Flush never wait for the disk or for Raft, and may run at the same time on any number of event loops.
+// Publish, Enqueue and Flush never wait for the disk or for Raft, and may run at the same time on any number of event
+// loops.
 func (p *Partition) Enqueue(pend *Pending, b []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

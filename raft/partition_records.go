@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Records calls visit for each record of an entry, with its offset. The record is valid only until visit returns. Error: ErrFormat.
+// Records calls visit for each record of an entry, with its offset. The record is valid only until visit returns.
+// Error: ErrFormat.
 func Records(e storage.Entry, visit func(storage.Offset, *wire.Record)) error {
 	return RecordsFrom(e, 0, func(at storage.Offset, r *wire.Record) bool {
 		visit(at, r)
@@ -41,7 +42,8 @@ func RecordsFrom(e storage.Entry, from storage.Offset, visit func(storage.Offset
 	})
 }
 
-// Single returns a run with only the record at an offset, or nil if the entry does not have the record or wanted refuses it. Error: ErrFormat.
+// Single returns a run with only the record at an offset, or nil if the entry does not have the record or wanted
+// refuses it. Error: ErrFormat.
 func Single(e storage.Entry, at storage.Offset, wanted func(*wire.Record) bool) (run *wire.Run, err error) {
 	o := thinPool.Get().(*thinBuffers)
 	defer thinPool.Put(o)
@@ -85,7 +87,8 @@ func eachBatch(e storage.Entry, visit func(storage.Offset, *wire.Batch) (bool, e
 	return nil
 }
 
-// EntryOf returns a run of records as an entry, as if the log had it without its header. It copies the batches. Error: ErrFormat.
+// EntryOf returns a run of records as an entry, as if the log had it without its header. It copies the batches. Error:
+// ErrFormat.
 func EntryOf(run *wire.Run) (storage.Entry, error) {
 	payload := newPart(make([]byte, 0, entryfmt.KeptHeaderBytes+len(run.Batches)))
 	e := storage.Entry{

@@ -11,8 +11,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// maxRestoredOffsets is how far one call of Restore may move the end of a partition. Free offsets take entries too, one for each maxRecords of
-// them, and all are made before the first is proposed. A million records a second reach this limit after nine years.
+// maxRestoredOffsets is how far one call of Restore may move the end of a partition. Free offsets take entries too, one
+// for each maxRecords of them, and all are made before the first is proposed. A million records a second reach this
+// limit after nine years.
 const maxRestoredOffsets = 1 << 48
 
 // applyRestored applies a restored entry that has its offsets.
@@ -26,14 +27,16 @@ func (p *Partition) applyRestored(e storage.Entry, h entryfmt.Header) {
 	p.cfg.Advanced()
 }
 
-// Restore appends records with the offsets, times and bytes that they had in another log. runs are in the order of their offsets. The partition
-// must end at the first offset that is missing: Restore skips batches below its end. Offsets up to end that no batch covers stay free.
+// Restore appends records with the offsets, times and bytes that they had in another log. runs are in the order of
+// their offsets. The partition must end at the first offset that is missing: Restore skips batches below its end.
+// Offsets up to end that no batch covers stay free.
 //
-// Nobody may publish to the partition at the same time. All entries are written by the rules of that kind of entry (internal/entryfmt/restored.go), so a call whose
-// outcome is unknown can be repeated. It works only on the leader and waits for the commit. It returns where the partition ends.
+// Nobody may publish to the partition at the same time. All entries are written by the rules of that kind of entry
+// (internal/entryfmt/restored.go), so a call whose outcome is unknown can be repeated. It works only on the leader and
+// waits for the commit. It returns where the partition ends.
 //
-// Errors: ErrFormat for batches that cannot be stored, times that go back, and offsets more than 2^48 above the end; ErrNotLeader,
-// ErrUnknownOutcome, ErrFailed, ErrClosed.
+// Errors: ErrFormat for batches that cannot be stored, times that go back, and offsets more than 2^48 above the end;
+// ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
 func (p *Partition) Restore(ctx context.Context, runs []wire.Run, end storage.Offset) (storage.Offset, error) {
 	if !p.IsLeader() {
 		return p.HighWatermark(), p.group.notLeader()

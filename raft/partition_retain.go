@@ -40,8 +40,8 @@ func (p *Partition) Retain(policy Retention, before func(from, to storage.Offset
 	return p.LocalStart(), err
 }
 
-// Exceeds returns the offset below which all committed records of the log exceed the policy. It is the start of a segment. To apply an age
-// limit, it seals the active segment if that is old enough.
+// Exceeds returns the offset below which all committed records of the log exceed the policy. It is the start of a
+// segment. To apply an age limit, it seals the active segment if that is old enough.
 func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 	olderThan := int64(0)
 	if !policy.Since.IsZero() {
@@ -57,8 +57,8 @@ func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 	return min(max(aged, p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan)), p.HighWatermark()), err
 }
 
-// DeleteBelow moves the log start to an offset, which must not be above the high watermark. It works only on the leader. Every replica that
-// applies the new log start frees the space of whole segments in the background.
+// DeleteBelow moves the log start to an offset, which must not be above the high watermark. It works only on the
+// leader. Every replica that applies the new log start frees the space of whole segments in the background.
 //
 // It waits for the commit. Errors: ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
 func (p *Partition) DeleteBelow(to storage.Offset) error {
@@ -101,8 +101,8 @@ func (p *Partition) FollowLogStart(to storage.Offset, leader ServerID) error {
 	return nil
 }
 
-// rollBefore seals the active segment if it began before ms. Otherwise, age limits would never affect a partition that is too quiet to fill
-// a segment. It also takes a snapshot, because Trim keeps a segment until a snapshot covers it.
+// rollBefore seals the active segment if it began before ms. Otherwise, age limits would never affect a partition that
+// is too quiet to fill a segment. It also takes a snapshot, because Trim keeps a segment until a snapshot covers it.
 func (p *Partition) rollBefore(ms int64) error {
 	since, ok := p.cfg.Log.ActiveSince()
 	if !ok || since >= ms {
@@ -146,7 +146,8 @@ func (p *Partition) applyLogStart(to storage.Offset) {
 	p.setLogStart(to)
 }
 
-// setLogStart publishes the log start and trims the log in the background, because deleting files takes too long for the FSM goroutine.
+// setLogStart publishes the log start and trims the log in the background, because deleting files takes too long for
+// the FSM goroutine.
 func (p *Partition) setLogStart(to storage.Offset) {
 	for {
 		now := p.logStart.Load()

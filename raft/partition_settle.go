@@ -9,18 +9,18 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// entrySnapshots is how many snapshots a partition with settled records keeps, with the entries after them. There is one for each segment,
-// so a follower that was away for a short time still gets entries.
+// entrySnapshots is how many snapshots a partition with settled records keeps, with the entries after them. There is
+// one for each segment, so a follower that was away for a short time still gets entries.
 const entrySnapshots = 3
 
-// Settle settles old entries (storage.Log.Settle), so that Rewrite may remove records from them. Only streams that keep the newest records
-// of each key call it. Unlike SettleBelow, it keeps the entries of the last segments.
+// Settle settles old entries (storage.Log.Settle), so that Rewrite may remove records from them. Only streams that keep
+// the newest records of each key call it. Unlike SettleBelow, it keeps the entries of the last segments.
 //
-// grace is how long the record of a deletion stays at least, by Outlived. If a replica was away for longer than half of that, it may have
-// missed such a record, and would keep what was deleted. So it fetches all records again.
+// grace is how long the record of a deletion stays at least, by Outlived. If a replica was away for longer than half of
+// that, it may have missed such a record, and would keep what was deleted. So it fetches all records again.
 //
-// Damaged entries can be repaired more easily before they are settled. So Settle first looks for damage, and calls damaged with it. If that
-// returns true, nothing is settled. damaged may be nil.
+// Damaged entries can be repaired more easily before they are settled. So Settle first looks for damage, and calls
+// damaged with it. If that returns true, nothing is settled. damaged may be nil.
 func (p *Partition) Settle(grace time.Duration, damaged func(*storage.CorruptError) (wait bool)) error {
 	p.group.grace.Store(int64(grace))
 	infos := p.cfg.Log.Snapshots()
@@ -37,11 +37,11 @@ func (p *Partition) Settle(grace time.Duration, damaged func(*storage.CorruptErr
 	return p.written("settling entries", p.cfg.Log.Settle(to))
 }
 
-// SettleBelow settles all entries with records below an offset, so that Rewrite may remove any of these records. All of them must be applied
-// here. It also gives up the segments that lie below the log start.
+// SettleBelow settles all entries with records below an offset, so that Rewrite may remove any of these records. All of
+// them must be applied here. It also gives up the segments that lie below the log start.
 //
-// It returns false if the caller has to call it again a little later. With patient set, the leader waits like that for followers that are
-// about to get the entries. Otherwise they fetch the records by offset, which interrupts them.
+// It returns false if the caller has to call it again a little later. With patient set, the leader waits like that for
+// followers that are about to get the entries. Otherwise they fetch the records by offset, which interrupts them.
 func (p *Partition) SettleBelow(to storage.Offset, patient bool) (bool, error) {
 	log := p.cfg.Log
 	last, err := log.SealBelow(to)
@@ -88,8 +88,8 @@ func (p *Partition) Importing() bool {
 	return false
 }
 
-// Rewrite removes records from settled segments; see storage.Log.Rewrite. It returns the number of records that are left. Every replica does
-// this for itself.
+// Rewrite removes records from settled segments; see storage.Log.Rewrite. It returns the number of records that are
+// left. Every replica does this for itself.
 func (p *Partition) Rewrite(
 	segments []storage.SettledSegment, what Thinning, pause func(bytes int64) error,
 ) (left uint64, err error) {

@@ -23,9 +23,10 @@ import (
 //	in versions 5 and 6: the ids of records (idWindow.append), at least one; in version 6 with their times
 //	in version 4: the state of the attachment, at least one byte, up to the end; in later versions likewise, if there is one
 //
-// Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an entry with a window.
-// A partition with age marks has version 7: Version u8 | the marks (ageMarks.append) | a state of version 3 to 6.
-// Version 2 has no checksums. A batch that is sent again is then not compared with one that was published before.
+// Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an
+// entry with a window. A partition with age marks has version 7: Version u8 | the marks (ageMarks.append) | a state of
+// version 3 to 6. Version 2 has no checksums. A batch that is sent again is then not compared with one that was
+// published before.
 const (
 	stateVersion    = 3
 	attachedVersion = 4
@@ -50,8 +51,8 @@ type partitionState struct {
 	attached []byte // the state of the attachment; set only between encoding and decoding
 }
 
-// maxGap is the longest time between two entries that counts as elapsed. So no producer expires if a clock jumps by years. A partition that
-// gets records less than once an hour remembers its producers longer.
+// maxGap is the longest time between two entries that counts as elapsed. So no producer expires if a clock jumps by
+// years. A partition that gets records less than once an hour remembers its producers longer.
 const maxGap = int64(time.Hour / time.Millisecond)
 
 // advance updates the times with that of an entry with records.
@@ -110,7 +111,8 @@ func (s *partitionState) encode() []byte {
 	return append(b, s.attached...)
 }
 
-// decodeState decodes what encode returned. Only the field attached aliases b. If b is nil, it returns the state before the first entry.
+// decodeState decodes what encode returned. Only the field attached aliases b. If b is nil, it returns the state before
+// the first entry.
 func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	s := &partitionState{table: newProducerTable(limits)}
 	if b == nil {
@@ -230,7 +232,8 @@ func (p *producer) decodeSums(d *varints) error {
 	return nil
 }
 
-// varints reads varints from the front of b. It accepts only the shortest encoding of each, so that a state has exactly one encoding.
+// varints reads varints from the front of b. It accepts only the shortest encoding of each, so that a state has exactly
+// one encoding.
 type varints struct {
 	b   []byte
 	bad bool

@@ -10,8 +10,8 @@ const (
 	// maxSums is the number of batches of one producer whose checksums a partition
 	// remembers. It is the number of batches that a producer may have in flight.
 	maxSums = wire.MaxInFlightBatches
-	// maxSummed is the number of producers with remembered checksums: those that published last. That needs at most 16 MiB. Like the limits
-	// in partition_producers.go, it is part of the state machine.
+	// maxSummed is the number of producers with remembered checksums: those that published last. That needs at most 16
+	// MiB. Like the limits in partition_producers.go, it is part of the state machine.
 	maxSummed = 4096
 )
 

@@ -6,21 +6,23 @@ import (
 )
 
 const (
-	// writeTurns is how many partitions of a node may write a large entry at the same time. It is half of the syncs that a node runs at once,
-	// so that small entries find room beside them.
+	// writeTurns is how many partitions of a node may write a large entry at the same time. It is half of the syncs
+	// that a node runs at once, so that small entries find room beside them.
 	writeTurns = 8
-	// turnBytes is the size of recent entries from which a partition needs a turn. Producers of smaller entries usually wait for their answers
-	// before they send more, so waiting would not make the entry larger.
+	// turnBytes is the size of recent entries from which a partition needs a turn. Producers of smaller entries usually
+	// wait for their answers before they send more, so waiting would not make the entry larger.
 	turnBytes = 16 << 10
-	// longestTurnWait is how long a partition waits for a turn before it writes without one. If the disk hangs, each busy leader must begin a
-	// write to notice that, and to give up its leadership (GroupConfig.DiskStall).
+	// longestTurnWait is how long a partition waits for a turn before it writes without one. If the disk hangs, each
+	// busy leader must begin a write to notice that, and to give up its leadership (GroupConfig.DiskStall).
 	longestTurnWait = 500 * time.Millisecond
 )
 
-// turn is the right of a partition to seal a large entry and to write it. The partitions that share a Budget get their turns in order.
+// turn is the right of a partition to seal a large entry and to write it. The partitions that share a Budget get their
+// turns in order.
 //
-// If more partitions are busy than the disk can sync at once, an entry has to wait. It waits here and not in the log, because here it still takes
-// the batches that arrive. So the disk gets fewer and larger writes, and a batch does not wait for the sync of one entry and then for that of the next.
+// If more partitions are busy than the disk can sync at once, an entry has to wait. It waits here and not in the log,
+// because here it still takes the batches that arrive. So the disk gets fewer and larger writes, and a batch does not
+// wait for the sync of one entry and then for that of the next.
 //
 // A turn ends when the entry is on the disk of this node. So followers that are slow or gone do not delay other partitions.
 type turn struct {
@@ -29,7 +31,8 @@ type turn struct {
 	waited  bool        // awaitTurn is submitting the queue, with or without a turn
 }
 
-// takeTurnLocked reports whether the partition may seal an entry now. If it may not, it submits its queue when its turn comes.
+// takeTurnLocked reports whether the partition may seal an entry now. If it may not, it submits its queue when its turn
+// comes.
 func (p *Partition) takeTurnLocked() bool {
 	t := &p.turn
 	b := p.cfg.Budget

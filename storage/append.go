@@ -11,8 +11,9 @@ import (
 
 const (
 	// minGrowth and maxGrowth bound how many zeros a log without a WAL writes at a time to extend a segment. So an idle
-	// partition uses little disk, and a busy one rarely changes the file's length, which makes a sync slower. A write of minGrowth or
-	// more (less in small segments) gains nothing from zeros written ahead of it: they would only write everything twice.
+	// partition uses little disk, and a busy one rarely changes the file's length, which makes a sync slower. A write
+	// of minGrowth or more (less in small segments) gains nothing from zeros written ahead of it: they would only write
+	// everything twice.
 	minGrowth = 64 << 10
 	maxGrowth = 1 << 20
 )
@@ -24,8 +25,8 @@ const (
 // The log keeps the payloads in memory, so the caller must never change or
 // reuse them. Readers see the entries when Append returns, or a moment earlier.
 //
-// Errors: ErrSequence and ErrTooLarge, with nothing written; ErrClosed. Any other error is a *FailedError, and the log takes no more
-// writes. Some of the entries may then be on disk, but none were acknowledged.
+// Errors: ErrSequence and ErrTooLarge, with nothing written; ErrClosed. Any other error is a *FailedError, and the log
+// takes no more writes. Some of the entries may then be on disk, but none were acknowledged.
 func (l *Log) Append(entries []Entry, commit Index) error {
 	if len(entries) == 0 {
 		return nil
@@ -133,8 +134,8 @@ func (l *Log) store(s *segment, pos int64, last mark) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// encode fills l.vector with the frames of entries, to be written at position at, and returns the state after them. l.headers holds the
-// headers and the padding. Payloads are written from where they are.
+// encode fills l.vector with the frames of entries, to be written at position at, and returns the state after them.
+// l.headers holds the headers and the padding. Payloads are written from where they are.
 func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	if need := len(entries) * (frameBytes + frameAlign); cap(l.headers) < need {
 		l.headers = make([]byte, 0, 2*need)
@@ -142,7 +143,8 @@ func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	l.headers = l.headers[:0]
 	l.vector = l.vector[:0]
 	synced := uint32(at.position)
-	// from is the start of the header bytes that are not in the vector yet. A frame's padding is written together with the next header.
+	// from is the start of the header bytes that are not in the vector yet. A frame's padding is written together with
+	// the next header.
 	from := 0
 	for i := range entries {
 		e := &entries[i]
@@ -196,8 +198,8 @@ func (l *Log) publish(entries []Entry, at, end mark, commit Index) {
 	l.commit = min(max(l.commit, commit), end.index)
 }
 
-// grow makes sure that zeros follow the bytes that are about to be written to [from, end). It writes them first, and always up to the end
-// of a block, so a file with any other length was cut by somebody else.
+// grow makes sure that zeros follow the bytes that are about to be written to [from, end). It writes them first, and
+// always up to the end of a block, so a file with any other length was cut by somebody else.
 func (l *Log) grow(s *segment, from, end int64) error {
 	target := s.zeroedTo(end)
 	if target <= s.ready {
@@ -323,7 +325,8 @@ func (l *Log) roll(size int64) (*segment, error) {
 	return s, nil
 }
 
-// nextCapacity returns the capacity of the segment that follows one of the given capacity: twice as much, if that one was filled.
+// nextCapacity returns the capacity of the segment that follows one of the given capacity: twice as much, if that one
+// was filled.
 func (l *Log) nextCapacity(capacity int64, filled bool) int64 {
 	switch {
 	case capacity == 0:
@@ -334,8 +337,8 @@ func (l *Log) nextCapacity(capacity int64, filled bool) int64 {
 	return min(capacity, l.segmentBytes())
 }
 
-// LimitSegments keeps the active segment and later ones below Config.SegmentBytes, so that retention can free the log in smaller steps. 0 ends that.
-// The log does not store the limit.
+// LimitSegments keeps the active segment and later ones below Config.SegmentBytes, so that retention can free the log
+// in smaller steps. 0 ends that. The log does not store the limit.
 func (l *Log) LimitSegments(bytes int64) { l.segmentLimit.Store(roundUp(bytes, indexBlock)) }
 
 // SegmentLimit returns what LimitSegments has set.
@@ -362,7 +365,8 @@ func (l *Log) seal(s *segment) {
 	s.release() // the writer's own reference
 }
 
-// createSegment durably creates the file of a new segment, from a file of the pool if it has one. The writer holds the segment.
+// createSegment durably creates the file of a new segment, from a file of the pool if it has one. The writer holds the
+// segment.
 func (l *Log) createSegment(meta segmentMeta) (*segment, error) {
 	s := l.newSegment(meta)
 	reused, err := l.cfg.Pool.take(meta.capacity, s.name())

@@ -38,9 +38,9 @@ func (l *Log) SegmentIDs() (ids []uint64) {
 // pauseBytes is how much Check reads between two calls of pause.
 const pauseBytes = 1 << 20
 
-// Check reads a segment and returns its damaged ranges. Nobody may have read it for years, so a caller that wants to know of damage
-// while other replicas are still good checks each segment from time to time. Check calls pause after each MiB or so, with the number of
-// bytes. pause may wait. If it returns an error, Check returns that error.
+// Check reads a segment and returns its damaged ranges. Nobody may have read it for years, so a caller that wants to
+// know of damage while other replicas are still good checks each segment from time to time. Check calls pause after
+// each MiB or so, with the number of bytes. pause may wait. If it returns an error, Check returns that error.
 //
 // Errors: ErrNotFound if the log no longer has the segment; ErrClosed; those of pause.
 func (l *Log) Check(id uint64, pause func(bytes int64) error) (damage []*CorruptError, err error) {

@@ -13,23 +13,25 @@ type Config struct {
 	// Default: the operating system's file system, with Dir itself as the root.
 	FS FS
 
-	// Dir is the directory of this log below the root of FS. It is made of ids ("partitions/17"), never of names that users choose.
+	// Dir is the directory of this log below the root of FS. It is made of ids ("partitions/17"), never of names that
+	// users choose.
 	Dir string
 
 	// Cluster and Partition are written into every file. The log refuses files with other values (ErrForeign).
 	Cluster   [16]byte
 	Partition uint64
 
-	// SegmentBytes is the size of the largest segment. Default 64 MiB. It may be from 4 KiB to just under 4 GiB, because positions are u32.
-	// The log rounds it up to a multiple of 4 KiB. The first segment has 1 MiB (or SegmentBytes, if that is less), and each full segment is
-	// followed by one of twice its size. A segment also ends after 65,536 entries.
+	// SegmentBytes is the size of the largest segment. Default 64 MiB. It may be from 4 KiB to just under 4 GiB,
+	// because positions are u32. The log rounds it up to a multiple of 4 KiB. The first segment has 1 MiB (or
+	// SegmentBytes, if that is less), and each full segment is followed by one of twice its size. A segment also ends
+	// after 65,536 entries.
 	//
 	// Large segments make retention coarse and recovery slow, because recovery
 	// scans the active segment. Each small segment costs a write of the manifest.
 	SegmentBytes int64
 
-	// HotBytes limits how many bytes of the newest entries the log keeps in memory. Default 4 MiB. A negative value keeps none.
-	// Entries above LargeEntry do not count while at least half of Memory is free.
+	// HotBytes limits how many bytes of the newest entries the log keeps in memory. Default 4 MiB. A negative value
+	// keeps none. Entries above LargeEntry do not count while at least half of Memory is free.
 	HotBytes int64
 
 	// Memory is the node-wide budget for the newest entries that logs keep in memory. Default: only HotBytes limits them.
@@ -62,18 +64,19 @@ type Config struct {
 	// they keep their offsets. Default: they count as torn.
 	KeepCorrupt bool
 
-	// OnRoll is called after each sealing of a segment, by the goroutine that writes. It must not block or write to the log.
+	// OnRoll is called after each sealing of a segment, by the goroutine that writes. It must not block or write to the
+	// log.
 	OnRoll func()
 }
 
 // Observer receives measurements of a log. The goroutine that writes calls it, and
 // every acknowledgement waits for that goroutine, so the methods must not block.
 type Observer interface {
-	// Appended is called after each write of entries, when they are durable. bytes is the size of the written frames. sync is the time that
-	// the fdatasync took, with the time it waited for its turn (Config.Syncs or Config.WAL).
+	// Appended is called after each write of entries, when they are durable. bytes is the size of the written frames.
+	// sync is the time that the fdatasync took, with the time it waited for its turn (Config.Syncs or Config.WAL).
 	Appended(entries int, bytes int64, sync time.Duration)
-	// Grew is called before the log extends a file by writing that many zeros, mostly for the entries that it is about to write. The file
-	// system loses at most that many bytes of free space. A checkpoint of the WAL calls it too.
+	// Grew is called before the log extends a file by writing that many zeros, mostly for the entries that it is about
+	// to write. The file system loses at most that many bytes of free space. A checkpoint of the WAL calls it too.
 	Grew(bytes int64)
 }
 

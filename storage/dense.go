@@ -19,15 +19,16 @@ type item struct {
 
 const (
 	denseChunk = 1024
-	// firstChunk is the initial size of the first chunk. It is small because, on a node with many logs, most have few entries.
+	// firstChunk is the initial size of the first chunk. It is small because, on a node with many logs, most have few
+	// entries.
 	firstChunk = 8
 	// maxItems is the largest number of entries in a segment, however small they
 	// are. Every log keeps this index in memory; at this size it takes 2.6 MB.
 	maxItems = 1 << 16
 )
 
-// dense is the index of the active segment. It has an item for every entry. It grows in chunks, so adding an item copies no items once the
-// first chunk is full. Log.mu guards it.
+// dense is the index of the active segment. It has an item for every entry. It grows in chunks, so adding an item
+// copies no items once the first chunk is full. Log.mu guards it.
 type dense struct {
 	first   Index
 	n       int
@@ -94,8 +95,8 @@ func (d *dense) entry(index Index) *item {
 	return d.at(int(index - d.first))
 }
 
-// find returns the index of the entry that holds offset. The caller has checked that there is one. It is the last entry that begins at or
-// before offset, because an entry without records begins at the same offset as the next one.
+// find returns the index of the entry that holds offset. The caller has checked that there is one. It is the last entry
+// that begins at or before offset, because an entry without records begins at the same offset as the next one.
 func (d *dense) find(offset Offset) Index {
 	i := sort.Search(d.n, func(i int) bool { return d.at(i).base > offset })
 	return d.first + Index(i) - 1

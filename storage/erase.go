@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Erase destroys the data of removed logs that recycled files still hold. It deletes the recycled files of the pool. In all logs that are
-// open with this pool, it also cuts off the old bytes after the end of each segment in a recycled file.
-// When Erase returns nil, the data is gone even after a crash. A WAL has its own Erase.
+// Erase destroys the data of removed logs that recycled files still hold. It deletes the recycled files of the pool. In
+// all logs that are open with this pool, it also cuts off the old bytes after the end of each segment in a recycled
+// file. When Erase returns nil, the data is gone even after a crash. A WAL has its own Erase.
 //
 // Logs can write during Erase. They get no recycled files, and the files that they drop are deleted.
 func (p *Pool) Erase() error {
@@ -60,7 +60,8 @@ func (p *Pool) deleteExcess() error {
 	return errors.Join(errs...)
 }
 
-// EraseClosed does what Pool.Erase does to open logs, for a log that is closed. Nobody may open it meanwhile. cfg.FS is required.
+// EraseClosed does what Pool.Erase does to open logs, for a log that is closed. Nobody may open it meanwhile. cfg.FS is
+// required.
 //
 // It refuses a log with a torn tail: the next Open must still find that, and report it. Other errors: those of Open.
 func EraseClosed(cfg Config) error {
@@ -103,8 +104,8 @@ func (l *Log) cutOldBytes() error {
 	return nil
 }
 
-// cutActive cuts the active segment and returns the sealed segments that have old bytes. Those need no lock, because nobody writes to them.
-// If it returns no error, it has counted the caller as a reader, which keeps the files open.
+// cutActive cuts the active segment and returns the sealed segments that have old bytes. Those need no lock, because
+// nobody writes to them. If it returns no error, it has counted the caller as a reader, which keeps the files open.
 func (l *Log) cutActive() (sealed []*segment, err error) {
 	if err := l.beginWrite(); err != nil {
 		return nil, err

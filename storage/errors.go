@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// Errors that a caller may want to handle. Match them with errors.Is. The typed errors below unwrap to one of these and carry details.
+// Errors that a caller may want to handle. Match them with errors.Is. The typed errors below unwrap to one of these and
+// carry details.
 var (
 	ErrClosed     = errors.New("storage: log is closed")
 	ErrFailed     = errors.New("storage: log stopped after a failed write")
@@ -44,9 +45,9 @@ func (e *CorruptError) Unwrap() error { return ErrCorrupt }
 
 // FailedError is returned by every write after one write has failed. It unwraps to ErrFailed and to the cause.
 //
-// The log never retries a failed write. After a failed fsync the kernel marks the pages clean, so a second fsync would report success for
-// data that is lost (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020). Only reopening the log, which reads
-// what the disk holds, shows what survived.
+// The log never retries a failed write. After a failed fsync the kernel marks the pages clean, so a second fsync would
+// report success for data that is lost (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC
+// 2020). Only reopening the log, which reads what the disk holds, shows what survived.
 type FailedError struct {
 	Op  string // the operation that failed first
 	Err error
@@ -58,9 +59,9 @@ func (e *FailedError) Error() string {
 
 func (e *FailedError) Unwrap() []error { return []error{ErrFailed, e.Err} }
 
-// UnreadableError means that the log cannot be opened, because the disk fails to read part of the active segment. The unreadable part may
-// hold the entries that were acknowledged last. So Open neither cuts it off nor treats it as damage: the next attempt may be able to read
-// it. Open changed nothing. The error unwraps to that of the kernel.
+// UnreadableError means that the log cannot be opened, because the disk fails to read part of the active segment. The
+// unreadable part may hold the entries that were acknowledged last. So Open neither cuts it off nor treats it as
+// damage: the next attempt may be able to read it. Open changed nothing. The error unwraps to that of the kernel.
 type UnreadableError struct {
 	Path string
 	Err  error

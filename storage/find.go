@@ -29,9 +29,9 @@ func (l *Log) checkOffsetLocked(offset Offset) error {
 	return nil
 }
 
-// EntryAt calls read with the entry that holds the record at offset. If that record was removed (see Rewrite), the entry is the next one in
-// the segment, which may have no records. The payload is valid only until read returns. EntryAt is the fastest way to read a single record,
-// because a Reader reads ahead.
+// EntryAt calls read with the entry that holds the record at offset. If that record was removed (see Rewrite), the
+// entry is the next one in the segment, which may have no records. The payload is valid only until read returns.
+// EntryAt is the fastest way to read a single record, because a Reader reads ahead.
 //
 // largest is a limit like Reader.Largest; 0 sets none.
 //

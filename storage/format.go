@@ -1,5 +1,5 @@
-// Package storage keeps the log of one partition: a sequence of Raft entries, some of which hold records, in segment files on a local
-// disk. It knows nothing of streams, Raft or the network.
+// Package storage keeps the log of one partition: a sequence of Raft entries, some of which hold records, in segment
+// files on a local disk. It knows nothing of streams, Raft or the network.
 //
 // # Files
 //
@@ -39,15 +39,15 @@
 //	Salt       u64      random, so that a client cannot craft payload bytes that pass for a frame
 //	Reserved   u64      zero
 //
-// The CRC-32C of [Cluster, Reserved) is the segment's seed. The CRC of every frame starts from the seed, so a frame of another segment
-// (left in a recycled file, or misdirected by the disk) is not valid here. The manifest repeats all fields of the header, so a damaged
-// header loses no data.
+// The CRC-32C of [Cluster, Reserved) is the segment's seed. The CRC of every frame starts from the seed, so a frame of
+// another segment (left in a recycled file, or misdirected by the disk) is not valid here. The manifest repeats all
+// fields of the header, so a damaged header loses no data.
 //
-// In a new file everything after the last frame is zero. A recycled file (the manifest says which files are recycled) still holds bytes
-// of its previous owner. There, the rest of the last frame's 4 KiB block and the next block, as far as the segment's capacity reaches,
-// are zero: the write that added the frame cleared them. So the start of a torn write is visible in every file. There is one exception:
-// if the disk lost only the first block of the last write, recovery of a recycled file may not notice. If that write had been synced,
-// the disk lied about the sync.
+// In a new file everything after the last frame is zero. A recycled file (the manifest says which files are recycled)
+// still holds bytes of its previous owner. There, the rest of the last frame's 4 KiB block and the next block, as far
+// as the segment's capacity reaches, are zero: the write that added the frame cleared them. So the start of a torn
+// write is visible in every file. There is one exception: if the disk lost only the first block of the last write,
+// recovery of a recycled file may not notice. If that write had been synced, the disk lied about the sync.
 //
 // # Frame
 //
@@ -72,14 +72,14 @@
 //	Tag       u16  low half of the seed; the search for good frames checks it first, which saves computing most CRCs
 //	Pad       zeros up to the next multiple of 8
 //
-// Synced tells a torn tail from damage. A frame is acknowledged only after a sync, and the next write records where that sync ended.
-// Recovery takes the highest position that a Synced field, or the manifest, proves to be synced:
+// Synced tells a torn tail from damage. A frame is acknowledged only after a sync, and the next write records where
+// that sync ended. Recovery takes the highest position that a Synced field, or the manifest, proves to be synced:
 //
-//   - A bad frame before that position was once whole, so it is damage. Recovery quarantines its range and reports it. Reads never
-//     return it.
-//   - A bad frame at or after that position is what a crash during a write leaves. It was never acknowledged, unless it belongs to the
-//     very last write. Recovery cuts the log there, makes the cut durable by writing zeros, and reports it. Config.KeepCorrupt
-//     and Config.KeepTorn make exceptions.
+//   - A bad frame before that position was once whole, so it is damage. Recovery quarantines its range and reports it.
+//     Reads never return it.
+//   - A bad frame at or after that position is what a crash during a write leaves. It was never acknowledged, unless it
+//     belongs to the very last write. Recovery cuts the log there, makes the cut durable by writing zeros, and reports
+//     it. Config.KeepCorrupt and Config.KeepTorn make exceptions.
 //
 // # Index file
 //
@@ -105,12 +105,14 @@
 //
 // # Settled records
 //
-// A log that keeps only the newest records of each key settles its older entries (Log.Settle): a snapshot stands for them, so they can no
-// longer be read by index, but their records can still be read by offset. The manifest then has version 2.
+// A log that keeps only the newest records of each key settles its older entries (Log.Settle): a snapshot stands for
+// them, so they can no longer be read by index, but their records can still be read by offset. The manifest then has
+// version 2.
 //
-// Log.Rewrite replaces settled segments by a compacted segment. Its header has version 2, and its frames are as above, with these
-// differences: Index and Base may skip values, and an index may repeat, because a frame holds what is left of an entry, or a part of that.
-// Index and Base are those of the original entry. The last frame has no records. Its Index and Base are the end of the segment.
+// Log.Rewrite replaces settled segments by a compacted segment. Its header has version 2, and its frames are as above,
+// with these differences: Index and Base may skip values, and an index may repeat, because a frame holds what is left
+// of an entry, or a part of that. Index and Base are those of the original entry. The last frame has no records. Its
+// Index and Base are the end of the segment.
 //
 // # Write-ahead log
 //
@@ -177,8 +179,8 @@ func envelopeCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[envelopeBytes:])
 }
 
-// openEnvelope checks the first envelopeBytes of b. It returns a *VersionError, or an error that describes the damage. It checks the CRC
-// before the version, so that a flipped bit in Version does not look like a file of a newer program.
+// openEnvelope checks the first envelopeBytes of b. It returns a *VersionError, or an error that describes the damage.
+// It checks the CRC before the version, so that a flipped bit in Version does not look like a file of a newer program.
 func openEnvelope(b []byte, magic, path string) error {
 	if len(b) < envelopeBytes {
 		return fmt.Errorf("%d bytes are too few", len(b))
@@ -323,7 +325,8 @@ func (f *frame) encode(b []byte, seed uint32, payload []byte) {
 	le.PutUint32(b[0:], f.crc)
 }
 
-// decodeFrame reads a frame header without checking its checksum. If the bytes cannot be a frame header, reason says why; else it is "".
+// decodeFrame reads a frame header without checking its checksum. If the bytes cannot be a frame header, reason says
+// why; else it is "".
 func decodeFrame(b []byte, seed uint32) (f frame, reason string) {
 	if len(b) < frameBytes {
 		return frame{}, "the frame header is cut short"

@@ -7,15 +7,16 @@ import "io"
 // Names are slash-separated paths below the root of the FS; "." is the root
 // itself. The log relies only on the crash behaviour that is described here.
 type FS interface {
-	// Create makes an empty file and opens it for reading and writing. It fails if name exists. The name survives a crash only after
-	// SyncDir, the bytes only after Sync.
+	// Create makes an empty file and opens it for reading and writing. It fails if name exists. The name survives a
+	// crash only after SyncDir, the bytes only after Sync.
 	Create(name string) (File, error)
 
 	// Open opens a file for reading and writing. If the file is missing, it returns fs.ErrNotExist.
 	Open(name string) (File, error)
 
-	// Rename renames a file, also to another directory, and replaces new if that exists. After a crash the file has either the old name or
-	// the new one, never both or neither. It certainly has the new name only after SyncDir of the new directory.
+	// Rename renames a file, also to another directory, and replaces new if that exists. After a crash the file has
+	// either the old name or the new one, never both or neither. It certainly has the new name only after SyncDir of
+	// the new directory.
 	Rename(old, new string) error
 
 	// Remove deletes a file or an empty directory.
@@ -42,17 +43,18 @@ type FS interface {
 
 // File is an open file. It is safe to read and write different ranges at the same time.
 //
-// A File may give up its descriptor while it has no unsynced writes. If it cannot get one again, its methods return an *fs.PathError with
-// the Op "open", which the log does not take for damage.
+// A File may give up its descriptor while it has no unsynced writes. If it cannot get one again, its methods return an
+// *fs.PathError with the Op "open", which the log does not take for damage.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
 
-	// WriteVAt writes the buffers one after the other, starting at position pos, as pwritev does. It does not keep the buffers.
+	// WriteVAt writes the buffers one after the other, starting at position pos, as pwritev does. It does not keep the
+	// buffers.
 	WriteVAt(buffers [][]byte, pos int64) (int, error)
 
-	// Sync makes all bytes written so far, and the length of the file, survive a crash (fdatasync). After an error, every byte written
-	// since the last successful Sync may be lost.
+	// Sync makes all bytes written so far, and the length of the file, survive a crash (fdatasync). After an error,
+	// every byte written since the last successful Sync may be lost.
 	Sync() error
 
 	// Truncate shortens the file, or extends it with zeros.
@@ -69,8 +71,8 @@ type File interface {
 
 // Mapping is a file mapped into memory.
 //
-// Reading a page faults if the disk cannot read it, or if the file has been truncated. So read Bytes only on a goroutine that may block,
-// under debug.SetPanicOnFault(true) and with a recover. Never read them after Unmap.
+// Reading a page faults if the disk cannot read it, or if the file has been truncated. So read Bytes only on a
+// goroutine that may block, under debug.SetPanicOnFault(true) and with a recover. Never read them after Unmap.
 type Mapping interface {
 	Bytes() []byte
 	Unmap() error

@@ -9,7 +9,8 @@ import (
 	"github.com/tysonmote/gommap"
 )
 
-// mapping is a gommap.MMap that can be unmapped only once. A second munmap would unmap whatever has been mapped at that address since.
+// mapping is a gommap.MMap that can be unmapped only once. A second munmap would unmap whatever has been mapped at that
+// address since.
 type mapping struct {
 	mu sync.Mutex
 	m  gommap.MMap

@@ -31,8 +31,8 @@ func OSFS(dir string) (FS, error) {
 	return &osFS{root: root, mode: os.O_RDWR}, nil
 }
 
-// ReadFS returns the operating system's file system below dir, for Inspect. It opens files without the right to write, and does not create
-// dir.
+// ReadFS returns the operating system's file system below dir, for Inspect. It opens files without the right to write,
+// and does not create dir.
 func ReadFS(dir string) (FS, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -41,8 +41,9 @@ func ReadFS(dir string) (FS, error) {
 	return inspectFS{&osFS{root: root, mode: os.O_RDONLY}}, nil
 }
 
-// makeRoot creates dir and its missing parents, and syncs the directories that contain them. It also syncs the parent of a dir that exists
-// but is empty, because an earlier process may have created dir and died before it synced the parent.
+// makeRoot creates dir and its missing parents, and syncs the directories that contain them. It also syncs the parent
+// of a dir that exists but is empty, because an earlier process may have created dir and died before it synced the
+// parent.
 func makeRoot(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		if names, err := os.ReadDir(dir); err == nil && len(names) == 0 {

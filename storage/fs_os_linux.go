@@ -12,7 +12,8 @@ import (
 // maxVector is IOV_MAX. The kernel refuses longer vectors.
 const maxVector = 1024
 
-// WriteVAt writes with pwritev. It needs several calls if there are more than maxVector buffers, or if the kernel writes only a part.
+// WriteVAt writes with pwritev. It needs several calls if there are more than maxVector buffers, or if the kernel
+// writes only a part.
 func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	total := 0
 	for len(buffers) > 0 {
@@ -103,8 +104,8 @@ func space(d *os.File) (free, total int64, err error) {
 	return free, total, nil
 }
 
-// blockBytes returns the free space and the total size in bytes. The kernel counts blocks in units of Frsize. Bsize is the best size for a
-// read or write, and on virtiofs it is 256 times as large.
+// blockBytes returns the free space and the total size in bytes. The kernel counts blocks in units of Frsize. Bsize is
+// the best size for a read or write, and on virtiofs it is 256 times as large.
 func blockBytes(st *unix.Statfs_t) (free, total int64) {
 	size := int64(cmp.Or(st.Frsize, st.Bsize))
 	return int64(st.Bavail) * size, int64(st.Blocks) * size

@@ -15,8 +15,9 @@ const (
 
 func hintName(dir string, id uint64) string { return join(dir, fmt.Sprintf("%020d.hint", id)) }
 
-// SaveHints stores data beside the settled segment called id, for example which keys it has, so that the caller need not read the whole
-// segment after a restart. The data go when the segment goes. They are not synced, so a crash may lose them.
+// SaveHints stores data beside the settled segment called id, for example which keys it has, so that the caller need
+// not read the whole segment after a restart. The data go when the segment goes. They are not synced, so a crash may
+// lose them.
 func (l *Log) SaveHints(id uint64, data []byte) error {
 	if len(data) > MaxHintBytes {
 		return fmt.Errorf("%w: hints of %d bytes", ErrTooLarge, len(data))

@@ -9,8 +9,8 @@ const (
 	leastRing = 16
 )
 
-// hotTail keeps the newest entries of a log in memory. The ring holds entries with consecutive indexes, up to the log's last entry, or
-// none. The payloads are the slices that the caller gave to Append. Log.mu guards it.
+// hotTail keeps the newest entries of a log in memory. The ring holds entries with consecutive indexes, up to the log's
+// last entry, or none. The payloads are the slices that the caller gave to Append. Log.mu guards it.
 type hotTail struct {
 	limit  int64 // bytes
 	memory *Memory

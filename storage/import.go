@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// Import brings a log up to a peer's snapshot if the peer has settled the entries in between, so that it cannot send them. The records come
-// from the peer instead, with the offsets that they have everywhere. Add collects them in files that the log does not know yet, while it
-// takes entries as usual. Commit then adds them to the log.
+// Import brings a log up to a peer's snapshot if the peer has settled the entries in between, so that it cannot send
+// them. The records come from the peer instead, with the offsets that they have everywhere. Add collects them in files
+// that the log does not know yet, while it takes entries as usual. Commit then adds them to the log.
 type Import struct {
 	log   *Log
 	after Index  // the last entry of the log that stays
@@ -19,8 +19,8 @@ type Import struct {
 	at    mark
 }
 
-// Import begins an import. The entries up to after stay: they are committed, so the peer has the same. start is the peer's log start. If
-// after is 0, or the log ends below start or is damaged at after, nothing of the log stays.
+// Import begins an import. The entries up to after stay: they are committed, so the peer has the same. start is the
+// peer's log start. If after is 0, or the log ends below start or is damaged at after, nothing of the log stays.
 func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
@@ -108,8 +108,9 @@ func (im *Import) Discard() {
 	im.w = nil
 }
 
-// Commit adds the records to the log, which then begins after the snapshot s, and ends there. s is the peer's snapshot at the end of the
-// records. The entries of the log after the last one that stays are removed first. If the node crashes in between, only they are missing.
+// Commit adds the records to the log, which then begins after the snapshot s, and ends there. s is the peer's snapshot
+// at the end of the records. The entries of the log after the last one that stays are removed first. If the node
+// crashes in between, only they are missing.
 func (im *Import) Commit(s Snapshot) error {
 	l := im.log
 	im.at.offset = max(im.at.offset, im.from)

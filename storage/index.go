@@ -83,8 +83,8 @@ func withTally(b []byte, t tally) []byte {
 // log then rebuilds the index, so no caller outside the package sees this error.
 var errBadIndex = errors.New("storage: bad index")
 
-// sparse reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not read all its pages. An
-// item with a correct checksum is always a correct place to start reading the segment from.
+// sparse reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not read
+// all its pages. An item with a correct checksum is always a correct place to start reading the segment from.
 type sparse struct {
 	seed  uint32
 	items []byte
@@ -140,8 +140,9 @@ func (s *sparse) item(i int) sparseItem {
 	}
 }
 
-// find returns the last item for which before returns true. before must be true for some number of items from the first on, and false for
-// the rest. ok is false if it is true for none. If an item is bad or a page cannot be read, find returns errBadIndex.
+// find returns the last item for which before returns true. before must be true for some number of items from the first
+// on, and false for the rest. ok is false if it is true for none. If an item is bad or a page cannot be read, find
+// returns errBadIndex.
 func (s *sparse) find(before func(sparseItem) bool) (it sparseItem, ok bool, err error) {
 	err = guarded(func() {
 		if i := sort.Search(s.n, func(i int) bool { return !before(s.item(i)) }); i > 0 {

@@ -43,7 +43,8 @@ func Inspect(cfg Config) (*Log, error) {
 	return l, nil
 }
 
-// inspectFS discards writes to files and refuses other changes. So recovery can run as usual, and what it would cut is cut only in memory.
+// inspectFS discards writes to files and refuses other changes. So recovery can run as usual, and what it would cut is
+// cut only in memory.
 type inspectFS struct{ FS }
 
 func (i inspectFS) Create(name string) (File, error) {
@@ -81,8 +82,8 @@ func (i inspectFile) WriteVAt(buffers [][]byte, _ int64) (int, error) {
 // Identity returns the cluster and partition that the log belongs to.
 func (l *Log) Identity() (cluster [16]byte, partition uint64) { return l.cfg.Cluster, l.cfg.Partition }
 
-// Verify reads the whole log, segments and snapshots, and returns every damaged range, oldest first. It may run at the same time as any
-// other method. It skips segments and snapshots that are removed meanwhile.
+// Verify reads the whole log, segments and snapshots, and returns every damaged range, oldest first. It may run at the
+// same time as any other method. It skips segments and snapshots that are removed meanwhile.
 func (l *Log) Verify() ([]*CorruptError, error) {
 	l.mu.RLock()
 	if l.closed {

@@ -2,9 +2,9 @@ package storage
 
 import "sync/atomic"
 
-// Memory is a node-wide budget for the newest entries that logs keep in memory. It never refuses an append. Instead, a log that appends
-// while the node is over budget drops its own oldest entries from memory, until the node is within the budget or the log has none left
-// there. A log that does not append keeps its entries in memory until Cool drops them.
+// Memory is a node-wide budget for the newest entries that logs keep in memory. It never refuses an append. Instead, a
+// log that appends while the node is over budget drops its own oldest entries from memory, until the node is within the
+// budget or the log has none left there. A log that does not append keeps its entries in memory until Cool drops them.
 type Memory struct {
 	limit atomic.Int64
 	used  atomic.Int64
@@ -42,8 +42,8 @@ func (m *Memory) over() bool { return m != nil && m.used.Load() > m.limit.Load()
 // halfUsed reports whether more than half of the budget is in use.
 func (m *Memory) halfUsed() bool { return m != nil && m.used.Load() > m.limit.Load()/2 }
 
-// SyncLimit limits how many syncs run at the same time on a node. Without it, a hundred busy partitions would block a hundred threads, and
-// each additional sync would make the slowest one slower.
+// SyncLimit limits how many syncs run at the same time on a node. Without it, a hundred busy partitions would block a
+// hundred threads, and each additional sync would make the slowest one slower.
 type SyncLimit struct {
 	slots chan struct{}
 	most  atomic.Int64 // the most slots in use at the start of a sync, since the last call of Most

@@ -1,8 +1,8 @@
 package storage
 
-// Look calls each for every entry with records of a settled segment, in order. Unlike a Reader, it also finds the records below the log
-// start whose bytes are still in the file. The payload is valid only until each returns. If each returns an error, Look stops and returns
-// that error. Close waits for it.
+// Look calls each for every entry with records of a settled segment, in order. Unlike a Reader, it also finds the
+// records below the log start whose bytes are still in the file. The payload is valid only until each returns. If each
+// returns an error, Look stops and returns that error. Close waits for it.
 //
 // Errors: ErrNotFound if the log no longer has the segment; *CorruptError if it is damaged; ErrClosed.
 func (l *Log) Look(id uint64, each func(Entry) error) error {
@@ -15,8 +15,8 @@ func (l *Log) Look(id uint64, each func(Entry) error) error {
 	return l.scanSettled(s, func(e Entry, _ int64) error { return each(e) }, func(g *gap) error { return l.corrupt(s, g) })
 }
 
-// scanSettled calls each for every entry with records of s, which the caller holds, with the bytes that were read since the last call. For
-// each damaged range it calls damaged.
+// scanSettled calls each for every entry with records of s, which the caller holds, with the bytes that were read since
+// the last call. For each damaged range it calls damaged.
 func (l *Log) scanSettled(s *segment, each func(Entry, int64) error, damaged func(*gap) error) error {
 	scan := s.scanner(s.meta.end)
 	read := scan.at.position
@@ -43,8 +43,8 @@ func (l *Log) scanSettled(s *segment, each func(Entry, int64) error, damaged fun
 	return nil
 }
 
-// SealBelow seals the active segment if it may hold records below an offset. It returns the last entry of the segments that may hold such
-// records. When a snapshot at or above that entry exists, Settle can settle them.
+// SealBelow seals the active segment if it may hold records below an offset. It returns the last entry of the segments
+// that may hold such records. When a snapshot at or above that entry exists, Settle can settle them.
 func (l *Log) SealBelow(to Offset) (Index, error) {
 	l.mu.RLock()
 	active := l.activeLocked()
@@ -66,6 +66,6 @@ func (l *Log) SealBelow(to Offset) (Index, error) {
 	return last, nil
 }
 
-// Leaving returns how many files of removed or replaced segments still hold their bytes, because somebody reads them. When it is 0,
-// Pool.Erase destroys what was removed before.
+// Leaving returns how many files of removed or replaced segments still hold their bytes, because somebody reads them.
+// When it is 0, Pool.Erase destroys what was removed before.
 func (l *Log) Leaving() int { return int(l.leaving.Load()) }

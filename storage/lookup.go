@@ -7,8 +7,9 @@ import (
 	"sort"
 )
 
-// Entry returns the entry at index i. It returns an entry from memory if the log still has it there; the caller must not change its
-// payload. Else it reads and verifies the entry from disk into new memory. The payload stays valid for ever.
+// Entry returns the entry at index i. It returns an entry from memory if the log still has it there; the caller must
+// not change its payload. Else it reads and verifies the entry from disk into new memory. The payload stays valid for
+// ever.
 //
 // Errors: ErrNotFound outside [First, Last]; *CorruptError if the entry lies in a damaged range; ErrClosed.
 func (l *Log) Entry(i Index) (Entry, error) { return l.entry(i, true) }
@@ -145,10 +146,12 @@ func (l *Log) readEntry(p place, i Index) (Entry, error) {
 	}
 }
 
-// Scan calls each for every entry of [from, to], in order, including entries without records. A payload is valid only until each returns,
-// because Scan reads through one window, and each must not change it. If each returns an error, Scan stops and returns that error.
+// Scan calls each for every entry of [from, to], in order, including entries without records. A payload is valid only
+// until each returns, because Scan reads through one window, and each must not change it. If each returns an error,
+// Scan stops and returns that error.
 //
-// Errors: ErrNotFound if an entry is not in the log; *CorruptError if an entry is damaged; ErrClosed; and errors from reading the disk.
+// Errors: ErrNotFound if an entry is not in the log; *CorruptError if an entry is damaged; ErrClosed; and errors from
+// reading the disk.
 func (l *Log) Scan(from, to Index, each func(Entry) error) error {
 	var window []byte
 	for from <= to {
@@ -205,7 +208,8 @@ func (l *Log) scanPlace(
 	return from, scan.window, nil
 }
 
-// releaseLater releases s only when another segment takes its place, so that s stays open: entries on disk are mostly read in order.
+// releaseLater releases s only when another segment takes its place, so that s stays open: entries on disk are mostly
+// read in order.
 func (l *Log) releaseLater(s *segment) {
 	if old := l.idle.Swap(s); old != nil {
 		old.release()
@@ -243,8 +247,9 @@ func (l *Log) segmentOf(i Index) *segment {
 	return l.segments[n-1]
 }
 
-// segmentAt returns the segment that holds the record at offset. The caller has checked that there is one. It is the last segment that
-// begins at or before offset, because a segment without records begins at the same offset as the next one.
+// segmentAt returns the segment that holds the record at offset. The caller has checked that there is one. It is the
+// last segment that begins at or before offset, because a segment without records begins at the same offset as the next
+// one.
 func (l *Log) segmentAt(offset Offset) *segment {
 	n := sort.Search(len(l.segments), func(n int) bool { return l.segments[n].meta.base > offset })
 	return l.segments[n-1]

@@ -21,8 +21,9 @@ const (
 	maxManifestBytes = 1 << 30
 )
 
-// manifest lists everything that a log consists of. The log replaces the file as a whole (temporary file, sync, rename, sync of the
-// directory), so exactly one manifest is in force at any moment. Files that it does not list are not part of the log.
+// manifest lists everything that a log consists of. The log replaces the file as a whole (temporary file, sync, rename,
+// sync of the directory), so exactly one manifest is in force at any moment. Files that it does not list are not part
+// of the log.
 type manifest struct {
 	cluster   [16]byte
 	partition uint64
@@ -189,8 +190,8 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 	return m, m.check()
 }
 
-// version returns the version of the manifest's format. It is settledVersion if the log has settled records. A program that does not know
-// them would delete them.
+// version returns the version of the manifest's format. It is settledVersion if the log has settled records. A program
+// that does not know them would delete them.
 func (m *manifest) version() uint32 {
 	if m.head.offset > m.start || slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.thin }) {
 		return settledVersion
@@ -230,7 +231,8 @@ func (s *segmentMeta) decode(b []byte) error {
 	return nil
 }
 
-// check verifies what the rest of the package relies on: the segments follow one another without a gap, beginning at the head.
+// check verifies what the rest of the package relies on: the segments follow one another without a gap, beginning at
+// the head.
 func (m *manifest) check() error {
 	at := m.head
 	for i := range m.segments {

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// checkOrphans checks the files that m does not list. If a segment has a number that m has not assigned yet, the log created it and crashed
-// before the commit, so it holds no frame. If it does hold a frame, m is an old copy of the manifest, and removing the file would destroy
-// data. checkOrphans then returns an error.
+// checkOrphans checks the files that m does not list. If a segment has a number that m has not assigned yet, the log
+// created it and crashed before the commit, so it holds no frame. If it does hold a frame, m is an old copy of the
+// manifest, and removing the file would destroy data. checkOrphans then returns an error.
 //
 // It also makes sure that the numbers of these files are not used again.
 func (l *Log) checkOrphans(m *manifest, names []string) error {
@@ -41,8 +41,8 @@ func (l *Log) checkOrphans(m *manifest, names []string) error {
 	return nil
 }
 
-// holdsFrame reports whether the segment file n begins with a header of this log and this number, followed by a good frame. The header of a
-// recycled file may still be that of another segment.
+// holdsFrame reports whether the segment file n begins with a header of this log and this number, followed by a good
+// frame. The header of a recycled file may still be that of another segment.
 func (l *Log) holdsFrame(n string, number uint64) (bool, error) {
 	f, err := l.fs.Open(join(l.dir, n))
 	if err != nil {
@@ -110,8 +110,8 @@ func removeOrphan(fsys FS, dir, n string, pool *Pool) {
 	_ = fsys.Remove(join(dir, n))
 }
 
-// purge deletes the files of a log whose manifest says that it was removed. It deletes the manifest last, after the other deletions are
-// durable. Otherwise a crash could bring back data without a manifest.
+// purge deletes the files of a log whose manifest says that it was removed. It deletes the manifest last, after the
+// other deletions are durable. Otherwise a crash could bring back data without a manifest.
 func (l *Log) purge() error {
 	fsys := l.fs
 	dir := l.dir

@@ -11,9 +11,10 @@ const (
 	defaultPoolBytes = 1 << 30
 	maxPoolFiles     = 4096
 
-	// zeroWrite is the size of one write of zeros. The page cache keeps pieces as large as the writes that made them, and a small write
-	// later goes through all blocks of its piece. Measured: the time of a write and its fdatasync, relative to pieces of 1 MiB, in two
-	// runs: 0.63 and 0.90 for 304 B, 1.01 and 0.87 for 12 KB, 1.12 and 1.00 for 1 MiB.
+	// zeroWrite is the size of one write of zeros. The page cache keeps pieces as large as the writes that made them,
+	// and a small write later goes through all blocks of its piece. Measured: the time of a write and its fdatasync,
+	// relative to pieces of 1 MiB, in two runs: 0.63 and 0.90 for 304 B, 1.01 and 0.87 for 12 KB, 1.12 and 1.00 for 1
+	// MiB.
 	zeroWrite = 64 << 10
 )
 
@@ -31,9 +32,10 @@ func writeZeros(file File, pos, end int64) error {
 
 // Pool keeps segment files that no log uses, for all logs of a node. These recycled files still hold old bytes.
 //
-// Logs move files into and out of the pool by renaming them and never delete a file themselves: on a file system mounted with discard, a
-// deletion stalls all syncs that run at the same time (p99.9 rises from 0.9 to 11.5 ms). One goroutine deletes files that exceed the limit.
-// A log takes a recycled file as it is. With each write it then clears the bytes directly after the new end.
+// Logs move files into and out of the pool by renaming them and never delete a file themselves: on a file system
+// mounted with discard, a deletion stalls all syncs that run at the same time (p99.9 rises from 0.9 to 11.5 ms). One
+// goroutine deletes files that exceed the limit. A log takes a recycled file as it is. With each write it then clears
+// the bytes directly after the new end.
 type Pool struct {
 	fs  FS
 	dir string
@@ -61,7 +63,8 @@ type poolFile struct {
 	size int64
 }
 
-// NewPool returns the pool in dir, with the files that an earlier process left there. maxBytes limits their total size; 0 means 1 GiB.
+// NewPool returns the pool in dir, with the files that an earlier process left there. maxBytes limits their total size;
+// 0 means 1 GiB.
 func NewPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 	p, err := newPool(fsys, dir, maxBytes)
 	if err != nil {
@@ -196,7 +199,8 @@ func (p *Pool) take(size int64, name string) (bool, error) {
 	return true, p.fs.Rename(f.name, name)
 }
 
-// largestUsedLocked returns the position in p.used of the largest recycled file of at most size bytes, or -1 if there is none.
+// largestUsedLocked returns the position in p.used of the largest recycled file of at most size bytes, or -1 if there
+// is none.
 func (p *Pool) largestUsedLocked(size int64) int {
 	best := -1
 	for i, u := range p.used {

@@ -7,8 +7,9 @@ import (
 	"sync"
 )
 
-// Reader reads the entries that hold records, in order, and follows the end of the log as it grows. While it is in a segment, that
-// segment's file is neither closed nor recycled, so close a Reader that you no longer need. It is not safe for concurrent use.
+// Reader reads the entries that hold records, in order, and follows the end of the log as it grows. While it is in a
+// segment, that segment's file is neither closed nor recycled, so close a Reader that you no longer need. It is not
+// safe for concurrent use.
 type Reader struct {
 	log      *Log
 	position Offset
@@ -63,7 +64,8 @@ func (r *Reader) within(entries []Entry, from Offset) ([]Entry, error) {
 type Older interface {
 	// Has reports whether there are records from an offset on. It never blocks.
 	Has(Offset) bool
-	// Read does what Reader.Next does, from a position that it returns as it is afterwards. The entries stay valid. It may block for long.
+	// Read does what Reader.Next does, from a position that it returns as it is afterwards. The entries stay valid. It
+	// may block for long.
 	Read(from, limit Offset, maxBytes int) (entries []Entry, next Offset, err error)
 }
 
@@ -78,7 +80,8 @@ const maxIdleWindow = LargeEntry
 // maxIdleEntries is how many entries a Reader keeps room for after Leave.
 const maxIdleEntries = 16
 
-// windowPool holds buffers of readers that have left. Otherwise each would be new, and garbage would pile up faster than it is collected.
+// windowPool holds buffers of readers that have left. Otherwise each would be new, and garbage would pile up faster
+// than it is collected.
 var windowPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // Reader returns a reader that starts at from. That record need not exist yet.
@@ -101,8 +104,9 @@ func (r *Reader) Close() { r.Leave() }
 // Holds reports whether the reader holds a segment. The file of a held segment stays, even if retention drops the segment.
 func (r *Reader) Holds() bool { return r.segment != nil }
 
-// Leave releases the segment and most of the reader's memory, but keeps the position. Call it if the reader will not be used for a while.
-// The result of the last call is then no longer valid. If Holds returns true, Leave may access the disk. So may Seek and Close.
+// Leave releases the segment and most of the reader's memory, but keeps the position. Call it if the reader will not be
+// used for a while. The result of the last call is then no longer valid. If Holds returns true, Leave may access the
+// disk. So may Seek and Close.
 func (r *Reader) Leave() {
 	r.leave()
 	if w := r.window; w != nil {
@@ -131,9 +135,9 @@ func (r *Reader) leave() {
 	s.release()
 }
 
-// NextHot does what Next does, but only from memory. It never waits and reads neither disk nor mapped memory, so an event loop may call it.
-// If the position is not in memory, it returns ErrCold. The caller must never change the payloads. They stay valid for ever, but the slice
-// of entries only until the next call.
+// NextHot does what Next does, but only from memory. It never waits and reads neither disk nor mapped memory, so an
+// event loop may call it. If the position is not in memory, it returns ErrCold. The caller must never change the
+// payloads. They stay valid for ever, but the slice of entries only until the next call.
 func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 	l := r.log
 	l.mu.RLock()
@@ -151,16 +155,17 @@ func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 	return r.within(r.entries, from)
 }
 
-// Next returns entries that hold records of [Position, limit), in order, and moves past them. If there is such an entry, it returns at
-// least one. It returns at most maxBytes of payload, unless the first entry alone is larger, and may return fewer entries than there are.
-// If there is nothing below limit yet, it returns nil, nil. The first entry may begin before Position. Next skips entries without records,
-// and offsets that Rewrite removed, so Position may rise without a result.
+// Next returns entries that hold records of [Position, limit), in order, and moves past them. If there is such an
+// entry, it returns at least one. It returns at most maxBytes of payload, unless the first entry alone is larger, and
+// may return fewer entries than there are. If there is nothing below limit yet, it returns nil, nil. The first entry
+// may begin before Position. Next skips entries without records, and offsets that Rewrite removed, so Position may rise
+// without a result.
 //
 // Entries and payloads are valid until the next call. The caller must not
 // change them: they are in the log's memory or in the reader's buffer.
 //
-// Errors: ErrOutOfRange if Position is below the log start; *CorruptError if it lies in a damaged range (to continue, Seek to its End);
-// *LargeError; ErrClosed; and errors from reading the disk.
+// Errors: ErrOutOfRange if Position is below the log start; *CorruptError if it lies in a damaged range (to continue,
+// Seek to its End); *LargeError; ErrClosed; and errors from reading the disk.
 func (r *Reader) Next(limit Offset, maxBytes int) ([]Entry, error) {
 	for {
 		entries, err := r.next(limit, maxBytes)

@@ -17,8 +17,8 @@ type Report struct {
 	ScannedBytes int64 // bytes scanned in the active segment
 	ScanTime     time.Duration
 
-	// The next fields describe a torn tail that Open cut off. No frame in it proved that it had ever been synced. CutBytes is the number of
-	// bytes up to the last one that was not zero.
+	// The next fields describe a torn tail that Open cut off. No frame in it proved that it had ever been synced.
+	// CutBytes is the number of bytes up to the last one that was not zero.
 	//
 	// CutNonZero is true if there was such a byte, or if the file had a length that the log never
 	// leaves. An acknowledged entry may then be lost, if it belonged to the very last write. So
@@ -30,8 +30,8 @@ type Report struct {
 	CutPath     string
 	CutPosition int64
 
-	// Damaged lists ranges that were once durable and cannot be read. They stay in the log, and reading them returns a *CorruptError. Open
-	// finds damage in the active segment, and segments that are missing or too short.
+	// Damaged lists ranges that were once durable and cannot be read. They stay in the log, and reading them returns a
+	// *CorruptError. Open finds damage in the active segment, and segments that are missing or too short.
 	Damaged []*CorruptError
 
 	// Orphans is how many files Open removed from the directory because the manifest did not list them.
@@ -40,7 +40,8 @@ type Report struct {
 
 // Open opens the log in cfg.Dir and recovers it. If the directory is missing or empty, Open creates a log.
 //
-// Open scans only the active segment. It durably cuts off a torn tail, and quarantines damage before the synced end. See Report.
+// Open scans only the active segment. It durably cuts off a torn tail, and quarantines damage before the synced end.
+// See Report.
 //
 // These errors leave everything unchanged:
 //   - ErrForeign, ErrVersion
@@ -95,8 +96,8 @@ func (l *Log) open() error {
 			WantedPartition: l.cfg.Partition,
 		}
 	}
-	// If a process died after it renamed the manifest and before it synced the directory, a power cut can still restore the old manifest.
-	// So Open syncs the directory before it acts on this manifest.
+	// If a process died after it renamed the manifest and before it synced the directory, a power cut can still restore
+	// the old manifest. So Open syncs the directory before it acts on this manifest.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return fmt.Errorf("storage: sync %s: %w", l.dir, err)
 	}
@@ -221,7 +222,8 @@ func (l *Log) recoverActive() error {
 	return nil
 }
 
-// checkHeader returns an error if the segment belongs to another log. It only reports a damaged header, because nothing is lost with it.
+// checkHeader returns an error if the segment belongs to another log. It only reports a damaged header, because nothing
+// is lost with it.
 func (l *Log) checkHeader(s *segment) error {
 	var b [headerBytes]byte
 	if _, err := s.file.ReadAt(b[:], 0); err != nil && !errors.Is(err, io.EOF) {
@@ -268,12 +270,13 @@ type found struct {
 // scanActive reads the whole file of s, which has size bytes. It finds the
 // frames and the gaps between them, and decides which gaps are damage.
 //
-// The manifest and the Synced fields of the frames prove that everything before some position was synced. A gap that begins before that
-// position is damage and stays part of the log. The first gap that begins at or after it is the torn tail: the log ends there, whatever
-// follows. Good frames of the same torn write may follow. They prove nothing, because their Synced is the position where that write began.
+// The manifest and the Synced fields of the frames prove that everything before some position was synced. A gap that
+// begins before that position is damage and stays part of the log. The first gap that begins at or after it is the torn
+// tail: the log ends there, whatever follows. Good frames of the same torn write may follow. They prove nothing,
+// because their Synced is the position where that write began.
 //
-// In a recycled file, the bytes far after the end may belong to another segment. There, scanActive checks only the bytes directly after the
-// end, which every write clears. It also looks for good frames, which belong to a torn write.
+// In a recycled file, the bytes far after the end may belong to another segment. There, scanActive checks only the
+// bytes directly after the end, which every write clears. It also looks for good frames, which belong to a torn write.
 func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 	end := roundUp(max(size, s.meta.end.position), frameAlign)
 	scan := scanner{
@@ -392,8 +395,8 @@ func (l *Log) repairFile(s *segment, size int64, f found) error {
 		return nil // as after a clean stop
 	}
 	if rewrite {
-		// These frames may be only in the page cache. If the last process died after a failed sync, the cache wrongly treats them as
-		// written. Writing them again makes the sync below write them to disk.
+		// These frames may be only in the page cache. If the last process died after a failed sync, the cache wrongly
+		// treats them as written. Writing them again makes the sync below write them to disk.
 		b := make([]byte, f.end.position-f.proven)
 		if _, err := s.file.ReadAt(b, f.proven); err != nil && !errors.Is(err, io.EOF) {
 			return &UnreadableError{Path: s.name(), Err: err}
@@ -404,7 +407,8 @@ func (l *Log) repairFile(s *segment, size int64, f found) error {
 	}
 	used := f.used
 	if rewrite && s.meta.reused {
-		// The zeros after these frames were written together with them. If they did not reach the disk, old bytes are still there.
+		// The zeros after these frames were written together with them. If they did not reach the disk, old bytes are
+		// still there.
 		used = max(used, s.ready)
 	}
 	if err := writeZeros(s.file, f.end.position, used); err != nil {
@@ -447,8 +451,8 @@ func (l *Log) checkSealed() error {
 	return nil
 }
 
-// gaps scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or so it calls pause, if that is
-// not nil.
+// gaps scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or so it
+// calls pause, if that is not nil.
 func (l *Log) gaps(s *segment, end mark, pause func(bytes int64) error, report func(*CorruptError)) error {
 	if err := s.hold(); err != nil {
 		if damage, ok := errors.AsType[*CorruptError](l.openError(s, end, err)); ok {

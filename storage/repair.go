@@ -9,12 +9,12 @@ import (
 
 // Repairing says how Repair gets damaged entries and how fast it may go.
 type Repairing struct {
-	// Fill is called for each damaged range, in order. It calls add with entries of that range, in order, as another replica has them. What
-	// it leaves out stays damaged. add does not keep the payload. Required.
+	// Fill is called for each damaged range, in order. It calls add with entries of that range, in order, as another
+	// replica has them. What it leaves out stays damaged. add does not keep the payload. Required.
 	Fill func(damage *CorruptError, add func(Entry) error) error
 
-	// Pause is called after each MiB or so that was read and written, with the number of bytes. It may wait. If it returns an error, Repair
-	// stops and changes nothing. Close waits for it. Default: no pause.
+	// Pause is called after each MiB or so that was read and written, with the number of bytes. It may wait. If it
+	// returns an error, Repair stops and changes nothing. Close waits for it. Default: no pause.
 	Pause func(bytes int64) error
 }
 
@@ -32,14 +32,16 @@ type Range struct {
 	Start, End           Offset
 }
 
-// Repair writes the segment that holds entry i again, with the entries that how.Fill adds in place of damaged ones. If the segment is the
-// active one, Repair seals it first. The entries are the same as before the damage: index, term, offsets, type, time and payload. After a
-// crash, the log has either the old segment or the new one. If Fill adds nothing, the old one stays.
+// Repair writes the segment that holds entry i again, with the entries that how.Fill adds in place of damaged ones. If
+// the segment is the active one, Repair seals it first. The entries are the same as before the damage: index, term,
+// offsets, type, time and payload. After a crash, the log has either the old segment or the new one. If Fill adds
+// nothing, the old one stays.
 //
 // Ranges that stay damaged keep their bytes, because somebody may still recover records from them by hand.
 //
-// Errors, all without a change: ErrNotFound if the log does not have the entry or the segment is compacted; ErrSequence if an entry does not
-// fit in its place; ErrTooLarge; ErrClosed; those of how. *FailedError means that the log could not commit the change.
+// Errors, all without a change: ErrNotFound if the log does not have the entry or the segment is compacted; ErrSequence
+// if an entry does not fit in its place; ErrTooLarge; ErrClosed; those of how. *FailedError means that the log could
+// not commit the change.
 func (l *Log) Repair(i Index, how Repairing) (Repaired, error) {
 	s, meta, err := l.sealedWith(i)
 	if err != nil {
@@ -64,7 +66,8 @@ func (l *Log) Repair(i Index, how Repairing) (Repaired, error) {
 	return r.done, r.commit()
 }
 
-// sealedWith returns the segment that holds entry i, and its description, which must not change before the repair is committed.
+// sealedWith returns the segment that holds entry i, and its description, which must not change before the repair is
+// committed.
 func (l *Log) sealedWith(i Index) (*segment, segmentMeta, error) {
 	for {
 		l.mu.RLock()
@@ -204,8 +207,8 @@ func (r *repair) add(e Entry) error {
 	return r.w.add(e)
 }
 
-// leave leaves the entries up to the one at to damaged. The new file gets the damaged bytes, and at least as much room as a scan expects
-// (scanner.plausible).
+// leave leaves the entries up to the one at to damaged. The new file gets the damaged bytes, and at least as much room
+// as a scan expects (scanner.plausible).
 func (r *repair) leave(to mark) error {
 	at := r.w.at
 	if at.index == to.index && at.offset == to.offset {

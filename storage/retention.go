@@ -2,9 +2,10 @@ package storage
 
 import "fmt"
 
-// Trim moves the log start to the given offset. Reads below the log start are refused. Trim looks for the newest snapshot at or below that
-// offset. That becomes the log-start snapshot: Trim drops the older snapshots, and recycles the sealed segments that it covers completely.
-// If there is no such snapshot, only the log start moves, because a replica that lacks the older entries still needs them.
+// Trim moves the log start to the given offset. Reads below the log start are refused. Trim looks for the newest
+// snapshot at or below that offset. That becomes the log-start snapshot: Trim drops the older snapshots, and recycles
+// the sealed segments that it covers completely. If there is no such snapshot, only the log start moves, because a
+// replica that lacks the older entries still needs them.
 //
 // An offset below the current log start changes nothing. An offset above the log's end is ErrOutOfRange.
 func (l *Log) Trim(to Offset) error {
@@ -79,8 +80,8 @@ func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
 	return nil
 }
 
-// RetentionPoint returns the highest log start that the limits ask for, or the current log start if they ask for none. It counts only whole
-// sealed segments. A segment can be deleted, oldest first, if any of these is true:
+// RetentionPoint returns the highest log start that the limits ask for, or the current log start if they ask for none.
+// It counts only whole sealed segments. A segment can be deleted, oldest first, if any of these is true:
 //
 //	maxBytes    is more than 0, and the log without the segment still has at least that many bytes (RecordBytes)
 //	maxRecords  is more than 0, and the log without the segment still has at least that many records
@@ -109,8 +110,8 @@ func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Of
 	return point
 }
 
-// ActiveSince returns the time of the first entry with records in the active segment. ok is false if there is none. Retention deletes only
-// sealed segments, so call Roll if that time is older than the age limit.
+// ActiveSince returns the time of the first entry with records in the active segment. ok is false if there is none.
+// Retention deletes only sealed segments, so call Roll if that time is older than the age limit.
 func (l *Log) ActiveSince() (ms int64, ok bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

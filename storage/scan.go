@@ -10,8 +10,8 @@ import (
 // scanChunk is how many bytes a scanner reads at a time.
 const scanChunk = 256 << 10
 
-// scanner walks through the frames of a segment file in order and verifies each. It reads through a window, so a payload that it returns is
-// valid until the next call that moves the window.
+// scanner walks through the frames of a segment file in order and verifies each. It reads through a window, so a
+// payload that it returns is valid until the next call that moves the window.
 //
 // A frame is good if its checksum is right and it is also the expected frame: it has
 // the next index and the next offset, and it records the CRC of the previous frame.
@@ -88,8 +88,8 @@ func (s *scanner) fill(pos, n int64) error {
 	return nil
 }
 
-// readBlocks reads b block by block. It leaves zeros, which never decode as a frame, for each block that the disk cannot read. It
-// returns an error if the file cannot be opened, because that says nothing about its blocks.
+// readBlocks reads b block by block. It leaves zeros, which never decode as a frame, for each block that the disk
+// cannot read. It returns an error if the file cannot be opened, because that says nothing about its blocks.
 func (s *scanner) readBlocks(b []byte, pos int64) (int, error) {
 	const block = 4 << 10
 	done := 0
@@ -222,8 +222,8 @@ func (s *scanner) checkKnown() *gap {
 	return &gap{from: from, to: s.known, reason: "entries are missing"}
 }
 
-// resynchronise finds the next good frame after a bad one and moves there. It searches no further than the known position, because the
-// state there is certain. If there is no good frame, it returns io.EOF and does not move.
+// resynchronise finds the next good frame after a bad one and moves there. It searches no further than the known
+// position, because the state there is certain. If there is no good frame, it returns io.EOF and does not move.
 func (s *scanner) resynchronise(reason string) (*gap, error) {
 	from := s.at
 	stop := s.end
@@ -260,7 +260,8 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 		if bad != "" {
 			continue
 		}
-		// The term of the entry before f is unknown. f's own term is an upper bound, and the next frames are checked against it.
+		// The term of the entry before f is unknown. f's own term is an upper bound, and the next frames are checked
+		// against it.
 		s.moveTo(mark{position: pos, index: f.index - 1, term: f.term, offset: f.base, crc: f.previous}, true)
 		return &gap{from: from, to: s.at, reason: reason}, nil
 	}
@@ -298,8 +299,8 @@ func (s *scanner) candidate(pos, stop int64) (int64, error) {
 	return -1, nil
 }
 
-// plausible reports whether f can be at pos, if the state at from is known and everything in between is unreadable. It checks that no more
-// entries are missing than fit in between.
+// plausible reports whether f can be at pos, if the state at from is known and everything in between is unreadable. It
+// checks that no more entries are missing than fit in between.
 func (s *scanner) plausible(f *frame, from mark, pos int64) bool {
 	if s.thin {
 		return f.index >= from.index && f.base >= from.offset && int64(f.synced) <= pos

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 )
 
-// errGone means that a segment was recycled after a reader had looked it up, or holds nothing more for the reader. The reader must look
-// again.
+// errGone means that a segment was recycled after a reader had looked it up, or holds nothing more for the reader. The
+// reader must look again.
 var errGone = errors.New("storage: segment is gone")
 
-// segment is one segment file. Log.mu guards meta and tally. The open file is reference-counted: a goroutine holds the segment while it reads or
-// writes the file, and a held file is neither closed nor recycled.
+// segment is one segment file. Log.mu guards meta and tally. The open file is reference-counted: a goroutine holds the
+// segment while it reads or writes the file, and a held file is neither closed nor recycled.
 type segment struct {
 	fs      FS
 	dir     string
@@ -172,8 +172,8 @@ func (s *segment) beginning() mark {
 	return mark{position: headerBytes, index: s.meta.first - 1, term: s.meta.before, offset: s.meta.base, crc: s.seed}
 }
 
-// locate returns a scanner at the last indexed frame for which before returns true, or at the first frame if there is none. The caller
-// holds the segment, which is sealed at end.
+// locate returns a scanner at the last indexed frame for which before returns true, or at the first frame if there is
+// none. The caller holds the segment, which is sealed at end.
 //
 // If the index is bad, locate rebuilds it by scanning the whole segment once.
 func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error) {
@@ -198,8 +198,8 @@ func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error
 	return scan, nil
 }
 
-// loadIndex returns the index of a sealed segment. It maps the index file if that is good, else it rebuilds the index. bad is an index that
-// the caller found to be bad, or nil.
+// loadIndex returns the index of a sealed segment. It maps the index file if that is good, else it rebuilds the index.
+// bad is an index that the caller found to be bad, or nil.
 func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 	s.building.Lock()
 	defer s.building.Unlock()

@@ -5,12 +5,13 @@ import (
 	"fmt"
 )
 
-// A log that keeps only the newest records of each key cannot keep all its entries: their number grows for ever. So it settles them. The
-// newest snapshot at or below some index becomes the state before the log's first entry, as after Trim, but the log start stays: the records
-// of settled entries can still be read by offset. Rewrite then removes the records that are no longer needed.
+// A log that keeps only the newest records of each key cannot keep all its entries: their number grows for ever. So it
+// settles them. The newest snapshot at or below some index becomes the state before the log's first entry, as after
+// Trim, but the log start stays: the records of settled entries can still be read by offset. Rewrite then removes the
+// records that are no longer needed.
 
-// Settle gives up the entries up to the newest snapshot at or below index i: Entry, Header and Scan no longer find them. Their records stay
-// readable by offset. If there is no such snapshot, Settle does nothing.
+// Settle gives up the entries up to the newest snapshot at or below index i: Entry, Header and Scan no longer find
+// them. Their records stay readable by offset. If there is no such snapshot, Settle does nothing.
 func (l *Log) Settle(i Index) error {
 	if err := l.beginWrite(); err != nil {
 		return err
@@ -78,25 +79,28 @@ func (l *Log) Settled() []SettledSegment {
 
 // Rewriting says how Rewrite changes records and how fast it may go.
 type Rewriting struct {
-	// Entry is called for each entry with records, in order. It calls keep with what must stay of the entry: the entry itself, or parts of
-	// it, each with its own Base, Records and Payload, in order. The payload of e is valid only until Entry returns. Required.
+	// Entry is called for each entry with records, in order. It calls keep with what must stay of the entry: the entry
+	// itself, or parts of it, each with its own Base, Records and Payload, in order. The payload of e is valid only
+	// until Entry returns. Required.
 	Entry func(e Entry, keep func(Entry) error) error
 
-	// Damaged is called for each damaged range. It calls keep with what takes the place of the range, as Entry does. Default: Rewrite returns
-	// the *CorruptError.
+	// Damaged is called for each damaged range. It calls keep with what takes the place of the range, as Entry does.
+	// Default: Rewrite returns the *CorruptError.
 	Damaged func(damage *CorruptError, keep func(Entry) error) error
 
-	// Pause is called after each MiB or so that was read and written, with the number of bytes. It may wait, so that other users of the
-	// disk are not disturbed. If it returns an error, Rewrite stops and changes nothing. Close waits for it. Default: no pause.
+	// Pause is called after each MiB or so that was read and written, with the number of bytes. It may wait, so that
+	// other users of the disk are not disturbed. If it returns an error, Rewrite stops and changes nothing. Close waits
+	// for it. Default: no pause.
 	Pause func(bytes int64) error
 }
 
-// Rewrite replaces consecutive settled segments by a single one that holds what how.Entry keeps. Offsets do not change. The old files are
-// recycled when nobody reads them any more. After a crash, the log has either the old segments or the new one.
+// Rewrite replaces consecutive settled segments by a single one that holds what how.Entry keeps. Offsets do not change.
+// The old files are recycled when nobody reads them any more. After a crash, the log has either the old segments or the
+// new one.
 //
-// Errors, all without a change: ErrNotFound if the log no longer has the segments; *CorruptError if one of them is damaged, because another
-// replica may still have the records; ErrSequence if Damaged adds records that do not fit; ErrTooLarge; ErrClosed; those of how. *FailedError
-// means that the log could not commit the change.
+// Errors, all without a change: ErrNotFound if the log no longer has the segments; *CorruptError if one of them is
+// damaged, because another replica may still have the records; ErrSequence if Damaged adds records that do not fit;
+// ErrTooLarge; ErrClosed; those of how. *FailedError means that the log could not commit the change.
 func (l *Log) Rewrite(segments []SettledSegment, how Rewriting) error {
 	if len(segments) == 0 {
 		return nil
@@ -151,7 +155,8 @@ func (l *Log) rewrite(old []*segment, w *thinWriter, how *Rewriting) error {
 	return w.finish(old[len(old)-1].meta.end)
 }
 
-// findLocked returns the position of segments in the log, or -1 if the log does not have exactly these, one after the other.
+// findLocked returns the position of segments in the log, or -1 if the log does not have exactly these, one after the
+// other.
 func (l *Log) findLocked(segments []SettledSegment) int {
 	for at, s := range l.segments {
 		if s.meta.id != segments[0].ID {

@@ -170,8 +170,8 @@ func (l *Log) Snapshots() []SnapshotInfo {
 	return slices.Clone(l.snapshots)
 }
 
-// LoadSnapshot reads the snapshot at index i. It returns ErrNotFound if there is none, and *CorruptError if its file is missing or damaged.
-// The caller must then use an older snapshot, or one from a peer.
+// LoadSnapshot reads the snapshot at index i. It returns ErrNotFound if there is none, and *CorruptError if its file is
+// missing or damaged. The caller must then use an older snapshot, or one from a peer.
 func (l *Log) LoadSnapshot(i Index) (Snapshot, error) {
 	l.mu.RLock()
 	at := slices.IndexFunc(l.snapshots, func(s SnapshotInfo) bool { return s.Index == i })

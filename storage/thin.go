@@ -5,8 +5,9 @@ import (
 	"math"
 )
 
-// thinWriter writes a segment that will take the place of others: a compacted one, or one that was damaged and is whole again. The log does
-// not know the file until the manifest lists it. If the node crashes before that, the next Open removes the file.
+// thinWriter writes a segment that will take the place of others: a compacted one, or one that was damaged and is whole
+// again. The log does not know the file until the manifest lists it. If the node crashes before that, the next Open
+// removes the file.
 type thinWriter struct {
 	log     *Log
 	segment *segment
@@ -18,7 +19,8 @@ type thinWriter struct {
 	passed  int64 // bytes read and written since the last call of wait
 }
 
-// thinChunk is how many bytes are written and synced at a time. A large sync at the end would hold up the syncs of publishers.
+// thinChunk is how many bytes are written and synced at a time. A large sync at the end would hold up the syncs of
+// publishers.
 const thinChunk = 1 << 20
 
 // newThinWriter creates the file of a segment that begins after the entry at before.
@@ -35,8 +37,8 @@ func (l *Log) newThinWriter(before mark, wait func(int64) error) (*thinWriter, e
 	return w, err
 }
 
-// newWholeWriter creates the file of a segment with the beginning that meta describes. If meta.thin is not set, the segment holds whole
-// entries.
+// newWholeWriter creates the file of a segment with the beginning that meta describes. If meta.thin is not set, the
+// segment holds whole entries.
 func (l *Log) newWholeWriter(meta segmentMeta, wait func(int64) error) (*thinWriter, error) {
 	w := &thinWriter{log: l, wait: wait}
 	if err := w.create(meta); err != nil {
@@ -48,8 +50,8 @@ func (l *Log) newWholeWriter(meta segmentMeta, wait func(int64) error) (*thinWri
 	return w, nil
 }
 
-// create creates the file. It first commits that the file's number is taken: if Open finds an unknown segment with a number that is still
-// free, it takes the manifest for an old one.
+// create creates the file. It first commits that the file's number is taken: if Open finds an unknown segment with a
+// number that is still free, it takes the manifest for an old one.
 func (w *thinWriter) create(meta segmentMeta) error {
 	l := w.log
 	if err := l.beginWrite(); err != nil {

@@ -5,8 +5,8 @@ import "fmt"
 // TruncateSuffix removes the entry at index from and all later ones. Raft does this if
 // they conflict with the leader's. If the log holds no such entries, it does nothing.
 //
-// One commit seals the segment that holds from at the entry before it, and the next Append begins a new segment. The removed entries then
-// lie after a recorded end and never come back.
+// One commit seals the segment that holds from at the entry before it, and the next Append begins a new segment. The
+// removed entries then lie after a recorded end and never come back.
 //
 // None of these errors stops the log:
 //   - ErrOutOfRange: it would remove entries below the log start
@@ -162,8 +162,9 @@ func (l *Log) drop(segments []*segment) {
 	}
 }
 
-// Reset replaces the whole log by the snapshot s, in one commit. The log is then empty and begins at s.Index+1. The caller uses it
-// to install a snapshot from a peer. It repairs a log that is damaged, or so far behind that its peers no longer have the entries it needs.
+// Reset replaces the whole log by the snapshot s, in one commit. The log is then empty and begins at s.Index+1. The
+// caller uses it to install a snapshot from a peer. It repairs a log that is damaged, or so far behind that its peers
+// no longer have the entries it needs.
 func (l *Log) Reset(s Snapshot) error {
 	if len(s.Data) > MaxSnapshotBytes {
 		return fmt.Errorf("%w: snapshot of %d bytes", ErrTooLarge, len(s.Data))
@@ -215,7 +216,8 @@ func (l *Log) reset(s *Snapshot) error {
 	return nil
 }
 
-// removeSnapshots deletes the files of snapshots that the manifest does not list. If that fails, the next Open removes them.
+// removeSnapshots deletes the files of snapshots that the manifest does not list. If that fails, the next Open removes
+// them.
 func (l *Log) removeSnapshots(snapshots []SnapshotInfo) {
 	for _, s := range snapshots {
 		_ = l.fs.Remove(snapshotName(l.dir, s.file))

@@ -28,17 +28,18 @@ type ballotFile interface {
 	Close() error
 }
 
-// Files keeps two copies of the ballots in two files, so that damage to one file loses nothing. Two copies in one file would not be
-// enough: bbolt has no checksums on its pages, and a few damaged pages can make the whole file unreadable.
+// Files keeps two copies of the ballots in two files, so that damage to one file loses nothing. Two copies in one file
+// would not be enough: bbolt has no checksums on its pages, and a few damaged pages can make the whole file unreadable.
 //
-// A write returns when both files have it. If a file is damaged or missing, it is rebuilt from the other copy. So both files hold every
-// vote that was given, except while a write is in progress.
+// A write returns when both files have it. If a file is damaged or missing, it is rebuilt from the other copy. So both
+// files hold every vote that was given, except while a write is in progress.
 type Files struct {
 	paths    [2]string
 	openFile func(path string) (ballotFile, error) // creates the file if there is none
 	repaired func(path string, damage error)       // called for each file that was rebuilt
 
-	// writing is held during a write, so that there is one at a time. It guards files, failed and changes of ballots, and is taken before mu.
+	// writing is held during a write, so that there is one at a time. It guards files, failed and changes of ballots,
+	// and is taken before mu.
 	writing sync.Mutex
 	files   [2]ballotFile
 	failed  error // error of the first failed write; no write is tried after it
@@ -180,8 +181,8 @@ func openCopy(
 	return f, ballots, older, nil
 }
 
-// callBolt calls a function that uses bbolt. bbolt maps its file and trusts the contents. If the file is damaged, bbolt returns an error,
-// panics or faults, and callBolt returns ErrStable.
+// callBolt calls a function that uses bbolt. bbolt maps its file and trusts the contents. If the file is damaged, bbolt
+// returns an error, panics or faults, and callBolt returns ErrStable.
 func callBolt(path string, call func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -203,7 +204,8 @@ func callBolt(path string, call func() error) (err error) {
 	return fmt.Errorf("%w: %s is corrupt: %w: restore it from a backup", ErrStable, path, err)
 }
 
-// rebuild replaces file i by a new one with all ballots and those in more. The caller holds writing, or no other goroutine has s yet.
+// rebuild replaces file i by a new one with all ballots and those in more. The caller holds writing, or no other
+// goroutine has s yet.
 func (s *Files) rebuild(i int, more map[uint64][]byte) error {
 	path := s.paths[i]
 	temporary := path + ".new"
@@ -247,8 +249,9 @@ func (s *Files) Load(group uint64) []byte {
 	return s.ballots[group]
 }
 
-// Store stores a record and returns when it is durable in both files. If record is nil, it deletes the ballot. Groups that call store
-// during a write share the next one. So a thousand groups that elect leaders at the same time need only two writes.
+// Store stores a record and returns when it is durable in both files. If record is nil, it deletes the ballot. Groups
+// that call store during a write share the next one. So a thousand groups that elect leaders at the same time need only
+// two writes.
 func (s *Files) Store(group uint64, record []byte) error {
 	s.mu.Lock()
 	w := s.next

@@ -32,8 +32,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //
 //	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | MissingTerm u64 | MissingIndex u64 | CRC-32C u32
 //
-// Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the one with the higher
-// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (group_doubt.go).
+// Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the
+// one with the higher revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack
+// acknowledged entries (group_doubt.go).
 //
 // Version 3 means that the two copies are in two files (Files). Version 2 has the same fields, and both copies in one file.
 // Version 1 has no MissingTerm and MissingIndex.
@@ -105,8 +106,8 @@ func readBallot(b []byte) (group uint64, _ Ballot, err error) {
 	}, nil
 }
 
-// mergeRecords merges the two stored copies of a ballot into one record of the current version. nil is a copy that does not exist. If both
-// copies are bad, the result is bad too, which still shows that the group has voted.
+// mergeRecords merges the two stored copies of a ballot into one record of the current version. nil is a copy that does
+// not exist. If both copies are bad, the result is bad too, which still shows that the group has voted.
 //
 // Error: *VersionError if a copy has a newer version than this program reads.
 func mergeRecords(first, second []byte) ([]byte, error) {
@@ -134,8 +135,9 @@ func mergeRecords(first, second []byte) ([]byte, error) {
 // merge merges two good copies of a ballot. Normally it returns the newer
 // one, because a crash between the two writes leaves the other copy older.
 //
-// If the copies were written independently, for example after one file was restored from a backup, they may have two different votes for
-// one term. Then merge moves the group to the next term, without a vote, because a node never votes in a term below its own.
+// If the copies were written independently, for example after one file was restored from a backup, they may have two
+// different votes for one term. Then merge moves the group to the next term, without a vote, because a node never votes
+// in a term below its own.
 func merge(one, two Ballot) Ballot {
 	older, newer := one, two
 	if one.revision > two.revision {
@@ -163,13 +165,14 @@ type Box interface {
 	Store(group uint64, record []byte) error
 }
 
-// Stable stores the term and vote of one group (hraft.StableStore). It reads from memory, and skips writes that change nothing: NewRaft
-// writes the current term again at each start.
+// Stable stores the term and vote of one group (hraft.StableStore). It reads from memory, and skips writes that change
+// nothing: NewRaft writes the current term again at each start.
 //
-// raft stores a vote with two calls: first its term, then its candidate. If these were two durable writes, a crash between them would leave
-// the new term beside the candidate of an older vote, and the group would confirm a vote that it never gave (hashicorp/raft #661). So
-// Stable keeps the term in memory and writes it together with the candidate. Nothing can have left the node in between: raft makes both
-// calls directly after each other on one goroutine, and answers the candidate afterwards.
+// raft stores a vote with two calls: first its term, then its candidate. If these were two durable writes, a crash
+// between them would leave the new term beside the candidate of an older vote, and the group would confirm a vote that
+// it never gave (hashicorp/raft #661). So Stable keeps the term in memory and writes it together with the candidate.
+// Nothing can have left the node in between: raft makes both calls directly after each other on one goroutine, and
+// answers the candidate afterwards.
 type Stable struct {
 	box   Box
 	group uint64
@@ -313,8 +316,8 @@ func (s *Stable) State() (b Ballot, exists bool) {
 	return s.current, s.exists
 }
 
-// RecordEntries stores that the group holds entries, unless a vote already proves it. It stores a vote for nobody in the current term. From
-// then on, an empty log means that entries were lost.
+// RecordEntries stores that the group holds entries, unless a vote already proves it. It stores a vote for nobody in
+// the current term. From then on, an empty log means that entries were lost.
 func (s *Stable) RecordEntries() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -326,7 +329,8 @@ func (s *Stable) RecordEntries() error {
 	return s.updateLocked(next)
 }
 
-// RecordMissing stores that the log reached end. Call it before the log is cut. If an even higher position is stored, that one stays.
+// RecordMissing stores that the log reached end. Call it before the log is cut. If an even higher position is stored,
+// that one stays.
 func (s *Stable) RecordMissing(end rpc.Position) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,10 +27,11 @@
 //	Time          i64  the leader's time, Unix milliseconds, never below that of the previous entry
 //	Region        u32  bytes of the batches, at most MaxEntryBytes; of a single batch, at most wire.MaxLargeBatch
 //
-// A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with every number zero.
-// In place of the batches it has an offset (u64): the offset at which the log now starts. A control entry also has a header of zeros. The
-// rest of it belongs to the partition's Attachment (partition_attachment.go). An age mark has a header of zeros, an offset (u64)
-// and a reading of the partition's stopwatch (u64, ms, at most 2^50); see partition_age.go.
+// A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with
+// every number zero. In place of the batches it has an offset (u64): the offset at which the log now starts. A control
+// entry also has a header of zeros. The rest of it belongs to the partition's Attachment (partition_attachment.go). An
+// age mark has a header of zeros, an offset (u64) and a reading of the partition's stopwatch (u64, ms, at most 2^50);
+// see partition_age.go.
 //
 // An entry has no checksum of its own, because the storage frame around it has one, and so has each batch.
 package entryfmt

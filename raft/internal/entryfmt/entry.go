@@ -55,7 +55,8 @@ func (k Kind) windowBytes() int {
 	return 0
 }
 
-// version returns the version of entries of this kind. Programs that are older than a kind refuse its entries by their version.
+// version returns the version of entries of this kind. Programs that are older than a kind refuse its entries by their
+// version.
 func (k Kind) version() uint8 {
 	switch {
 	case k >= KindAgeMark:
@@ -190,8 +191,8 @@ func (h *Header) regionWithin(limit uint32) bool {
 	return h.Region <= limit || oneLargeBatch
 }
 
-// checkDescriptors checks that no batch is empty and that the counts add up, because offsets are calculated from them. It also checks that
-// the ids belong to records of the entry.
+// checkDescriptors checks that no batch is empty and that the counts add up, because offsets are calculated from them.
+// It also checks that the ids belong to records of the entry.
 func checkDescriptors(b []byte, h Header) error {
 	var sum uint64
 	ids := IDs(b, h)
@@ -255,8 +256,9 @@ func LogStart(payload []byte) storage.Offset {
 	return storage.Offset(binary.LittleEndian.Uint64(payload[HeaderBytes:]))
 }
 
-// Batches returns the batches of an entry from a partition's log, one after the other, as their producers encoded them. It returns nil for
-// an entry without records (control and void entries). The result aliases e.Payload and is valid as long as that.
+// Batches returns the batches of an entry from a partition's log, one after the other, as their producers encoded them.
+// It returns nil for an entry without records (control and void entries). The result aliases e.Payload and is valid as
+// long as that.
 func Batches(e storage.Entry) []byte {
 	if e.Records == 0 {
 		return nil
@@ -279,8 +281,8 @@ func BatchCount(e storage.Entry) int {
 	return int(binary.LittleEndian.Uint32(e.Payload[26:]))
 }
 
-// Descriptors returns a description of each batch of the entry e, in the order of Batches(e), with the offset of its first record. For an
-// entry without records it returns none.
+// Descriptors returns a description of each batch of the entry e, in the order of Batches(e), with the offset of its
+// first record. For an entry without records it returns none.
 //
 // Error: ErrFormat if e is not an entry of a partition.
 func Descriptors(e storage.Entry) (iter.Seq[Descriptor], error) {

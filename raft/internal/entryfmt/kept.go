@@ -13,8 +13,8 @@ import (
 //
 //	Version u8 = 2 | Kind u8 = 4 | Batches u32 | the batches, back to back
 //
-// A batch that lost some of its records has AttrFiltered. An entry that lost whole batches in its middle becomes several parts. So the
-// batches of each part have consecutive offsets.
+// A batch that lost some of its records has AttrFiltered. An entry that lost whole batches in its middle becomes
+// several parts. So the batches of each part have consecutive offsets.
 const (
 	KeptVersion     = 2
 	KindKept        = 4

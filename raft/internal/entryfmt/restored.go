@@ -8,15 +8,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A restored entry (kind 6) holds records that were copied from another log, with the offsets and the broker time that they had there. It has the
-// header of a data entry, with these differences: ProposerTerm and Follows are 0, Number is the offset of its first record, and Records counts
-// offsets. If the batches cover fewer offsets, the others, at the end, belong to records that were removed from the other log: they stay free.
-// There are no descriptors, as the producers are not known.
+// A restored entry (kind 6) holds records that were copied from another log, with the offsets and the broker time that
+// they had there. It has the header of a data entry, with these differences: ProposerTerm and Follows are 0, Number is
+// the offset of its first record, and Records counts offsets. If the batches cover fewer offsets, the others, at the
+// end, belong to records that were removed from the other log: they stay free. There are no descriptors, as the
+// producers are not known.
 //
-// The log gives a restored entry its offsets only if the log ends exactly at Number. Otherwise the entry is void, in the same way on every replica.
-// So an entry that is proposed again, because its outcome was unknown, changes nothing.
+// The log gives a restored entry its offsets only if the log ends exactly at Number. Otherwise the entry is void, in
+// the same way on every replica. So an entry that is proposed again, because its outcome was unknown, changes nothing.
 
-// maxRestoredBytes is the largest size of the batches in a restored entry. A batch that lost records can be larger than MaxEntryBytes.
+// maxRestoredBytes is the largest size of the batches in a restored entry. A batch that lost records can be larger than
+// MaxEntryBytes.
 const maxRestoredBytes = wire.MaxFilteredBatch
 
 // EncodeRestored encodes a restored entry.

@@ -14,9 +14,9 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// zapLogger lets hashicorp/raft write to zap. raft logs elections and missing entries of followers at Info and Warn, and unreachable nodes
-// often at Error, all of it for each group. zapLogger logs these messages at Debug, so that a node with a thousand partitions does not
-// flood its log. The Mux logs each lost node once.
+// zapLogger lets hashicorp/raft write to zap. raft logs elections and missing entries of followers at Info and Warn,
+// and unreachable nodes often at Error, all of it for each group. zapLogger logs these messages at Debug, so that a
+// node with a thousand partitions does not flood its log. The Mux logs each lost node once.
 type zapLogger struct {
 	z       *zap.Logger
 	name    string

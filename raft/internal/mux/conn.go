@@ -19,15 +19,17 @@ import (
 )
 
 const (
-	// GatherTime is how long frames that are not urgent, such as heartbeats, wait for others, so that they are written together.
+	// GatherTime is how long frames that are not urgent, such as heartbeats, wait for others, so that they are written
+	// together.
 	GatherTime = 10 * time.Millisecond
 	// writeBytes is about how much payload of ordinary frames one write sends.
 	writeBytes = 256 << 10
-	// A frame with more payload than BulkBytes is a bulk frame. It is sent to a follower that catches up. Other frames overtake it. The
-	// caller does not write it itself, because the write may block for longer than the caller's context allows.
+	// A frame with more payload than BulkBytes is a bulk frame. It is sent to a follower that catches up. Other frames
+	// overtake it. The caller does not write it itself, because the write may block for longer than the caller's
+	// context allows.
 	BulkBytes = 64 << 10
-	// roomBytes is how much a socket that is ready for writing takes without blocking. Linux calls a socket ready if a third of its buffer
-	// is free, and gives an established connection at least 45 KiB.
+	// roomBytes is how much a socket that is ready for writing takes without blocking. Linux calls a socket ready if a
+	// third of its buffer is free, and gives an established connection at least 45 KiB.
 	roomBytes = 8 << 10
 	// readBytes is the size of the read buffer. The head of any append fits into it.
 	readBytes = 64 << 10
@@ -35,12 +37,12 @@ const (
 
 var _ [readBytes - rpc.AppendHeadBytes - rpc.AppendEntryBytes*rpc.MaxAppendEntries]struct{}
 
-// muxConn is either end of a connection between two nodes. It writes and reads frames, answers PINGs, and notices when the other node is
-// silent. One goroutine reads, and any goroutine may send.
+// muxConn is either end of a connection between two nodes. It writes and reads frames, answers PINGs, and notices when
+// the other node is silent. One goroutine reads, and any goroutine may send.
 //
-// If no other goroutine is writing, a goroutine that sends a frame writes it itself. That saves a switch of goroutines for each publish.
-// Otherwise the frame is queued, and the writer goroutine sends it. On a busy connection the writer sends all frames, so
-// that one write carries those of many groups. It waits for no timer.
+// If no other goroutine is writing, a goroutine that sends a frame writes it itself. That saves a switch of goroutines
+// for each publish. Otherwise the frame is queued, and the writer goroutine sends it. On a busy connection the writer
+// sends all frames, so that one write carries those of many groups. It waits for no timer.
 type muxConn struct {
 	conn    net.Conn
 	in      *bufio.Reader
@@ -116,7 +118,8 @@ func (c *muxConn) closeLocked() {
 	c.conn.Close()
 }
 
-// errAltered means that a message has a wrong checksum. It ends the connection, and the request is sent again on the next one.
+// errAltered means that a message has a wrong checksum. It ends the connection, and the request is sent again on the
+// next one.
 var errAltered = errors.New("raft: a message was altered in transit")
 
 // incoming is a RAFT frame whose payload has not been read yet.
@@ -315,8 +318,8 @@ func (c *muxConn) busy() bool { return c.appends.Load() > rpc.NearAppends }
 
 func (c *muxConn) queuedLocked() bool { return !c.closed && len(c.small)+len(c.ready)+len(c.bulk) > 0 }
 
-// writeLocked writes the queued messages, but at most one bulk frame, so that messages that are queued meanwhile wait for no more than
-// that. It releases the lock while it writes.
+// writeLocked writes the queued messages, but at most one bulk frame, so that messages that are queued meanwhile wait
+// for no more than that. It releases the lock while it writes.
 func (c *muxConn) writeLocked() {
 	small := c.small
 	buffers := c.buffers[:0]
@@ -350,8 +353,8 @@ func (c *muxConn) writeLocked() {
 	}
 }
 
-// writeBuffers writes the buffers with one write. A TCP connection can take several at once. Any other, such as one with TLS, would write
-// each by itself, so they are copied together.
+// writeBuffers writes the buffers with one write. A TCP connection can take several at once. Any other, such as one
+// with TLS, would write each by itself, so they are copied together.
 func (c *muxConn) writeBuffers(buffers [][]byte) (err error) {
 	if _, tcp := c.conn.(*net.TCPConn); tcp && len(buffers) > 1 {
 		out := net.Buffers(buffers)

@@ -51,8 +51,8 @@ type Link struct {
 	Heard   time.Time // when the last bytes arrived; zero if none ever did
 }
 
-// Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair of nodes has one
-// link in each direction (data.go). A Mux is safe for concurrent use.
+// Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair
+// of nodes has one link in each direction (data.go). A Mux is safe for concurrent use.
 type Mux struct {
 	cfg    Config
 	find   func(group uint64) rpc.Replica
@@ -89,8 +89,9 @@ func New(cfg Config, find func(group uint64) rpc.Replica) *Mux {
 	return m
 }
 
-// Connect keeps a connection to a server until Forget is called. If the connection is lost, the Mux dials again. If there is no connection
-// at the moment, Connect makes the Mux dial at once, because the caller may know that the server is back.
+// Connect keeps a connection to a server until Forget is called. If the connection is lost, the Mux dials again. If
+// there is no connection at the moment, Connect makes the Mux dial at once, because the caller may know that the server
+// is back.
 func (m *Mux) Connect(to rpc.ServerID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 const (
 	// RestBeat is how often the leader of a resting group checks the connection to a follower.
 	RestBeat = 1500 * time.Millisecond
-	// restPhases is at how many moments within RestBeat the groups do that. To wake a thread costs much more than the check, so many groups
-	// share a moment. If all did, they would delay the busy ones.
+	// restPhases is at how many moments within RestBeat the groups do that. To wake a thread costs much more than the
+	// check, so many groups share a moment. If all did, they would delay the busy ones.
 	restPhases = 16
 	// AliveFor is how long nothing may arrive on a connection before resting groups count the other node as silent.
 	AliveFor = 3 * PingAfter

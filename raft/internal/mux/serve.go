@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// groupWait is how long a request waits for a group that is not open yet. All nodes open a new stream at about the same time.
+	// groupWait is how long a request waits for a group that is not open yet. All nodes open a new stream at about the
+	// same time.
 	groupWait = time.Second
-	// maxServing is how many requests of one connection are served at the same time. If there are more, the connection is not read. The
-	// limit only bounds memory if something is wrong, because each group sends only a few requests at a time.
+	// maxServing is how many requests of one connection are served at the same time. If there are more, the connection
+	// is not read. The limit only bounds memory if something is wrong, because each group sends only a few requests at
+	// a time.
 	maxServing = 1 << 14
-	// maxIdle is how many goroutines of one connection wait for a request. A new goroutine would first have to grow its stack.
+	// maxIdle is how many goroutines of one connection wait for a request. A new goroutine would first have to grow its
+	// stack.
 	maxIdle = 16
 )
 
-// Serve answers the requests of the node at the other end of conn, until the connection ends or the Mux is closed. Then it closes conn and
-// returns. Groups may still be working on requests; Close waits for them.
+// Serve answers the requests of the node at the other end of conn, until the connection ends or the Mux is closed. Then
+// it closes conn and returns. Groups may still be working on requests; Close waits for them.
 func (m *Mux) Serve(conn net.Conn, from rpc.ServerID) {
 	m.mu.Lock()
 	if m.closed {
@@ -77,7 +80,8 @@ type job struct {
 	refused error // not nil if the kind is unknown
 }
 
-// run reads requests. Each is served by a goroutine that has no other, so that no group waits while another group waits for its disk.
+// run reads requests. Each is served by a goroutine that has no other, so that no group waits while another group waits
+// for its disk.
 func (s *server) run(ctx context.Context) error {
 	defer close(s.jobs)
 	for {

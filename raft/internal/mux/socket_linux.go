@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// roomOf returns a function that reports whether the socket of conn is ready for writing. One goroutine at a time may call it.
+// roomOf returns a function that reports whether the socket of conn is ready for writing. One goroutine at a time may
+// call it.
 func roomOf(conn net.Conn) func() bool {
 	if c, ok := conn.(interface{ HasRoom() bool }); ok { // a simulated socket has no descriptor
 		return c.HasRoom

@@ -2,8 +2,8 @@ package rpc
 
 import hraft "github.com/hashicorp/raft"
 
-// MaxAppendBytes is about how much payload one request carries, but at least one entry. For a follower that lags far behind, each group
-// needs that much memory on both nodes.
+// MaxAppendBytes is about how much payload one request carries, but at least one entry. For a follower that lags far
+// behind, each group needs that much memory on both nodes.
 const MaxAppendBytes = 1 << 20
 
 // NearAppends is the depth of the pipeline to a near follower. With less, the slower follower would always be one

@@ -41,7 +41,8 @@ const (
 	AppendHeadBytes  = 8 + 8 + 8 + 8 + 4
 	AppendEntryBytes = 8 + 1 + 4
 
-	// MaxAppendEntries is the largest number of entries in one append. It is the upper limit of GroupConfig.MaxAppendEntries.
+	// MaxAppendEntries is the largest number of entries in one append. It is the upper limit of
+	// GroupConfig.MaxAppendEntries.
 	MaxAppendEntries = 1024
 	// maxMessageBytes is the largest payload of a RAFT frame. The frame's
 	// Length also counts the rest of the header, Group, Kind and the checksum.
@@ -180,8 +181,8 @@ func (m *Message) Check() error {
 	return nil
 }
 
-// ReadAppend reads an append of size bytes. Each entry gets its own slice of exactly its size, because the log keeps it. sender becomes the
-// header of the request. ReadAppend also returns sum, updated with the bytes that it read.
+// ReadAppend reads an append of size bytes. Each entry gets its own slice of exactly its size, because the log keeps
+// it. sender becomes the header of the request. ReadAppend also returns sum, updated with the bytes that it read.
 //
 // Errors: ErrFormat, before memory is allocated for the entries; errors of r.
 func ReadAppend(

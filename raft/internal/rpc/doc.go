@@ -4,9 +4,8 @@
 //
 // # Messages
 //
-// Each message is the payload of a RAFT frame (wire.Raft). The frame's Kind names
-// the request. The answer has the same Kind and Corr, or the Kind KindError. A request with Corr 0 gets no answer. Integers are
-// little-endian.
+// Each message is the payload of a RAFT frame (wire.Raft). The frame's Kind names the request. The answer has the same
+// Kind and Corr, or the Kind KindError. A request with Corr 0 gets no answer. Integers are little-endian.
 //
 //	kind  request                                                   answer
 //	1     append: Term u64 | PrevIndex u64 | PrevTerm u64 |         Term u64 | LastIndex u64 | Flags u8:
@@ -43,11 +42,12 @@
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
-// Each message is followed by a CRC-32C of its payload (checksum.go). TCP's own checksum misses about one altered packet in 65,000.
+// Each message is followed by a CRC-32C of its payload (checksum.go). TCP's own checksum misses about one altered
+// packet in 65,000.
 //
-// The first entry of an append has index PrevIndex+1, and the others the next indexes. Messages do not name their sender: it is the server
-// at the other end of the connection.
+// The first entry of an append has index PrevIndex+1, and the others the next indexes. Messages do not name their
+// sender: it is the server at the other end of the connection.
 //
-// The layout of a kind never changes: a new layout gets a new kind. A node refuses a kind that it does not know (ErrRefused). Any other
-// message that it cannot read ends the connection.
+// The layout of a kind never changes: a new layout gets a new kind. A node refuses a kind that it does not know
+// (ErrRefused). Any other message that it cannot read ends the connection.
 package rpc

@@ -10,8 +10,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ServerID identifies a server in a group's configuration by node and incarnation, for example "3.1". It also serves as the address. The
-// Transport knows where the server currently is; the Raft log does not.
+// ServerID identifies a server in a group's configuration by node and incarnation, for example "3.1". It also serves as
+// the address. The Transport knows where the server currently is; the Raft log does not.
 type ServerID string
 
 // Member is one server of a group's configuration.
@@ -37,7 +37,8 @@ func (p Position) Below(q Position) bool {
 // UnknownIndex is the index of a position above every end that the log can have had in the term.
 const UnknownIndex = math.MaxUint64
 
-// ConfirmRequest asks the leader to commit a barrier, and up to which index a replica must apply the log to have everything before it.
+// ConfirmRequest asks the leader to commit a barrier, and up to which index a replica must apply the log to have
+// everything before it.
 type ConfirmRequest struct{}
 
 // ConfirmResponse answers a ConfirmRequest.

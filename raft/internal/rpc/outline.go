@@ -22,7 +22,8 @@ type OutlineRequest struct {
 
 // OutlineResponse answers an OutlineRequest.
 type OutlineResponse struct {
-	// Resume is 0 if raft got the append. Otherwise the leader must send whole appends, until their records begin at this offset or later.
+	// Resume is 0 if raft got the append. Otherwise the leader must send whole appends, until their records begin at
+	// this offset or later.
 	Resume   storage.Offset
 	Appended hraft.AppendEntriesResponse
 }

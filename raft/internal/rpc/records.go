@@ -12,8 +12,8 @@ import (
 type InstallRecordsRequest struct {
 	*hraft.InstallSnapshotRequest
 	LogStart storage.Offset // first offset that the leader can send
-	// Since is a time, Unix milliseconds. The leader may have removed records of deletions that are older. A follower whose last record is
-	// older does not know of these deletions, so it keeps none of its records.
+	// Since is a time, Unix milliseconds. The leader may have removed records of deletions that are older. A follower
+	// whose last record is older does not know of these deletions, so it keeps none of its records.
 	Since int64
 }
 
@@ -42,8 +42,8 @@ type RecordsResponse struct {
 
 // EntriesResponse is the part of a SurveyResponse with the entries.
 type EntriesResponse struct {
-	// Next is the entry after the last one in Entries. Without Entries, the replica does not have the entries before Next: they are damaged
-	// there too, or were deleted. If Next is From, the replica may get them later.
+	// Next is the entry after the last one in Entries. Without Entries, the replica does not have the entries before
+	// Next: they are damaged there too, or were deleted. If Next is From, the replica may get them later.
 	Next    storage.Index
 	Entries []byte // as in a RecordsResponse
 }
