@@ -216,30 +216,32 @@ func TestStopDoesNotWaitForPeers(t *testing.T) {
 	wait(t, stopped, "the end of Stop")
 }
 
-// A follower answers heartbeats only after its sync. A sync of 1.3 s must not cause an election, which would begin after 2 s. Here all of this
-// takes twice as long, so that a busy machine does not matter.
+// A follower answers heartbeats only after its sync. A sync of 2.6 s must not cause an election, which would begin
+// after 4 s.
 func TestASlowSyncKeepsTheLeader(t *testing.T) {
-	g := newTrio(t, func(_ ServerID, c *PartitionConfig) {
-		c.HeartbeatTimeout, c.ElectionTimeout = 4*time.Second, 4*time.Second
-	})
-	leader := g.leader()
-	must(t, leader.publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 100)).Err)
-	term := leader.Group().Term()
-	var release []func()
-	for id, p := range g.replicas {
-		if id != leader.id() {
-			_, r := p.node.fs.holdSync()
-			release = append(release, r)
+	simulate(t, func(t *testing.T) {
+		g := newTrio(t, func(_ ServerID, c *PartitionConfig) {
+			c.HeartbeatTimeout, c.ElectionTimeout = 4*time.Second, 4*time.Second
+		})
+		leader := g.leader()
+		must(t, leader.publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 100)).Err)
+		term := leader.Group().Term()
+		var release []func()
+		for id, p := range g.replicas {
+			if id != leader.id() {
+				_, r := p.node.fs.holdSync()
+				release = append(release, r)
+			}
 		}
-	}
-	must(t, leader.Publish(&Pending{Producer: 7, Sequence: 1, Count: 1}, batch(7, 1, 100)))
-	time.Sleep(2600 * time.Millisecond) // the test needs a sync of this length
-	for _, r := range release {
-		r()
-	}
-	if pend := leader.take(1)[0]; pend.Err != nil || leader.Group().Term() != term {
-		t.Fatalf("%v; term %d, before it was %d", pend.Err, leader.Group().Term(), term)
-	}
+		must(t, leader.Publish(&Pending{Producer: 7, Sequence: 1, Count: 1}, batch(7, 1, 100)))
+		time.Sleep(2600 * time.Millisecond) // the test needs a sync of this length
+		for _, r := range release {
+			r()
+		}
+		if pend := leader.take(1)[0]; pend.Err != nil || leader.Group().Term() != term {
+			t.Fatalf("%v; term %d, before it was %d", pend.Err, leader.Group().Term(), term)
+		}
+	})
 }
 
 // This test limits the memory that one request to a lagging follower needs.
@@ -377,40 +379,42 @@ func (t *trio) killAll() map[ServerID]*testNode {
 // If the last write of a log is damaged, it looks like a torn tail, because no later write proves that it was synced. 2.1 and the leader
 // have acknowledged a record, and 2.1 loses it in this way. 2.1 must not help 3.1, which never had the record, to become leader.
 func TestAReplicaWithATornLogDoesNotOutvoteTheOthers(t *testing.T) {
-	g := newTrio(t, lasting)
-	leader := g.leader()
-	must(t, leader.publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 500)).Err)
-	eventually(t, "3.1", func() bool { return g.replicas["3.1"].HighWatermark() == 1 })
-	g.net.isolate("3.1", true)
-	must(t, leader.publish(&Pending{Producer: 7, Sequence: 1, Count: 1}, batch(7, 1, 500)).Err)
-	nodes := g.killAll()
-	defer g.close()
-	g.change = nil // from here on, the test needs elections
-	nodes["2.1"].damage(batch(7, 1, 500), batch(7, 1, 500))
-	g.net.isolate("3.1", false)
-	var asked atomic.Int32
-	g.net.mu.Lock()
-	g.net.passed = func(from, to ServerID, request any) {
-		if _, ok := request.(*hraft.RequestPreVoteRequest); ok && from == "3.1" && to == "2.1" {
-			asked.Add(1)
+	simulate(t, func(t *testing.T) {
+		g := newTrio(t, lasting)
+		leader := g.leader()
+		must(t, leader.publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 500)).Err)
+		eventually(t, "3.1", func() bool { return g.replicas["3.1"].HighWatermark() == 1 })
+		g.net.isolate("3.1", true)
+		must(t, leader.publish(&Pending{Producer: 7, Sequence: 1, Count: 1}, batch(7, 1, 500)).Err)
+		nodes := g.killAll()
+		defer g.close()
+		g.change = nil // from here on, the test needs elections
+		nodes["2.1"].damage(batch(7, 1, 500), batch(7, 1, 500))
+		g.net.isolate("3.1", false)
+		var asked atomic.Int32
+		g.net.mu.Lock()
+		g.net.passed = func(from, to ServerID, request any) {
+			if _, ok := request.(*hraft.RequestPreVoteRequest); ok && from == "3.1" && to == "2.1" {
+				asked.Add(1)
+			}
 		}
-	}
-	g.net.mu.Unlock()
-	for _, id := range []ServerID{"2.1", "3.1"} {
-		nodes[id].open()
-		g.start(id, nodes[id])
-	}
-	leads := func() bool { return g.replicas["2.1"].IsLeader() || g.replicas["3.1"].IsLeader() }
-	eventually(t, "three attempts to be elected", func() bool { return asked.Load() >= 3 || leads() })
-	if leads() {
-		t.Fatal("the leader lacks an acknowledged record")
-	}
-	nodes["1.1"].open()
-	g.start("1.1", nodes["1.1"])
-	g.leader()
-	for id, p := range g.replicas {
-		eventually(t, "the records of "+string(id), func() bool { return p.HighWatermark() == 2 })
-	}
+		g.net.mu.Unlock()
+		for _, id := range []ServerID{"2.1", "3.1"} {
+			nodes[id].open()
+			g.start(id, nodes[id])
+		}
+		leads := func() bool { return g.replicas["2.1"].IsLeader() || g.replicas["3.1"].IsLeader() }
+		eventually(t, "three attempts to be elected", func() bool { return asked.Load() >= 3 || leads() })
+		if leads() {
+			t.Fatal("the leader lacks an acknowledged record")
+		}
+		nodes["1.1"].open()
+		g.start("1.1", nodes["1.1"])
+		g.leader()
+		for id, p := range g.replicas {
+			eventually(t, "the records of "+string(id), func() bool { return p.HighWatermark() == 2 })
+		}
+	})
 }
 
 // All nodes lose power during a write.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -32,10 +31,7 @@ func joining(c *GroupConfig) { c.Joining = func() bool { return true } }
 
 // inSimulatedTime runs a test with groups whose timers need no real time.
 func inSimulatedTime(t *testing.T, test func(*testing.T, *testGroups)) {
-	synctest.Test(t, func(t *testing.T) {
-		pass(100 * 365 * 24 * time.Hour) // see watchTrio
-		test(t, newTestGroups(t))
-	})
+	simulate(t, func(t *testing.T) { test(t, newTestGroups(t)) })
 }
 
 // New replicas lose their leader while they have only a configuration in which they once were a majority.
@@ -92,24 +88,25 @@ func TestNewReplicaVotesOnlyForLogsWithItsPast(t *testing.T) {
 
 // A group shrinks to one server and grows again. The new replicas get their votes only with the whole log, and can then lead.
 func TestNewReplicasVoteWhenTheyHaveCaughtUp(t *testing.T) {
-	c := newTestGroups(t)
-	first := c.start("1.1")
-	wait(t, first.Leading(), "leadership")
-	for round := range 2 {
-		c.reconcile(threeServers[:1], nil)
-		for _, id := range threeServers[1:] {
-			if round > 0 {
-				c.groups[id].Stop()
+	inSimulatedTime(t, func(t *testing.T, c *testGroups) {
+		first := c.start("1.1")
+		wait(t, first.Leading(), "leadership")
+		for round := range 2 {
+			c.reconcile(threeServers[:1], nil)
+			for _, id := range threeServers[1:] {
+				if round > 0 {
+					c.groups[id].Stop()
+				}
+				c.start(id, joining)
 			}
-			c.start(id, joining)
+			c.reconcile(threeServers, nil)
 		}
-		c.reconcile(threeServers, nil)
-	}
-	for _, id := range threeServers[1:] {
-		eventually(t, "the replica misses nothing", func() bool { return c.groups[id].cfg.Stable.Missing() == rpc.Position{} })
-	}
-	c.leader().Stop()
-	c.leader()
+		for _, id := range threeServers[1:] {
+			eventually(t, "the replica misses nothing", func() bool { return c.groups[id].cfg.Stable.Missing() == rpc.Position{} })
+		}
+		c.leader().Stop()
+		c.leader()
+	})
 }
 
 // The log is so short that an empty replica is near its end.

@@ -98,71 +98,73 @@ func (c *testGroups) check(voters, learners []ServerID) {
 }
 
 func TestReconcile(t *testing.T) {
-	c := newTestGroups(t)
-	first := c.start("1.1")
-	wait(t, first.Leading(), "leadership")
-	for range 50 {
-		_, err := first.Propose(t.Context(), []byte("x")).Wait()
+	inSimulatedTime(t, func(t *testing.T, c *testGroups) {
+		first := c.start("1.1")
+		wait(t, first.Leading(), "leadership")
+		for range 50 {
+			_, err := first.Propose(t.Context(), []byte("x")).Wait()
+			must(t, err)
+		}
+		all := []ServerID{"1.1", "2.1", "3.1"}
+		// No other server is running yet that could become a voter.
+		settled, err := first.Reconcile(t.Context(), all, nil)
 		must(t, err)
-	}
-	all := []ServerID{"1.1", "2.1", "3.1"}
-	// No other server is running yet that could become a voter.
-	settled, err := first.Reconcile(t.Context(), all, nil)
-	must(t, err)
-	if v, l := membersOf(first); settled || len(v) != 1 || len(l) != 1 {
-		t.Fatalf("voters %v, learners %v", v, l)
-	}
-	c.start("2.1")
-	eventually(t, "the learner", func() bool {
-		_, err := first.Reconcile(t.Context(), all, nil)
-		must(t, err)
-		return c.groups["2.1"].Applied() == first.Applied() && len(first.Members()) == 3
+		if v, l := membersOf(first); settled || len(v) != 1 || len(l) != 1 {
+			t.Fatalf("voters %v, learners %v", v, l)
+		}
+		c.start("2.1")
+		eventually(t, "the learner", func() bool {
+			_, err := first.Reconcile(t.Context(), all, nil)
+			must(t, err)
+			return c.groups["2.1"].Applied() == first.Applied() && len(first.Members()) == 3
+		})
+		// With two voters, the group could not lose either of them.
+		if v, _ := membersOf(first); len(v) != 1 {
+			t.Fatalf("voters %v, although the third server is missing", v)
+		}
+		c.start("3.1")
+		c.reconcile(all, nil)
+		c.check(all, nil)
+
+		// Another server replaces the leader, which stays as a learner.
+		c.start("4.1")
+		c.reconcile([]ServerID{"2.1", "3.1", "4.1"}, []ServerID{"1.1"})
+		c.check([]ServerID{"2.1", "3.1", "4.1"}, []ServerID{"1.1"})
+		c.reconcile([]ServerID{"2.1", "3.1", "4.1"}, nil)
+		c.check([]ServerID{"2.1", "3.1", "4.1"}, nil)
+
+		// A server that never answers again is replaced too.
+		c.net.isolate("4.1", true)
+		c.start("4.2")
+		c.reconcile([]ServerID{"2.1", "3.1", "4.2"}, nil)
+		c.check([]ServerID{"2.1", "3.1", "4.2"}, nil)
 	})
-	// With two voters, the group could not lose either of them.
-	if v, _ := membersOf(first); len(v) != 1 {
-		t.Fatalf("voters %v, although the third server is missing", v)
-	}
-	c.start("3.1")
-	c.reconcile(all, nil)
-	c.check(all, nil)
-
-	// Another server replaces the leader, which stays as a learner.
-	c.start("4.1")
-	c.reconcile([]ServerID{"2.1", "3.1", "4.1"}, []ServerID{"1.1"})
-	c.check([]ServerID{"2.1", "3.1", "4.1"}, []ServerID{"1.1"})
-	c.reconcile([]ServerID{"2.1", "3.1", "4.1"}, nil)
-	c.check([]ServerID{"2.1", "3.1", "4.1"}, nil)
-
-	// A server that never answers again is replaced too.
-	c.net.isolate("4.1", true)
-	c.start("4.2")
-	c.reconcile([]ServerID{"2.1", "3.1", "4.2"}, nil)
-	c.check([]ServerID{"2.1", "3.1", "4.2"}, nil)
 }
 
 // A server leaves a group, removes its log and comes back while the same leader leads. It must catch up before it votes.
 func TestReconcileForgetsWhatAServerHad(t *testing.T) {
-	c := newTestGroups(t)
-	lasting := func(cfg *GroupConfig) { cfg.HeartbeatTimeout, cfg.ElectionTimeout = 10*time.Second, 10*time.Second }
-	first := c.start("1.1", lasting)
-	wait(t, first.Leading(), "leadership")
-	c.start("2.1", lasting)
-	old := c.start("3.1", lasting)
-	all := []ServerID{"1.1", "2.1", "3.1"}
-	c.reconcile(all, nil)
-	_, err := first.Propose(t.Context(), []byte("x")).Wait()
-	must(t, err)
-	eventually(t, "the third server", func() bool { return old.Applied() == first.Applied() })
-	c.reconcile(all[:2], nil)
-	old.Stop()
-	c.net.join("3.1", nil)
-	for range 10 {
-		must(t, ignore(first.Reconcile(t.Context(), all, nil)))
-	}
-	c.check(all[:2], all[2:])
-	c.start("3.1", lasting)
-	c.reconcile(all, nil)
-	c.check(all, nil)
+	inSimulatedTime(t, func(t *testing.T, c *testGroups) {
+		lasting := func(cfg *GroupConfig) { cfg.HeartbeatTimeout, cfg.ElectionTimeout = 10*time.Second, 10*time.Second }
+		first := c.start("1.1", lasting)
+		wait(t, first.Leading(), "leadership")
+		c.start("2.1", lasting)
+		old := c.start("3.1", lasting)
+		all := []ServerID{"1.1", "2.1", "3.1"}
+		c.reconcile(all, nil)
+		_, err := first.Propose(t.Context(), []byte("x")).Wait()
+		must(t, err)
+		eventually(t, "the third server", func() bool { return old.Applied() == first.Applied() })
+		c.reconcile(all[:2], nil)
+		old.Stop()
+		c.net.join("3.1", nil)
+		for range 10 {
+			must(t, ignore(first.Reconcile(t.Context(), all, nil)))
+		}
+		c.check(all[:2], all[2:])
+		c.start("3.1", lasting)
+		c.reconcile(all, nil)
+		c.check(all, nil)
+	})
 }
 
 func TestForward(t *testing.T) {
@@ -202,27 +204,28 @@ func ignore(_ bool, err error) error { return err }
 
 // A group of one server on a node with peers has no short timers. It gets them when another server is added, and loses nothing by that.
 func TestALoneServerIsAsQuietAsOneWithoutPeers(t *testing.T) {
-	c := newTestGroups(t)
-	g := c.start("1.1", func(cfg *GroupConfig) { cfg.HeartbeatTimeout, cfg.ElectionTimeout = 0, 0 })
-	wait(t, g.Leading(), "leadership")
-	lease := func() time.Duration {
-		conf := g.cfg.raftConfig(nil, g.single.Load())
-		return conf.LeaderLeaseTimeout
-	}
-	if lease() != singleTimeout {
-		t.Fatalf("it wakes up every %s", lease())
-	}
-	_, err := g.Propose(t.Context(), []byte("x")).Wait()
-	must(t, err)
-	must(t, ignore(g.Reconcile(t.Context(), []ServerID{"1.1"}, []ServerID{"2.1"})))
-	if lease() != 2*time.Second {
-		t.Fatalf("with another server it wakes up every %s", lease())
-	}
-	two := c.start("2.1")
-	must(t, two.Confirm(t.Context()))
-	if two.Applied() != g.Applied() {
-		t.Fatalf("applied %d and %d", two.Applied(), g.Applied())
-	}
+	inSimulatedTime(t, func(t *testing.T, c *testGroups) {
+		g := c.start("1.1", func(cfg *GroupConfig) { cfg.HeartbeatTimeout, cfg.ElectionTimeout = 0, 0 })
+		wait(t, g.Leading(), "leadership")
+		lease := func() time.Duration {
+			conf := g.cfg.raftConfig(nil, g.single.Load())
+			return conf.LeaderLeaseTimeout
+		}
+		if lease() != singleTimeout {
+			t.Fatalf("it wakes up every %s", lease())
+		}
+		_, err := g.Propose(t.Context(), []byte("x")).Wait()
+		must(t, err)
+		must(t, ignore(g.Reconcile(t.Context(), []ServerID{"1.1"}, []ServerID{"2.1"})))
+		if lease() != 2*time.Second {
+			t.Fatalf("with another server it wakes up every %s", lease())
+		}
+		two := c.start("2.1")
+		must(t, two.Confirm(t.Context()))
+		if two.Applied() != g.Applied() {
+			t.Fatalf("applied %d and %d", two.Applied(), g.Applied())
+		}
+	})
 }
 
 // Damage that a single server has skipped stays in the log when a second server is added.

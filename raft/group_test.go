@@ -174,6 +174,7 @@ func TestAGroupThatLostSomethingDoesNotStart(t *testing.T) {
 	}
 	prepared := func(t *testing.T) *testNode {
 		n := newNode(t)
+		n.onDisk = true
 		n.open()
 		g, _ := n.leader()
 		_, err := g.Propose(t.Context(), []byte("x")).Wait()

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -31,15 +32,21 @@ type testNode struct {
 	tb     testing.TB
 	dir    string
 	fs     *faultFS
-	stable *StableStore
+	stable *StableStore // only with onDisk
+	kept   *memoryBox   // the votes without onDisk
 	votes  *faultBox
 	log    *storage.Log
 	fatal  chan error
 	config func(*storage.Config)
+
+	// onDisk makes the node sync its log and keep its votes in files. Otherwise it does not wait for the disk. No test here cuts the
+	// power, so the log has the same contents.
+	onDisk bool
 }
 
 func newNode(tb testing.TB) *testNode {
-	n := &testNode{tb: tb, dir: tb.TempDir(), votes: new(faultBox), fatal: make(chan error, 1)}
+	n := &testNode{tb: tb, dir: tb.TempDir(), kept: new(memoryBox), votes: new(faultBox), fatal: make(chan error, 1)}
+	_, n.onDisk = tb.(*testing.B)
 	tb.Cleanup(n.close)
 	return n
 }
@@ -49,13 +56,17 @@ func (n *testNode) open() {
 	n.tb.Helper()
 	base, err := storage.OSFS(n.dir)
 	must(n.tb, err)
-	n.fs = &faultFS{FS: base}
+	n.fs = &faultFS{FS: base, flushes: n.onDisk}
 	cfg := storage.Config{FS: n.fs, Dir: "partitions/1", Partition: 1}
 	if n.config != nil {
 		n.config(&cfg)
 	}
 	n.log, err = storage.Open(cfg)
 	must(n.tb, err)
+	if !n.onDisk {
+		n.votes = &faultBox{Box: n.kept}
+		return
+	}
 	n.stable, err = OpenStable(filepath.Join(n.dir, "stable.db"), StableOptions{})
 	must(n.tb, err)
 	n.votes = &faultBox{Box: n.stable.files}
@@ -64,9 +75,12 @@ func (n *testNode) open() {
 func (n *testNode) close() {
 	if n.log != nil {
 		n.log.Close()
-		n.stable.Close()
 		n.fs.FS.Close()
 		n.log = nil
+	}
+	if n.stable != nil {
+		n.stable.Close()
+		n.stable = nil
 	}
 }
 
@@ -82,8 +96,10 @@ func (n *testNode) copyTo() *testNode {
 	n.tb.Helper()
 	c := newNode(n.tb)
 	c.config = n.config
+	c.onDisk = n.onDisk
 	n.votes.writes.Lock()
 	defer n.votes.writes.Unlock()
+	c.kept.record.Store(n.kept.record.Load())
 	err := filepath.WalkDir(n.dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -234,6 +250,15 @@ func must(tb testing.TB, err error) {
 	}
 }
 
+// simulate runs a test whose timers need no real time.
+func simulate(t *testing.T, test func(*testing.T)) {
+	synctest.Test(t, func(t *testing.T) {
+		// Simulated time begins in 2000, and a log measures its writes from the real start of the process.
+		pass(100 * 365 * 24 * time.Hour)
+		test(t)
+	})
+}
+
 func wait(tb testing.TB, ch <-chan struct{}, what string) {
 	tb.Helper()
 	select {
@@ -248,6 +273,21 @@ func wantErr(tb testing.TB, err, want error) {
 	if !errors.Is(err, want) {
 		tb.Fatalf("got %v, want %v", err, want)
 	}
+}
+
+// memoryBox is a ballots.Box for one group.
+type memoryBox struct{ record atomic.Pointer[[]byte] }
+
+func (b *memoryBox) Load(uint64) []byte {
+	if record := b.record.Load(); record != nil {
+		return *record
+	}
+	return nil
+}
+
+func (b *memoryBox) Store(_ uint64, record []byte) error {
+	b.record.Store(new(bytes.Clone(record)))
+	return nil
 }
 
 // faultBox can make the writes of terms and votes fail or wait.
@@ -271,6 +311,7 @@ func (b *faultBox) Store(group uint64, record []byte) error {
 // faultFS is a file system that counts syncs and can make them fail or wait.
 type faultFS struct {
 	storage.FS
+	flushes  bool // syncs reach the disk
 	syncs    atomic.Int64
 	mu       sync.Mutex
 	failSync error
@@ -278,6 +319,9 @@ type faultFS struct {
 	held     chan struct{} // gets a value for each sync that waits
 	writes   sync.RWMutex  // read-locked during every write
 }
+
+// realSyncs is for tests whose goroutines must meet while a write is in progress.
+func realSyncs(c *storage.Config) { c.FS.(*faultFS).flushes = true }
 
 var errDisk = errors.New("disk broken")
 
@@ -337,10 +381,17 @@ type faultFile struct {
 }
 
 func (f *faultFile) Sync() error {
-	if err := f.fs.sync(); err != nil {
+	if err := f.fs.sync(); err != nil || !f.fs.flushes {
 		return err
 	}
 	return f.File.Sync()
+}
+
+func (f *faultFS) SyncDir(dir string) error {
+	if !f.flushes {
+		return nil
+	}
+	return f.FS.SyncDir(dir)
 }
 
 func (f *faultFS) Rename(old, new string) error {

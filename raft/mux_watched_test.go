@@ -39,8 +39,7 @@ const (
 
 // watchTrio runs a test with a watchedTrio.
 func watchTrio(t *testing.T, change func(ServerID, *PartitionConfig), test func(*testing.T, *watchedTrio)) {
-	synctest.Test(t, func(t *testing.T) {
-		pass(100 * 365 * 24 * time.Hour) // simulated time begins in 2000, and a log measures its writes from the real start of the process
+	simulate(t, func(t *testing.T) {
 		w := &watchedTrio{
 			t: t, net: newMuxNet(t, true), change: change,
 			replicas: map[ServerID]*testPartition{}, requests: map[ServerID]requestCount{},

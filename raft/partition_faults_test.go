@@ -36,7 +36,7 @@ func TestFaults(t *testing.T) {
 				pend.Owner.(chan *Pending) <- pend
 			}
 		}
-	}, func(c *storage.Config) { c.SegmentBytes = 256 << 10 })
+	}, func(c *storage.Config) { c.SegmentBytes = 256 << 10 }, realSyncs)
 	defer w.close() // before the cleanup of the nodes that the faults create
 	w.net.mu.Lock()
 	w.net.repeats = true

@@ -210,17 +210,19 @@ func TestIDsSurvive(t *testing.T) {
 }
 
 func TestANewLeaderKnowsTheIDs(t *testing.T) {
-	g := newTrio(t, nil)
-	old := g.leader()
-	must(t, old.publish(named("a"), batch(0, 0, 100)).Err)
-	g.net.isolate(old.id(), true)
-	leader := g.leader(old.id())
-	err := leader.Publish(named("a"), batch(0, 0, 100))
-	if dup, ok := errors.AsType[*DuplicateError](err); !ok || dup.Records[0].Offset != 0 {
-		t.Fatal(err)
-	}
-	must(t, leader.publish(named("b"), batch(0, 0, 100)).Err)
-	g.net.isolate(old.id(), false)
+	simulate(t, func(t *testing.T) {
+		g := newTrio(t, nil)
+		old := g.leader()
+		must(t, old.publish(named("a"), batch(0, 0, 100)).Err)
+		g.net.isolate(old.id(), true)
+		leader := g.leader(old.id())
+		err := leader.Publish(named("a"), batch(0, 0, 100))
+		if dup, ok := errors.AsType[*DuplicateError](err); !ok || dup.Records[0].Offset != 0 {
+			t.Fatal(err)
+		}
+		must(t, leader.publish(named("b"), batch(0, 0, 100)).Err)
+		g.net.isolate(old.id(), false)
+	})
 }
 
 // TestIDsProperty publishes ids in random order, with commits, refusals, changes of leader and snapshots in between. Each id must be in the

@@ -207,6 +207,7 @@ func TestManySmallBatches(t *testing.T) {
 		total = 20_000
 	}
 	n := newNode(t)
+	n.onDisk = true
 	n.open()
 	perProducer := total / goroutines / producersEach
 	type client struct {
@@ -384,6 +385,7 @@ func TestReplayTakesOneWindow(t *testing.T) {
 // After a kill under load, every acknowledged record is there, once and in order.
 func TestKillUnderLoad(t *testing.T) {
 	n := newNode(t)
+	n.onDisk = true
 	n.config = func(c *storage.Config) { c.SegmentBytes = 64 << 10 }
 	n.open()
 	var acked atomic.Uint64                // all lower sequences are acknowledged
