@@ -122,6 +122,7 @@ func (l *Log) findOffset(offset Offset) (Index, error) {
 	}
 	defer l.releaseLater(s)
 	scan, err := p.scan(func(it sparseItem) bool { return it.offset <= offset })
+	scan.chunk = indexBlock + frameBytes
 	for err == nil {
 		var f frame
 		var g *gap

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 )
 
@@ -15,8 +16,9 @@ import (
 func (l *Log) checkOrphans(m *manifest, names []string) error {
 	next := m.nextFile
 	for _, n := range names {
-		var id uint64
-		if _, err := fmt.Sscanf(n, "%d.", &id); err != nil || !isLogFile(n) || id < next {
+		number, _, _ := strings.Cut(n, ".")
+		id, err := strconv.ParseUint(number, 10, 64)
+		if err != nil || !isLogFile(n) || id < next {
 			continue
 		}
 		m.nextFile = max(m.nextFile, id+1)
