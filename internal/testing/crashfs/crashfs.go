@@ -77,9 +77,39 @@ type FS struct {
 
 // inode is the contents of a file.
 type inode struct {
-	data    []byte // as processes see it
-	durable []byte
+	data    contents // as processes see it
+	durable contents
 	pending []write // writes since the last Sync
+}
+
+// newInode returns a file whose bytes are all durable. Nobody may change b afterwards.
+func newInode(b []byte) *inode {
+	return &inode{data: contents{b: b, shared: true}, durable: contents{b: b, shared: true}}
+}
+
+// contents are the bytes of a file. Images share them until one of them writes, because most files of an image are only read.
+type contents struct {
+	b      []byte
+	shared bool // others have b too, so it must not change
+}
+
+// share returns contents with the same bytes.
+func (c *contents) share() contents {
+	c.shared = true
+	return *c
+}
+
+// apply makes a write.
+func (c *contents) apply(w write) {
+	if c.shared {
+		*c = contents{b: slices.Clone(c.b)}
+	}
+	if w.data == nil {
+		c.b = resize(c.b, w.pos)
+		return
+	}
+	c.b = resize(c.b, max(int64(len(c.b)), w.pos+int64(len(w.data))))
+	copy(c.b[w.pos:], w.data)
 }
 
 // write is a change to the bytes of an inode or, if data is nil, to its length.
@@ -143,21 +173,26 @@ func (f *FS) Image(seed uint64) *FS {
 		if node := names[name]; node == nil {
 			image.names[name] = nil
 		} else if _, ok := names[path.Dir(name)]; ok {
-			data := node.image(keep)
-			image.names[name] = &inode{data: data, durable: slices.Clone(data)}
+			image.names[name] = newInode(node.image(keep))
 		}
 	}
 	image.durable = maps.Clone(image.names)
 	return image
 }
 
+// write changes the file, but not durably.
+func (n *inode) write(w write) {
+	n.data.apply(w)
+	n.pending = append(n.pending, w)
+}
+
 // image returns the bytes that a power cut leaves.
 func (n *inode) image(keep func() bool) []byte {
-	data := slices.Clone(n.durable)
+	data := n.durable.share()
 	for _, w := range n.pending {
 		if w.data == nil {
 			if keep() {
-				data = resize(data, w.pos)
+				data.apply(w)
 			}
 			continue
 		}
@@ -165,20 +200,23 @@ func (n *inode) image(keep func() bool) []byte {
 		for from := int64(0); from < int64(len(w.data)); {
 			to := min(from+sector-(w.pos+from)%sector, int64(len(w.data)))
 			if whole && keep() || keep() {
-				data = resize(data, max(int64(len(data)), w.pos+to))
-				copy(data[w.pos+from:], w.data[from:to])
+				data.apply(write{pos: w.pos + from, data: w.data[from:to]})
 			}
 			from = to
 		}
 	}
-	return data
+	return data.b
 }
 
 func resize(b []byte, n int64) []byte {
 	if n <= int64(len(b)) {
 		return b[:n]
 	}
-	return append(b, make([]byte, n-int64(len(b)))...)
+	more := int(n) - len(b)
+	if int(n) > cap(b) { // many small files grow block by block, and append would reserve only a quarter more
+		b = slices.Grow(b, max(more, min(len(b), 1<<20)))
+	}
+	return append(b, make([]byte, more)...)
 }
 
 // apply makes the change in names, if it is possible there.
@@ -347,7 +385,7 @@ func (f *FS) Size(name string) (int64, error) {
 	if n == nil {
 		return 0, failed("stat", name, fs.ErrNotExist)
 	}
-	return int64(len(n.data)), nil
+	return int64(len(n.data.b)), nil
 }
 
 // MkdirAll implements storage.FS.
@@ -414,7 +452,7 @@ func (f *FS) ReadFile(name string) []byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if n := f.names[name]; n != nil {
-		return slices.Clone(n.data)
+		return slices.Clone(n.data.b)
 	}
 	return nil
 }
@@ -428,7 +466,7 @@ func (f *FS) WriteFile(name string, data []byte) {
 		n = &inode{}
 		f.names[name], f.durable[name] = n, n
 	}
-	n.data, n.durable, n.pending = slices.Clone(data), slices.Clone(data), nil
+	*n = *newInode(slices.Clone(data))
 }
 
 // Delete removes a file, durably and without counting a step.
@@ -471,10 +509,10 @@ func (h *file) ReadAt(b []byte, pos int64) (int, error) {
 			return 0, failed("read", h.name, err)
 		}
 	}
-	if pos >= int64(len(h.node.data)) {
+	if pos >= int64(len(h.node.data.b)) {
 		return 0, io.EOF
 	}
-	n := copy(b, h.node.data[pos:])
+	n := copy(b, h.node.data.b[pos:])
 	if n < len(b) {
 		return n, io.EOF
 	}
@@ -494,10 +532,7 @@ func (h *file) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	if len(b) == 0 {
 		return 0, err
 	}
-	n := h.node
-	n.data = resize(n.data, max(int64(len(n.data)), pos+int64(len(b))))
-	copy(n.data[pos:], b)
-	n.pending = append(n.pending, write{pos: pos, data: b})
+	h.node.write(write{pos: pos, data: b})
 	if err != nil {
 		return 0, err
 	}
@@ -518,13 +553,7 @@ func (h *file) Sync() error {
 		return err
 	}
 	for _, w := range h.node.pending {
-		if w.data == nil {
-			h.node.durable = resize(h.node.durable, w.pos)
-			continue
-		}
-		end := w.pos + int64(len(w.data))
-		h.node.durable = resize(h.node.durable, max(int64(len(h.node.durable)), end))
-		copy(h.node.durable[w.pos:], w.data)
+		h.node.durable.apply(w)
 	}
 	h.node.pending = nil
 	return nil
@@ -537,8 +566,7 @@ func (h *file) Truncate(size int64) error {
 	if !done {
 		return err
 	}
-	h.node.data = resize(h.node.data, size)
-	h.node.pending = append(h.node.pending, write{pos: size})
+	h.node.write(write{pos: size})
 	return err
 }
 
@@ -548,7 +576,7 @@ func (h *file) Size() (int64, error) {
 	if h.fs.stopped {
 		return 0, ErrStopped
 	}
-	return int64(len(h.node.data)), nil
+	return int64(len(h.node.data.b)), nil
 }
 
 // Map returns a copy, which does not show later writes.
@@ -558,7 +586,7 @@ func (h *file) Map() (storage.Mapping, error) {
 	if h.fs.stopped {
 		return nil, ErrStopped
 	}
-	return copied(slices.Clone(h.node.data)), nil
+	return copied(slices.Clone(h.node.data.b)), nil
 }
 
 func (h *file) Close() error { return nil }

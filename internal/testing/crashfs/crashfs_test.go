@@ -153,3 +153,37 @@ func TestStopAndRevive(t *testing.T) {
 		t.Error(names, err)
 	}
 }
+
+func TestImagesDoNotChangeEachOther(t *testing.T) {
+	f := crashfs.New()
+	original := create(t, f, "a", "one")
+	must(t, errors.Join(original.Sync(), f.SyncDir(".")))
+	changed, untouched := f.Image(0), f.Image(0)
+	file, err := changed.Open("a")
+	must(t, err)
+	_, err = file.WriteAt([]byte("two"), 0)
+	must(t, err)
+	expect(t, changed, "a", `"one"`, `"two"`)
+	must(t, file.Sync())
+	expect(t, f, "a", `"one"`)
+	must(t, errors.Join(original.Truncate(1), original.Truncate(3), original.Sync()))
+	expect(t, untouched, "a", `"one"`)
+}
+
+func TestImagesTellsEqualOnes(t *testing.T) {
+	f := crashfs.New()
+	create(t, f, "a", "one")
+	must(t, f.MkdirAll("d"))
+	var images crashfs.Images
+	different := 0
+	for seed := range uint64(200) {
+		image := f.Image(seed)
+		if images.Add(image) {
+			different++
+		}
+		image.WriteFile("a", []byte("used"))
+	}
+	if different != 6 { // the file is missing, empty or complete, with or without the directory
+		t.Errorf("%d different images", different)
+	}
+}
