@@ -18,6 +18,7 @@ import (
 // sampleLog is a small log that a test damages: its files as a stop left them, and the entries that they hold.
 type sampleLog struct {
 	files   map[string][]byte
+	intact  *crashfs.FS // has only those files
 	cfg     storage.Config
 	want    model
 	extents []storage.Extent
@@ -56,9 +57,14 @@ func newSampleLog(t *testing.T, clean, reused bool) *sampleLog {
 			t.Fatal(err)
 		}
 	}
+	v.intact = crashfs.New()
+	if err := v.intact.MkdirAll(s.cfg.Dir); err != nil {
+		t.Fatal(err)
+	}
 	for _, name := range fsys.Files() {
 		if !strings.HasPrefix(name, "pool/") {
 			v.files[name] = fsys.ReadFile(name)
+			v.intact.WriteFile(name, v.files[name])
 		}
 	}
 	v.cfg = s.cfg
@@ -99,16 +105,11 @@ type damage struct {
 
 // check applies the damage and opens the log. It returns an error if the log returns anything wrong.
 func (v *sampleLog) check(d damage) error {
-	fsys := crashfs.New()
-	if err := fsys.MkdirAll(v.cfg.Dir); err != nil {
-		return err
-	}
-	for name, data := range v.files {
-		if name != d.name {
-			fsys.WriteFile(name, data)
-		} else if d.data != nil {
-			fsys.WriteFile(name, d.data)
-		}
+	fsys := v.intact.Image(1)
+	if d.data == nil {
+		fsys.Delete(d.name)
+	} else {
+		fsys.WriteFile(d.name, d.data)
 	}
 	hit, mayVanish := v.damaged(d)
 	cfg := v.cfg
@@ -270,6 +271,13 @@ func (v *sampleLog) checkSnapshots(l *storage.Log, d damage) error {
 
 // checkKept checks that opening and reading deleted nothing, and that the entries of the log are on disk as they were found.
 func (v *sampleLog) checkKept(fsys *crashfs.FS, d damage, end storage.Offset) error {
+	files := make(map[string][]byte)
+	for name := range v.files {
+		files[name] = fsys.ReadFile(name)
+		if files[name] == nil && name != d.name && !strings.HasSuffix(name, ".idx") {
+			return fmt.Errorf("%s was deleted", name)
+		}
+	}
 	for _, e := range v.extents {
 		found := v.files[e.File]
 		if e.File == d.name {
@@ -278,14 +286,9 @@ func (v *sampleLog) checkKept(fsys *crashfs.FS, d damage, end storage.Offset) er
 		if v.want.at(e.Index).Base >= end || int64(len(found)) < e.End {
 			continue
 		}
-		now := fsys.ReadFile(e.File)
+		now := files[e.File]
 		if int64(len(now)) < e.End || !bytes.Equal(now[e.Start:e.End], found[e.Start:e.End]) {
 			return fmt.Errorf("the bytes of entry %d were changed", e.Index)
-		}
-	}
-	for name := range v.files {
-		if fsys.ReadFile(name) == nil && name != d.name && !strings.HasSuffix(name, ".idx") {
-			return fmt.Errorf("%s was deleted", name)
 		}
 	}
 	return nil

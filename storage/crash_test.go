@@ -308,6 +308,18 @@ func (s *scenario) check(image *crashfs.FS) (model, error) {
 	return state, nil
 }
 
+// checker returns a function that calls check, once for each different image.
+func (s *scenario) checker() func(image *crashfs.FS) error {
+	var checked crashfs.Images
+	return func(image *crashfs.FS) error {
+		if !checked.Add(image) {
+			return nil
+		}
+		_, err := s.check(image)
+		return err
+	}
+}
+
 // match returns the allowed state that l is in.
 func (s *scenario) match(l *storage.Log) (model, error) {
 	first := compare(l, s.acked)
@@ -337,16 +349,17 @@ func (s *scenario) crash(stop int, seeds uint64, report func(error)) (ended bool
 		report(fmt.Errorf("stop at step %d: %w", stop, err))
 		return true
 	}
+	check := s.checker()
 	for seed := range seeds {
 		image := fsys.Image(seed)
-		if _, err := s.check(image.Image(0)); err != nil {
+		if err := check(image.Image(0)); err != nil {
 			report(fmt.Errorf("stop at step %d, seed %d: %w", stop, seed, err))
 		}
 		if seed > 1 { // also crash during recovery
 			image.StopAt = 1 + int(seed)*7%11
 			twice := &scenario{fs: image, cfg: s.cfg}
 			_ = twice.open()
-			if _, err := s.check(image.Image(seed + 100)); err != nil {
+			if err := check(image.Image(seed + 100)); err != nil {
 				report(fmt.Errorf("stop at step %d, seed %d, then at %d of recovery: %w", stop, seed, image.StopAt, err))
 			}
 		}
@@ -365,8 +378,9 @@ func (s *scenario) crash(stop int, seeds uint64, report func(error)) (ended bool
 		return ended
 	}
 	restarted := &scenario{cfg: s.cfg, acked: state}
+	check = restarted.checker()
 	for seed := range uint64(3) {
-		if _, err := restarted.check(fsys.Image(seed)); err != nil {
+		if err := check(fsys.Image(seed)); err != nil {
 			report(fmt.Errorf("stop at step %d, kill, then power cut with seed %d: %w", stop, seed, err))
 		}
 	}

@@ -62,8 +62,9 @@ func failOnce(fault error, from pooling, at int) (over bool, err error) {
 	if hit == "" {
 		return true, nil
 	}
+	check := s.checker()
 	for seed := range uint64(4) {
-		if _, err := s.check(fsys.Image(seed)); err != nil {
+		if err := check(fsys.Image(seed)); err != nil {
 			return false, fmt.Errorf("%s failed, power cut with seed %d: %w", hit, seed, err)
 		}
 	}

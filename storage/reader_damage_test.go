@@ -15,10 +15,12 @@ import (
 // the log is larger than the window, and each read asks for more entries than there are before the damage.
 func TestReaderKeepsEntriesBeforeDamage(t *testing.T) {
 	dir := t.TempDir()
-	payload := func(i int) []byte {
-		return bytes.Repeat(fmt.Appendf(nil, "%07d ", i), 3<<10/8)
-	}
 	const entries = 900 // one segment of 1 MiB, then one of 2 MiB, which is twice the window
+	payloads := make([][]byte, entries)
+	for i := range payloads {
+		payloads[i] = bytes.Repeat(fmt.Appendf(nil, "%07d ", i), 3<<10/8)
+	}
+	payload := func(i int) []byte { return payloads[i] }
 	l, err := Open(Config{Dir: dir, HotBytes: -1})
 	if err != nil {
 		t.Fatal(err)

@@ -39,6 +39,7 @@ func TestWALCrashAtEveryStep(t *testing.T) {
 			if ended = !errors.Is(err, crashfs.ErrStopped); ended {
 				noError(t, err)
 			}
+			var checked crashfs.Images
 			for _, seed := range []uint64{0, 1, uint64(stop) + 1, uint64(stop) + 1000} {
 				for again, replayed := 1, false; !replayed; again++ {
 					image := n.fs.Image(seed)
@@ -47,7 +48,9 @@ func TestWALCrashAtEveryStep(t *testing.T) {
 					if replayed = !errors.Is(err, crashfs.ErrStopped); replayed && err != nil || found.Corrupt {
 						t.Fatalf("seed %d: %+v, %v", seed, found, err)
 					}
-					n.restart(t, image.Image(seed*uint64(again)))
+					if after := image.Image(seed * uint64(again)); checked.Add(after) {
+						n.restart(t, after)
+					}
 				}
 			}
 		})
