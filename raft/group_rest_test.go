@@ -12,13 +12,22 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// rest waits until the group rests, and checks that it then sends nothing and keeps its leader.
+// rest prepares a test: it waits until the group rests, and has done so for longer than any of its timers.
 func (w *watchedTrio) rest(leader ServerID) {
+	w.t.Helper()
+	w.wantRest(leader, 5*watchedTimeout)
+}
+
+// longRest is for tests of the rest itself.
+const longRest = 10 * time.Minute
+
+// wantRest waits until the group rests, and checks that it then sends nothing and keeps its leader for d.
+func (w *watchedTrio) wantRest(leader ServerID, d time.Duration) {
 	w.t.Helper()
 	term := w.replicas[leader].Group().Term()
 	pass(15 * time.Second)
 	w.count()
-	pass(10 * time.Minute)
+	pass(d)
 	if got := w.count(); len(got) != 0 {
 		w.t.Fatalf("an idle group has sent %+v", got)
 	}
@@ -60,7 +69,7 @@ func TestAnIdleGroupRestsAndWakesAtOnce(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
 		term := w.replicas["1.1"].Group().Term()
 		for range 3 {
-			w.rest("1.1")
+			w.wantRest("1.1", longRest)
 			began := time.Now()
 			w.publish("1.1")
 			if took := time.Since(began); took != 0 {
@@ -110,7 +119,7 @@ func TestARestingLeaderNoticesThatItIsCutOff(t *testing.T) {
 		}
 		next := w.successor(elections)
 		w.silence("")
-		w.rest(next)
+		w.wantRest(next, longRest)
 	})
 }
 
@@ -149,7 +158,7 @@ func TestRestsEndWithoutAnElection(t *testing.T) {
 				w.publish("1.1")
 				w.rest("1.1")
 				event(w)
-				w.rest("1.1")
+				w.wantRest("1.1", longRest)
 				if high := w.replicas["2.1"].HighWatermark(); high != 1 {
 					t.Errorf("the follower has the high watermark %d", high)
 				}
@@ -163,7 +172,7 @@ func TestARestingLeaderHandsOver(t *testing.T) {
 		w.rest("1.1")
 		must(t, w.replicas["1.1"].Group().Transfer(t.Context(), "3.1"))
 		w.replicas["3.1"].lead()
-		w.rest("3.1")
+		w.wantRest("3.1", longRest)
 	})
 }
 

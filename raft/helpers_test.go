@@ -163,7 +163,7 @@ type testPartition struct {
 
 func (n *testNode) partition(change ...func(*PartitionConfig)) *testPartition {
 	n.tb.Helper()
-	p := &testPartition{node: n, answers: make(chan []*Pending, 1<<16)}
+	p := &testPartition{node: n, answers: make(chan []*Pending, 1<<12)}
 	cfg := PartitionConfig{
 		ID: 1, Server: "1.1", Log: n.log, Stable: n.group(),
 		Fatal:     func(err error) { n.fatal <- err },
