@@ -87,7 +87,7 @@ func authenticate(h *wire.Hello, token bearer.Token) {
 // retriable if a later token can help.
 func (p *proof) tokenRefused(ctx context.Context, token bearer.Token, e *Error) {
 	if e.Code == wire.CodeTooLarge && token.IsJWT() { // a node that takes JWTs takes the largest that the client sends
-		*e = Error{Code: wire.CodeUnsupported, Message: "the node takes no JWT: it has no issuer in its settings, or is too old"}
+		*e = Error{Code: wire.CodeUnsupported, Message: "the node takes no JWT: it has no issuer in its settings"}
 	}
 	if e.Code != wire.CodeAuth {
 		return
