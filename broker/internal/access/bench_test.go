@@ -30,7 +30,7 @@ func BenchmarkCredentials(b *testing.B) {
 	is, ca := issuertest.New(b), NewCA(b)
 	n := StartSecure(b, ca, Trusts(is))
 	AddRules(b, n, Allow("shop", auth.RightPublish, "orders"), Allow("corp:group:web", auth.RightPublish, "orders"))
-	if _, err := Operator(n).CreateStream(b.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
+	if _, err := Operator(n).CreateStream(b.Context(), catalog.StreamSpec{Name: "orders"}, false); err != nil {
 		b.Fatal(err)
 	}
 	dir, err := creds.Open(ca.Client("nobody"), creds.Client)
