@@ -17,23 +17,19 @@ func TestClusterUpgrade(t *testing.T) {
 		return n
 	}
 	dir := t.TempDir()
-	n := start(dir, 20)
-	newCLI(t, n).fails(1, []string{"cluster", "upgrade", "--yes"}, "cluster.max-format")
+	n := start(dir, 21)
+	c := newCLI(t, n)
+	c.fails(problem.ExitError, []string{"cluster", "upgrade"}, "cluster.max-format")
+	c.says("cluster status", "21 in use, up to 21 allowed", "rollback: possible to 0.3.0 (format 21), kept by cluster.max-format 21")
+	c.says("why", "does not use data format 22", "cluster.max-format of this node")
 	if err := n.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	n = start(dir, 0)
-	c := newCLI(t, n)
-	c.says("cluster upgrade --dry-run", "ready for data format 21")
-	c.fails(problem.ExitUsage, []string{"cluster", "upgrade"}, "--yes")
-	c.says("cluster status", "up to 20 allowed", "rollback: possible to 0.2.0", "`tidewire cluster upgrade`")
-	c.says("cluster upgrade --yes", "uses data format 21 now")
-
-	for _, n := range []*broker.Node{n, start(t.TempDir(), 0)} {
+	for _, n := range []*broker.Node{start(dir, 0), start(t.TempDir(), 0)} {
 		c := newCLI(t, n)
-		c.says("cluster upgrade", "already uses data format 21")
+		c.says("cluster upgrade --yes", "already uses data format 22")
 		status := c.ok("cluster", "status")
-		if !strings.Contains(status, "21 in use") || strings.Contains(status, "rollback") || strings.Contains(status, "upgrade") {
+		if !strings.Contains(status, "22 in use") || strings.Contains(status, "rollback") || strings.Contains(status, "upgrade") {
 			t.Errorf("the status is\n%s", status)
 		}
 	}

@@ -3,14 +3,11 @@ package catalog
 import (
 	"errors"
 	"fmt"
-	"reflect"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
-	"github.com/tidewire/tidewire/raft"
 )
 
 func allow(who string, right auth.Right, subject string) auth.Rule {
@@ -142,16 +139,12 @@ func TestTokensChange(t *testing.T) {
 	}
 }
 
-// A catalog writes format 5 only after somebody has changed who may do what. The change survives restarts, from commands and from a
-// snapshot.
+// A change of who may do what survives restarts, from commands and from a snapshot.
 func TestAccessSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	c, stop := openSized(t, dir, 4<<10, nil)
 	if _, err := c.CreateStream(t.Context(), StreamSpec{Name: "a"}); err != nil {
 		t.Fatal(err)
-	}
-	if data, err := c.machine.Snapshot(); err != nil || !strings.Contains(string(data), `"format":4`) || strings.Contains(string(data), "access") {
-		t.Errorf("before: %s, %v", data, err)
 	}
 	if _, err := c.AddRules(t.Context(), []auth.Rule{{Effect: auth.Allow, Who: "a", Subject: "x"}}); !errors.Is(err, auth.ErrRule) {
 		t.Errorf("a rule without rights: %v", err)
@@ -190,12 +183,12 @@ func TestAccessSurvivesRestart(t *testing.T) {
 		}
 		want := c.State()
 		stop()
-		if got, _, err := inspected(t, dir); err != nil || !reflect.DeepEqual(got, want) {
+		if got, _, err := inspected(t, dir); err != nil || !sameState(got, want) {
 			t.Errorf("read %+v, %v\nwant %+v", got, err, want)
 		}
 		c, stop = openSized(t, dir, 4<<10, nil)
 		a := c.State().CurrentAccess()
-		if a.Version != 2 || len(a.Rules) != 2 || a.Verify(shown, time.Now()) == nil || c.State().Format != 5 {
+		if a.Version != 2 || len(a.Rules) != 2 || a.Verify(shown, time.Now()) == nil {
 			t.Errorf("after a restart: %+v", a)
 		}
 	}
@@ -208,7 +201,7 @@ func TestAccessSurvivesRestart(t *testing.T) {
 	want := c.State()
 	stop()
 	c, _ = open(t, dir, nil)
-	if !reflect.DeepEqual(c.State(), want) {
+	if !sameState(c.State(), want) {
 		t.Errorf("opened again\n%+v\nwant\n%+v", c.State().Access, want.Access)
 	}
 }
@@ -227,11 +220,5 @@ func TestAccessOnThreeNodes(t *testing.T) {
 	}
 	if a := c.same(all...).CurrentAccess(); len(a.Rules) != 4 || a.Version != 3 {
 		t.Errorf("%+v", a)
-	}
-
-	old := *c.same(all...).Nodes[3]
-	old.Formats, old.Boot = 4, old.Boot+1 // as an older version announces itself
-	if _, err := all[2].propose(t.Context(), command{Op: opAnnounce, Member: &old}); !errors.Is(err, raft.ErrRefused) {
-		t.Errorf("a node that cannot read the rules: %v", err)
 	}
 }

@@ -152,39 +152,25 @@ func TestCancelledMove(t *testing.T) {
 	}
 }
 
-// The cluster uses the format of the autopilot only after a change that needs it, and never while a node is older.
-func TestAutopilotFormat(t *testing.T) {
+func TestAutopilotModes(t *testing.T) {
 	c, all := newTestCluster(t, 3, nil)
-	announce := func(formats int) {
-		t.Helper()
-		node := *c.same(all...).Nodes[2]
-		node.Formats, node.Boot, node.Zone = formats, node.Boot+1, "a"
-		if err := all[1].Announce(t.Context(), node); err != nil {
-			t.Fatal(err)
-		}
-		c.same(all...)
-	}
 	slow := Action{Kind: KindDiskSlow, Node: 1}
-	announce(FormatAutopilot - 1)
-	for what, err := range map[string]error{"on": all[0].SetAutopilot(t.Context(), ModeOn), "Act": all[0].Act(t.Context(), slow), "auto": all[0].SetAutopilot(t.Context(), "auto")} {
-		if !errors.Is(err, ErrUnsupported) {
-			t.Errorf("%s with an old node: %v", what, err)
-		}
+	if err := all[0].SetAutopilot(t.Context(), "auto"); !errors.Is(err, ErrUnsupported) {
+		t.Errorf("an unknown mode: %v", err)
 	}
-	announce(commandFormat)
 	if err := errors.Join(all[0].SetAutopilot(t.Context(), ModeAdvise), all[0].SetAutopilot(t.Context(), ModeOn, CheckOnly())); err != nil {
 		t.Error(err)
 	}
 	if err := all[0].Act(t.Context(), slow); !errors.Is(err, ErrOutdated) {
 		t.Errorf("an action in mode advise: %v", err)
 	}
-	if s := c.same(all...); s.Uses(FormatAutopilot) || s.Autopilot != nil {
+	if s := c.same(all...); s.Autopilot != nil {
 		t.Errorf("nothing has changed, and the state is %+v", s)
 	}
 	if err := errors.Join(all[2].SetAutopilot(t.Context(), ModeOn), all[0].Act(t.Context(), slow)); err != nil {
 		t.Fatal(err)
 	}
-	if s := c.same(all...); !s.Uses(FormatAutopilot) || s.MayLead(1) {
+	if s := c.same(all...); s.MayLead(1) {
 		t.Errorf("after an action: %+v", s)
 	}
 }

@@ -48,7 +48,7 @@ type CatalogConfig struct {
 	Join  bool           // with an empty log, wait for the leader of an existing cluster; default: start a new cluster
 	Full  func() bool    // see raft.GroupConfig
 
-	// MaxFormat keeps the whole cluster from beginning to use a newer format. Default: no limit.
+	// MaxFormat keeps the whole cluster from beginning a newer format. Default: no limit.
 	MaxFormat int
 
 	// Down returns the nodes that do not answer at present. New partitions get replicas there only if the others are too few. Default: none.
@@ -66,8 +66,8 @@ type CatalogConfig struct {
 	// AccessChanged is called after State.Access has changed, and before the caller that changed it gets its answer. It too runs on the
 	// state machine's goroutine and must not block.
 	AccessChanged func()
-	// Upgraded is called once, on the state machine's goroutine, before State first shows FormatUpgrade.
-	Upgraded func()
+	// FormatBegun is called on the state machine's goroutine, before State first shows FloorFormat or a later one.
+	FormatBegun func(format int)
 
 	// Published is called after any change of State, on the state machine's goroutine. It must not block.
 	Published func()
@@ -122,6 +122,7 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 		cfg.Fatal(err)
 	})
 	c.machine.current.maxFormat = cfg.MaxFormat
+	c.machine.state.Store(c.machine.current.forReaders())
 	c.machine.nodesChanged = c.notifyNodesChanged
 	if cfg.AccessChanged != nil {
 		c.machine.accessChanged = cfg.AccessChanged
@@ -131,8 +132,8 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	}
 	c.machine.applied = cfg.Applied
 	c.machine.beforeSnapshot = cfg.BeforeSnapshot
-	if cfg.Upgraded != nil {
-		c.machine.upgraded = cfg.Upgraded
+	if cfg.FormatBegun != nil {
+		c.machine.formatBegun = cfg.FormatBegun
 	}
 	group, err := raft.StartGroup(raft.GroupConfig{
 		ID: CatalogGroup, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Peers: cfg.Peers, Join: cfg.Join, Full: cfg.Full,

@@ -1,9 +1,12 @@
 package catalog
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -65,6 +68,9 @@ func openWith(t *testing.T, dir string, files storage.Config, cfg CatalogConfig)
 	defer cancel()
 	cfg.Log, cfg.Stable = log, stable
 	c, err = OpenCatalog(ctx, cfg)
+	if err == nil && cfg.Peers == nil {
+		err = c.BeginFloor(ctx)
+	}
 	stop = sync.OnceFunc(func() {
 		if c != nil {
 			c.Stop()
@@ -244,4 +250,13 @@ func TestUnreadableCommandIsNeverSkipped(t *testing.T) {
 		}
 		stop()
 	}
+}
+
+// sameState compares the consumers by their JSON, because a snapshot turns their empty maps into nil.
+func sameState(a, b *State) bool {
+	x, y := *a, *b
+	x.Consumers, y.Consumers = nil, nil
+	ofA, errA := json.Marshal(a.Consumers)
+	ofB, errB := json.Marshal(b.Consumers)
+	return reflect.DeepEqual(x, y) && bytes.Equal(ofA, ofB) && errors.Join(errA, errB) == nil
 }

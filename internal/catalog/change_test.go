@@ -63,7 +63,7 @@ func TestChangesSurviveRestart(t *testing.T) {
 	want := c.State()
 	stop()
 	got, snapshots, err := inspected(t, dir)
-	if err != nil || snapshots == 0 || !reflect.DeepEqual(got, want) {
+	if err != nil || snapshots == 0 || !sameState(got, want) {
 		t.Errorf("%d snapshots, %v\n%+v\nwant\n%+v", snapshots, err, got, want)
 	}
 	c, _ = open(t, dir, nil)

@@ -8,7 +8,7 @@ import (
 
 // ChangeConsumers changes State.Consumers. It is for the node itself.
 //
-// Errors: those of the change, of State.AllRead and of package raft.
+// Errors: those of the change and of package raft.
 func (c *Catalog) ChangeConsumers(ctx context.Context, change *definitions.Change) error {
 	_, err := c.propose(ctx, command{Op: opConsumers, Consumers: change})
 	return err
@@ -17,17 +17,6 @@ func (c *Catalog) ChangeConsumers(ctx context.Context, change *definitions.Chang
 // ForConsumers returns what the definitions of consumers need to know of the stream.
 func (s *Stream) ForConsumers() definitions.Stream {
 	return definitions.Stream{ID: s.ID, Name: s.Name, Subjects: s.AllSubjects()}
-}
-
-// beginConsumers gives a state that is not published its table of consumers, when format 21 begins.
-func (s *State) beginConsumers() {
-	if s.Consumers != nil || s.Format < FormatUpgrade {
-		return
-	}
-	s.Consumers = &definitions.Table{Unsurveyed: make(map[uint64]bool)}
-	for id := range s.Streams {
-		s.Consumers.Unsurveyed[id] = true
-	}
 }
 
 func changeConsumers(s *State, cmd *command) (*State, result) {

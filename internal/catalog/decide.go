@@ -98,11 +98,8 @@ const rebalanceEnds = "the rebalance has ended"
 
 // obstacle returns what the autopilot has to wait for, or "".
 func (d *decider) obstacle() string {
-	if d.seen.Mixed || len(d.TooOldForMoves()) > 0 {
+	if d.seen.Mixed {
 		return "all nodes run the same version"
-	}
-	if d.AllRead(FormatAutopilot) != nil {
-		return "no node has the setting cluster.max-format"
 	}
 	if !d.operatorMoves() {
 		return ""
@@ -184,9 +181,6 @@ func (d *decider) showMoves() {
 // giveUp ends the moves to a node that has been down for long, or has no room for the rest. It does so for the moves of operators too, and in
 // every mode, because these moves would never end. It reports whether there is such a node. The next plan or decision looks for another one.
 func (d *decider) giveUp() bool {
-	if d.AllRead(FormatAutopilot) != nil {
-		return false
-	}
 	for _, id := range d.nodes {
 		a := Action{Kind: KindGiveUp, Node: id}
 		switch {

@@ -34,7 +34,7 @@ func BenchmarkDecide(b *testing.B) {
 			s := newState()
 			o := &Observations{Time: simEpoch, Nodes: map[uint64]Observed{}, Limits: defaultLimits}
 			for id := uint64(1); id <= nodes; id++ {
-				s = s.withNode(&Node{ID: id, Incarnation: 1, Run: "r", Formats: commandFormat, Zone: fmt.Sprint(id % bc.zones)})
+				s = s.withNode(&Node{ID: id, Incarnation: 1, Run: "r", Formats: NewestFormat, Zone: fmt.Sprint(id % bc.zones)})
 			}
 			s, _ = step(s, &command{Op: opSetAutopilot, Mode: ModeOn})
 			for i := range streams {

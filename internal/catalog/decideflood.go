@@ -68,9 +68,6 @@ func (d *decider) limit(st *Stream, node uint64, reason string) {
 	rate := prose.Size(a.Throttle.Rate)
 	status := StatusWould
 	switch {
-	case d.AllRead(FormatRateLimits) != nil:
-		a.Change = "The autopilot cannot throttle it before `tidewire cluster upgrade`. Stop its publishers, or shorten its retention."
-		status = StatusCannot
 	case d.seen.Nodes[node].FullAfter > floodWithin:
 		a.Change = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.", prose.Roughly(floodWithin))
 		status = StatusWaits

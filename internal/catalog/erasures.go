@@ -10,7 +10,7 @@ type erased struct {
 // RememberErasure has the catalog remember that a request has begun an erasure, as WithRequest does for other changes.
 // ends has the offset from which on each partition keeps its records.
 //
-// Errors: ErrRequestReused; those of State.AllRead for FormatUpgrade; errors of package raft.
+// Errors: ErrRequestReused; errors of package raft.
 func (c *Catalog) RememberErasure(ctx context.Context, id, digest string, ends map[uint32]uint64) error {
 	_, err := c.propose(ctx, command{Op: opErased, Request: &request{ID: id, Digest: digest, Erased: &erased{ends}}})
 	return err

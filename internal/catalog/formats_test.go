@@ -3,93 +3,111 @@ package catalog
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
 )
 
-// Nothing new is written while one node is too old for it. Once the cluster uses it, no such node can return.
-func TestOneOldNode(t *testing.T) {
+// The newest format does not begin while a node lacks it or holds it back. Afterwards no older node can return.
+func TestUpgradeNeedsAllNodes(t *testing.T) {
 	c, all := newTestCluster(t, 3, nil)
-	announce := func(formats int) error {
-		t.Helper()
-		if err := all[1].Confirm(t.Context()); err != nil {
+	announce := func(run string, formats int) error {
+		node := *c.same(all...).Nodes[2]
+		node.Run = run
+		node.Formats = formats
+		node.Boot++
+		return all[1].Announce(t.Context(), node)
+	}
+	for why, run := range map[string]string{
+		"node 2.1: its version of Tidewire is too old": NewRun(0),
+		"cluster.max-format of node 2":                 NewRun(FloorFormat),
+	} {
+		if err := announce(run, FloorFormat); err != nil {
 			t.Fatal(err)
 		}
-		node := *all[1].State().Nodes[2]
-		node.Formats, node.Boot = formats, node.Boot+1
-		_, err := all[1].propose(t.Context(), command{Op: opAnnounce, Member: &node})
-		return err
-	}
-	if err := announce(FormatConsumers - 1); err != nil {
-		t.Fatal(err)
-	}
-	before := c.same(all...)
-	for _, m := range all {
-		for what, err := range map[string]error{"AllRead": m.State().AllRead(FormatConsumers), "Use": m.Use(t.Context(), FormatConsumers), "Reads": m.State().Reads("n2:1", FormatConsumers)} {
-			if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "node 2.1") || !strings.Contains(err.Error(), "(n2:1)") {
-				t.Errorf("%s with an old node: %v", what, err)
+		before := c.same(all...)
+		for _, m := range all {
+			if err := m.Upgrade(t.Context()); !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), why) {
+				t.Errorf("%v, want %q", err, why)
+			}
+			for _, op := range []op{opUpgrade, opLease} { // as a node with a stale catalog would
+				if _, err := m.propose(t.Context(), command{Op: op, Format: NewestFormat}); !errors.Is(err, raft.ErrRefused) {
+					t.Errorf("the leader answers %s with %v", op, err)
+				}
 			}
 		}
-		if err := errors.Join(m.State().AllRead(FormatConsumers-1), m.State().Reads("n1:1", FormatConsumers)); err != nil {
-			t.Errorf("what all nodes read: %v", err)
+		now := c.same(all...)
+		if r := now.Rollback(); now.Index != before.Index || r.Allowed != FloorFormat || !slices.Equal(r.To, []Release{lastRelease}) {
+			t.Errorf("index %d after %d, rollback %+v", now.Index, before.Index, r)
 		}
-	}
-	if now := c.same(all...); now.Index != before.Index {
-		t.Error("a refused format changed the catalog")
 	}
 
-	if err := announce(commandFormat); err != nil {
+	if err := announce(NewRun(0), NewestFormat); err != nil {
 		t.Fatal(err)
 	}
-	c.same(all...)
-	for _, m := range all {
-		if err := errors.Join(m.State().AllRead(FormatConsumers), m.Use(t.Context(), FormatConsumers)); err != nil {
-			t.Error(err)
-		}
+	if err := errors.Join(all[1].Upgrade(t.Context()), all[2].Upgrade(t.Context())); err != nil {
+		t.Fatal(err)
 	}
-	now := c.same(all...)
-	if !now.Uses(FormatConsumers) || now.Uses(commandFormat) || now.NextProducer != before.NextProducer {
-		t.Errorf("after the first use: %+v", now)
+	if r := c.same(all...).Rollback(); r.Used != NewestFormat || len(r.To) > 0 {
+		t.Errorf("after the upgrade: %+v", r)
 	}
-	if err := announce(FormatConsumers - 1); !errors.Is(err, raft.ErrRefused) {
-		t.Errorf("a node that is too old for what the cluster uses: %v", err)
-	}
-	if err := announce(FormatConsumers); err != nil {
-		t.Errorf("a node of the version before this one: %v", err)
+	if err := announce(NewRun(0), FloorFormat); !errors.Is(err, raft.ErrRefused) {
+		t.Errorf("an older node returns: %v", err)
 	}
 }
 
-func TestOnlyUpgradeBeginsItsFormat(t *testing.T) {
-	c, all := newTestCluster(t, 1, nil)
-	m, ctx := all[0], t.Context()
-	for what, err := range map[string]error{
-		"AllRead":    m.State().AllRead(FormatUpgrade),
-		"Use":        m.Use(ctx, FormatUpgrade),
-		"the leader": m.forwarded(ctx, []byte(`{"format":21,"op":"lease-producers"}`)),
-	} {
-		if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "`tidewire cluster upgrade`") {
-			t.Errorf("%s: %v", what, err)
-		}
-	}
-	err := errors.Join(m.Use(ctx, FormatDelays), m.Upgrade(ctx, CheckOnly()))
-	if s := c.same(all...); err != nil || s.Format != FormatDelays || s.EarlierFormat != 0 || s.Rollback().Allowed != FormatStarts {
-		t.Fatalf("before the upgrade: %+v, %v", s, err)
-	}
-	err = m.Upgrade(ctx)
-	if s := m.State(); err != nil || s.AllRead(FormatUpgrade) != nil || len(s.Rollback().To) > 0 || !s.Uses(FormatDelays) || s.Uses(FormatPauses) {
-		t.Fatalf("after the upgrade: %+v, %v", s, err)
-	}
-	if err := m.Use(ctx, FormatPauses); err != nil {
+// The floor begins without a node that last ran an old build. It includes the lease that nodes of 0.3.0 need.
+func TestFloorNeedsOnlyAMajority(t *testing.T) {
+	c := &testCluster{T: t, net: &network{groups: make(map[raft.ServerID]*raft.Group), cut: make(map[raft.ServerID]bool)}}
+	first := c.start(&Node{ID: 1, Incarnation: 1, Address: "n1:1"}, t.TempDir(), false)
+	old := *first.State().Nodes[1]
+	old.Formats = 14
+	old.Boot++
+	if err := first.Announce(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}
+	if _, err := first.CreateStream(t.Context(), StreamSpec{Name: "a"}); !errors.Is(err, raft.ErrRefused) || first.State().Format != formatNodes {
+		t.Errorf("a change before the floor: %v, format %d", err, first.State().Format)
+	}
+	if err := first.BeginFloor(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	begun := first.State()
+	if begun.Format != FloorFormat || begun.EarlierFormat != formatBelowFloor || begun.NextProducer != 1 {
+		t.Errorf("after the floor: %+v", begun)
+	}
+	if err := first.BeginFloor(t.Context()); err != nil || first.State().Index != begun.Index {
+		t.Errorf("a repetition: %v, index %d after %d", err, first.State().Index, begun.Index)
+	}
+}
 
-	snapshot, err := json.Marshal(m.State())
-	restored, calls := newMachine(nil, nil), 0
-	restored.upgraded = func() { calls++ }
-	err = errors.Join(err, restored.Restore(snapshot), restored.Restore(snapshot))
-	if s := restored.state.Load(); err != nil || calls != 1 || !s.Uses(FormatUpgrade) || !s.Uses(FormatPauses) || s.Uses(FormatStarts) {
-		t.Errorf("from a snapshot, with %d calls of upgraded: %+v, %v", calls, s, err)
+// Readers always get a table of consumers, but the stored state gets it only with the entry that begins the floor.
+func TestReplayBelowTheFloor(t *testing.T) {
+	m := newMachine(nil, func(err error) { t.Error(err) })
+	var begun []int
+	m.formatBegun = func(format int) { begun = append(begun, format) }
+	for i, payload := range []string{
+		`{"format":1,"op":"create-stream","node":1,"create":{"Name":"a","Subjects":["a"],"Partitions":1,"Replicas":1}}`,
+		`{"format":1,"op":"create-stream","node":1,"create":{"Name":"b","Subjects":["b"],"Partitions":1,"Replicas":1}}`,
+		`{"format":21,"op":"upgrade"}`,
+		`{"format":1,"op":"create-stream","node":1,"create":{"Name":"c","Subjects":["c"],"Partitions":1,"Replicas":1}}`,
+		`{"format":22,"op":"upgrade"}`,
+	} {
+		m.Apply(storage.Entry{Index: storage.Index(i + 1), Payload: []byte(payload)})
+		snapshot, err := m.Snapshot()
+		var stored State
+		if err := errors.Join(err, json.Unmarshal(snapshot, &stored)); err != nil {
+			t.Fatal(err)
+		}
+		unsurveyed := len(m.state.Load().Consumers.Unsurveyed)
+		if hasTable := stored.Consumers != nil; hasTable != (i >= 2) || unsurveyed != min(i+1, 2) {
+			t.Errorf("after entry %d, %d streams are unsurveyed, and the snapshot is %s", i+1, unsurveyed, snapshot)
+		}
+	}
+	if !slices.Equal(begun, []int{FloorFormat, NewestFormat}) {
+		t.Errorf("the formats %v have begun", begun)
 	}
 }

@@ -18,12 +18,9 @@ type kafkaGroupsChange struct {
 // StoreKafkaGroups sets entries of State.KafkaGroups. An empty value removes its entry. It fails unless this node leads
 // the catalog in the given term, so a former coordinator cannot overwrite what a later one has stored.
 //
-// Errors: those of State.AllRead and of package raft.
+// Errors: those of package raft.
 func (c *Catalog) StoreKafkaGroups(ctx context.Context, term storage.Term, groups map[string][]byte) error {
-	if err := c.State().AllRead(FormatKafka); err != nil {
-		return err
-	}
-	r, err := c.commit(ctx, &command{Format: FormatKafka, Op: opKafkaGroups, KafkaGroups: &kafkaGroupsChange{term, groups}})
+	r, err := c.commit(ctx, &command{Format: FloorFormat, Op: opKafkaGroups, KafkaGroups: &kafkaGroupsChange{term, groups}})
 	return cmp.Or(err, r.err)
 }
 

@@ -12,7 +12,7 @@ import (
 func TestKafkaGroupsNeedTheTermOfTheirCoordinator(t *testing.T) {
 	m := newMachine(nil, func(err error) { t.Fatal(err) })
 	store := func(index storage.Index, entry, coordinator storage.Term, data string) error {
-		payload, _ := json.Marshal(command{Format: FormatKafka, Op: opKafkaGroups,
+		payload, _ := json.Marshal(command{Format: FloorFormat, Op: opKafkaGroups,
 			KafkaGroups: &kafkaGroupsChange{coordinator, map[string][]byte{"g": []byte(data)}}})
 		return m.Apply(storage.Entry{Index: index, Term: entry, Records: 1, Payload: payload}).(result).err
 	}
@@ -24,7 +24,7 @@ func TestKafkaGroupsNeedTheTermOfTheirCoordinator(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := m.state.Load()
-	if err := store(3, 4, 4, ""); err != nil || len(m.state.Load().KafkaGroups) > 0 || string(before.KafkaGroups["g"]) != "new" || !before.Uses(FormatKafka) {
+	if err := store(3, 4, 4, ""); err != nil || len(m.state.Load().KafkaGroups) > 0 || string(before.KafkaGroups["g"]) != "new" {
 		t.Errorf("%v: the groups were %q, and are %q", err, before.KafkaGroups, m.state.Load().KafkaGroups)
 	}
 }

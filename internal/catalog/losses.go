@@ -74,7 +74,7 @@ func (c *Catalog) NoteCorruption(ctx context.Context, group, start, end uint64) 
 // a recovery, it records them as a dismissed loss. It returns the errors of NoteCorruption.
 func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) error {
 	const longest = 1 << 48 // a partition refuses more at once
-	if !offsets.LooksSkipped(start, end) || end-start > longest || c.State().AllRead(FormatKnownLosses) != nil {
+	if !offsets.LooksSkipped(start, end) || end-start > longest {
 		return nil
 	}
 	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource, Dismissed: true}}})

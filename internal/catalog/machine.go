@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -65,20 +66,22 @@ const (
 	opMirrored  op = "report-mirrors"
 )
 
-// opFormat is the format that introduced each operation.
-var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUpdate: 2, opUndelete: 2, opRemoved: 3, opSkip: 3,
-	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
-	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
-	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot,
-	opSetThrottling: FormatRateLimits,
-	opBeginRecovery: FormatKnownLosses, opMeasureRecovery: FormatKnownLosses, opEndRecovery: FormatKnownLosses,
-	opNoteLoss: FormatKnownLosses, opDismissLoss: FormatKnownLosses, opKafkaGroups: FormatKafka, opUpgrade: FormatUpgrade,
-	opConsumers: FormatUpgrade, opProbation: FormatUpgrade, opErased: FormatUpgrade, opMirrored: FormatStandby}
+// known reports whether this version can apply the operation.
+func (o op) known() bool {
+	return nodeChanges[o] != nil || moveChanges[o] != nil || slices.Contains(otherOps, o)
+}
+
+// otherOps are the operations that step handles by itself.
+var otherOps = []op{
+	opCreate, opUpdate, opDelete, opUndelete, opPurge, opRemoved, opErased,
+	opLease, opSkip, opUpgrade, opKafkaGroups, opConsumers, opMirrored,
+	opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey,
+}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
 type command struct {
-	Format int         `json:"format"`
+	Format int         `json:"format"` // default: FloorFormat
 	Op     op          `json:"op"`
 	Now    int64       `json:"now"` // the leader's clock, Unix ms
 	Node   uint64      `json:"node,omitempty"`
@@ -87,69 +90,57 @@ type command struct {
 	ID     uint64      `json:"id,omitempty"`
 	Count  uint64      `json:"count,omitempty"`
 
-	// Since format 2.
 	Update  *StreamUpdate `json:"update,omitempty"`
 	ETag    string        `json:"etag,omitempty"` // the ETag that the stream must have
 	Force   bool          `json:"force,omitempty"`
 	Request *request      `json:"request,omitempty"`
 
-	// Since format 3: ids that are in use.
+	// Ids that are in use.
 	Group    uint64 `json:"group,omitempty"`
 	Producer uint64 `json:"producer,omitempty"`
 
-	// Since format 4.
 	Member   *Node  `json:"member,omitempty"`
 	Proposal string `json:"proposal,omitempty"` // lets the proposing node recognize its command
 
-	// Since format 5.
 	Rules    []auth.Rule `json:"rules,omitempty"`     // to add; those to remove have only an ID
 	Token    *Token      `json:"token,omitempty"`     // to add; the one to revoke has only an ID
 	Lifetime int64       `json:"lifetime,omitempty"`  // of the token, in ms from Now
 	By       string      `json:"by,omitempty"`        // the client that changes rules, if it must be able to change them afterwards too
 	ByIssuer bool        `json:"by_issuer,omitempty"` // By is the principal of a JWT
 
-	// Since format 7.
 	On     bool     `json:"on,omitempty"`
 	Moves  []Move   `json:"moves,omitempty"`
 	Target []uint64 `json:"target,omitempty"` // where the replicas of Group are now
 	Since  uint64   `json:"since,omitempty"`  // Partition.Since of the move that has ended
 
-	// Since format 9.
 	Down []uint64 `json:"down,omitempty"` // nodes that do not answer or are too full: new partitions avoid them
 	Held []uint64 `json:"held,omitempty"` // groups of which the survivor of a recovery has a log
 
-	// Since format 11.
 	Quota *auth.Quota `json:"quota,omitempty"` // without limits: to remove
 
 	Revoke *Revocation `json:"revoke,omitempty"` // also with opForgetNode
 	ByKey  string      `json:"by_key,omitempty"` // the key of the client that revokes
 
-	// Since format 12.
 	Zones  zones   `json:"zones,omitempty"` // new partitions are spread over them
 	Mode   Mode    `json:"mode,omitempty"`
 	Action *Action `json:"action,omitempty"`
 
-	// Since format 16.
 	Generation uint16    `json:"generation,omitempty"` // that Group must have
 	Recovery   *Recovery `json:"recovery,omitempty"`
 	Losses     []Loss    `json:"losses,omitempty"`
 
-	// Since format 18.
 	KafkaGroups *kafkaGroupsChange `json:"kafka_groups,omitempty"`
 
-	// Since format 21.
 	Consumers *definitions.Change `json:"consumers,omitempty"`
 	Probation health.Probation    `json:"probation,omitzero"`
 	Mirrors   []MirrorNews        `json:"mirrors,omitempty"`
 
-	// User names the user that requested the change, for the timeline. A command of any format may have it. Older nodes
-	// drop it, so no result may depend on it.
+	// User names the user that requested the change, for the timeline. No result may depend on it.
 	User string `json:"user,omitempty"`
 
 	term      storage.Term // of the entry
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
-	uses      int     // the least format that the command gets, see Catalog.Use
 }
 
 // concernsNodes reports whether the command can change State.Nodes, or where replicas shall be.
@@ -181,7 +172,7 @@ type machine struct {
 	changed        func(*Stream, bool)
 	nodesChanged   func()
 	accessChanged  func()
-	upgraded       func()
+	formatBegun    func(format int)
 	published      func()
 	applied        func(before, after *State, at time.Time, user string) // may be nil
 	beforeSnapshot func()                                                // may be nil
@@ -190,12 +181,12 @@ type machine struct {
 }
 
 func newMachine(changed func(*Stream, bool), fatal func(error)) *machine {
-	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, upgraded: func() {},
+	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, formatBegun: func(int) {},
 		published: func() {}, fatal: fatal}
 	if changed == nil {
 		m.changed = func(*Stream, bool) {}
 	}
-	m.state.Store(m.current)
+	m.state.Store(m.current.forReaders())
 	return m
 }
 
@@ -226,7 +217,7 @@ func (m *machine) Apply(e storage.Entry) any {
 		next.noteFormat(cmd.Format)
 		next.beginConsumers()
 		if m.applied != nil {
-			m.applied(m.current, next, time.UnixMilli(cmd.Now), cmd.User)
+			m.applied(m.current.forReaders(), next.forReaders(), time.UnixMilli(cmd.Now), cmd.User)
 		}
 		m.current = next
 		if before := m.state.Load(); next.Index > before.Index {
@@ -248,10 +239,10 @@ func (m *machine) Apply(e storage.Entry) any {
 
 // publish makes s the state that readers see.
 func (m *machine) publish(s *State) {
-	if s.Uses(FormatUpgrade) && !m.state.Load().Uses(FormatUpgrade) {
-		m.upgraded()
+	if s.Format >= FloorFormat && s.Format > m.state.Load().Format {
+		m.formatBegun(s.Format)
 	}
-	m.state.Store(s)
+	m.state.Store(s.forReaders())
 	m.published()
 }
 
@@ -262,9 +253,9 @@ func decode(e storage.Entry, cmd *command) error {
 		return fmt.Errorf("%w: the command at index %d is corrupt on disk, and no other replica has it", ErrCatalog, e.Index)
 	case json.Unmarshal(e.Payload, cmd) != nil:
 		return fmt.Errorf("%w: the command at index %d cannot be decoded", ErrCatalog, e.Index)
-	case cmd.Format < 1 || cmd.Format > commandFormat || opFormat[cmd.Op] == 0:
+	case cmd.Format < 1 || cmd.Format > NewestFormat || !cmd.Op.known():
 		return fmt.Errorf("%w: %w: the command %q at index %d has format %d, and this version reads formats 1 to %d",
-			ErrCatalog, storage.ErrVersion, cmd.Op, e.Index, cmd.Format, commandFormat)
+			ErrCatalog, storage.ErrVersion, cmd.Op, e.Index, cmd.Format, NewestFormat)
 	}
 	return nil
 }
@@ -393,10 +384,10 @@ func (m *machine) Restore(data []byte) error {
 		if err := json.Unmarshal(data, s); err != nil {
 			return fmt.Errorf("%w: its snapshot: %w", ErrCatalog, err)
 		}
-		if s.Format < 1 || s.Format > commandFormat {
-			return fmt.Errorf("%w: %w: its snapshot has format %d, and this version reads formats 1 to %d", ErrCatalog, storage.ErrVersion, s.Format, commandFormat)
+		if s.Format < 1 || s.Format > NewestFormat {
+			return fmt.Errorf("%w: %w: its snapshot has format %d, and this version reads formats 1 to %d", ErrCatalog, storage.ErrVersion, s.Format, NewestFormat)
 		}
-		s.Format = max(s.Format, clusterFormat)
+		s.Format = max(s.Format, formatNodes)
 		s.index()
 		s.beginConsumers()
 	}

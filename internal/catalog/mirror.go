@@ -35,13 +35,6 @@ func (m *Mirror) validate(stream string) error {
 	return nil
 }
 
-func (m *Mirror) format() int {
-	if m.Standby || m.Generation > 0 {
-		return FormatStandby
-	}
-	return FormatMirror
-}
-
 // Fork says where a promoted stream has left its source.
 type Fork struct {
 	Origin string `json:"origin"` // of that source
@@ -101,11 +94,6 @@ func (s *Stream) RefusesConsumers() error {
 func (s *Stream) readOnlyError(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeUnsupported, Stream: s.Name, Detail: wire.DetailReadOnly,
 		Message: fmt.Sprintf("stream %q ", s.Name) + fmt.Sprintf(format, args...)}
-}
-
-// changesRole reports whether the update needs FormatStandby.
-func (u *StreamUpdate) changesRole() bool {
-	return u.ReadOnly != nil || u.Writable || u.Standby != nil || u.Fork != nil
 }
 
 func (u *StreamUpdate) validateRole(name string) error {

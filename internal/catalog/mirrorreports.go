@@ -41,7 +41,7 @@ func (s *State) MirrorReport(st *Stream) (r MirrorReport, ok bool) {
 
 // ReportMirrors stores reports. It changes no stream, so clients do not notice it.
 //
-// Errors: those of State.AllRead and of package raft.
+// Errors: those of package raft.
 func (c *Catalog) ReportMirrors(ctx context.Context, news []MirrorNews) error {
 	_, err := c.propose(ctx, command{Op: opMirrored, Mirrors: news})
 	return err

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -249,19 +248,8 @@ func TestLeadersPassThrough(t *testing.T) {
 	}
 }
 
-// Older nodes never get what they cannot read, and a state that they wrote opens.
-func TestFormatSeven(t *testing.T) {
-	two, three := uint8(2), uint32(3)
-	for want, cmds := range map[int][]command{
-		2: {{Op: opUpdate, Update: &StreamUpdate{Retention: &wire.Retention{}}}},
-		7: {{Op: opUpdate, Update: &StreamUpdate{Replicas: &two}}, {Op: opUpdate, Update: &StreamUpdate{Partitions: &three}}, {Op: opUpdate, Update: &StreamUpdate{KeepLatest: &three}}, {Op: opDrainNode}, {Op: opMoved}},
-	} {
-		for _, cmd := range cmds {
-			if got := cmd.format(); got != want {
-				t.Errorf("%s has format %d, want %d", cmd.Op, got, want)
-			}
-		}
-	}
+// A state without the fields of moves opens.
+func TestStateBeforeMovesOpens(t *testing.T) {
 	s := nodes(t, 3)
 	data, err := json.Marshal(s.State)
 	if err != nil {
@@ -269,7 +257,7 @@ func TestFormatSeven(t *testing.T) {
 	}
 	old := strings.Replace(string(data), `"last_node":3`, `"last_node":0`, 1)
 	m := newMachine(nil, func(err error) { t.Error(err) })
-	if err := m.Restore([]byte(old)); err != nil || old == string(data) || !reflect.DeepEqual(m.state.Load(), s.State) {
+	if err := m.Restore([]byte(old)); err != nil || old == string(data) || !reflect.DeepEqual(m.current, s.State) {
 		t.Errorf("%v\n%+v\nwant\n%+v", err, m.state.Load(), s.State)
 	}
 	told := 0

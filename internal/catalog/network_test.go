@@ -96,6 +96,9 @@ func newTestCluster(t *testing.T, count int, clock func(node uint64) time.Time) 
 	t.Helper()
 	c := &testCluster{T: t, net: &network{groups: make(map[raft.ServerID]*raft.Group), cut: make(map[raft.ServerID]bool)}, clock: clock}
 	all := []*testNode{c.start(&Node{ID: 1, Incarnation: 1, Address: "n1:1"}, t.TempDir(), false)}
+	if err := all[0].BeginFloor(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	for len(all) < count {
 		all = append(all, c.add(all[0], fmt.Sprintf("n%d:1", len(all)+1), 0))
 		// The first node restarts raft before it adds the second one. A change at that moment has an unknown outcome.
@@ -192,7 +195,7 @@ func (c *testCluster) same(all ...*testNode) *State {
 	}
 	want := all[0].State()
 	for _, m := range all[1:] {
-		if got := m.State(); !reflect.DeepEqual(got, want) {
+		if got := m.State(); !sameState(got, want) {
 			c.Errorf("%s has\n%+v\n%s has\n%+v", m.node.Server(), got, all[0].node.Server(), want)
 		}
 	}

@@ -51,20 +51,20 @@ type Node struct {
 	Joined      int64  `json:"joined"`      // Unix ms
 	Formats     int    `json:"formats"`     // the newest catalog format that the node accepts; 0 until it has announced itself
 
-	// Since format 7. Operators set these; the node itself never changes them.
+	// Operators set these; the node itself never changes them.
 	Drained   bool   `json:"drained,omitempty"`   // leads nothing and gets no new replicas
 	Removing  bool   `json:"removing,omitempty"`  // its replicas move to other nodes, then it leaves the cluster
 	Successor uint64 `json:"successor,omitempty"` // of a node that is being removed: takes the replicas of which it has none yet
 
-	// Key is the id of the key in the node's certificate (creds.KeyID); empty if it is not known. Nodes announce it in every format, so that an
-	// upgrade alone does not raise the format. Older nodes drop it. So it may guide what a node proposes, and never the result of a command.
+	// Key is the id of the key in the node's certificate (creds.KeyID); empty if it is not known. A stored announcement may
+	// lack it on some replicas. So it may guide what a node proposes, and never the result of a command.
 	Key string `json:"key,omitempty"`
 	// Zone is where the node runs; empty if that is not known. What holds for Key holds for it too.
 	Zone string `json:"zone,omitempty"`
 	// External is where outside clients connect; empty if the node has no such address. What holds for Key holds for it too.
 	External string `json:"external,omitempty"`
 
-	// Probation is set by the catalog's leader after the node was sick. Since format 21.
+	// Probation is set by the catalog's leader after the node was sick.
 	Probation health.Probation `json:"probation,omitzero"`
 }
 
@@ -278,15 +278,15 @@ func (c *Catalog) Announce(ctx context.Context, n Node) error {
 		return fmt.Errorf("cluster: cannot announce node %d: %w", n.ID, err)
 	}
 	if n.Formats == 0 {
-		n.Formats = commandFormat
+		n.Formats = NewestFormat
 		if c.cfg.MaxFormat != 0 {
-			if err := c.Confirm(ctx); err != nil { // an older leader refuses less than the cluster uses
+			if err := c.Confirm(ctx); err != nil { // the cluster may use more than the setting allows
 				return err
 			}
 			n.Formats = max(c.cfg.MaxFormat, c.State().Format)
 		}
 	}
-	_, err := c.propose(ctx, command{Op: opAnnounce, Member: &n})
+	_, err := c.propose(ctx, command{Format: formatNodes, Op: opAnnounce, Member: &n})
 	return err
 }
 

@@ -12,7 +12,6 @@ func TestNotes(t *testing.T) {
 	m := newMachine(nil, func(err error) { t.Error(err) })
 	do := func(cmd command, want Notes) {
 		t.Helper()
-		cmd.Format = cmd.format()
 		next, r := step(m.current, &cmd)
 		if r.err != nil || !maps.Equal(r.stream.Notes, want) {
 			t.Fatalf("%+v, %v, want %v", r.stream, r.err, want)
@@ -39,8 +38,5 @@ func TestNotes(t *testing.T) {
 		if err := (&StreamUpdate{Notes: bad}).validate("a"); !errors.Is(err, ErrLimit) {
 			t.Errorf("a note that is too long: %v", err)
 		}
-	}
-	if got := (&command{Op: opUpdate, Update: &StreamUpdate{Notes: Notes{NoteNamed("x"): "1"}}}).format(); got != 8 {
-		t.Errorf("notes have format %d", got)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"testing"
 
 	"github.com/tidewire/tidewire/storage"
@@ -41,7 +40,7 @@ func TestReadCatalog(t *testing.T) {
 		if (snapshots > 0) != withSnapshots {
 			t.Errorf("there are %d snapshots", snapshots)
 		}
-		if !reflect.DeepEqual(got, want) {
+		if !sameState(got, want) {
 			t.Errorf("read is\n%+v\nthe node had\n%+v", got, want)
 		}
 	}

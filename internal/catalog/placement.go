@@ -138,9 +138,7 @@ func (c *command) down(n *Node) int {
 // guide has a command spread its new partitions over the zones, and avoid the nodes that are down or too full. The fullest are first in full.
 // They are avoided only as far as enough other nodes are left, because a full node is better than one that is down.
 func (s *State) guide(cmd *command, down, full []uint64) {
-	if s.AllRead(FormatAutopilot) == nil {
-		cmd.Zones = s.zones()
-	}
+	cmd.Zones = s.zones()
 	if len(full) > 0 {
 		if _, r := step(s, cmd); r.err == nil {
 			spare := -int(r.stream.Replicas)
@@ -153,25 +151,7 @@ func (s *State) guide(cmd *command, down, full []uint64) {
 			down = slices.Concat(down, full[:min(max(spare, 0), len(full))])
 		}
 	}
-	if len(down) > 0 {
-		s.avoid(cmd, down)
-	}
-}
-
-// avoid has a command put its new partitions on other nodes than those that are down. It leaves the command as it is if that changes nothing,
-// so that the cluster needs formatDown only when it has to. It also does so while a node does not read that format.
-func (s *State) avoid(cmd *command, down []uint64) {
-	if s.AllRead(formatDown) != nil {
-		return
-	}
-	avoiding := *cmd
-	avoiding.Down = down
-	_, usual := step(s, cmd)
-	_, other := step(s, &avoiding)
-	if usual.err == nil && other.err == nil &&
-		!slices.EqualFunc(usual.stream.Partitions, other.stream.Partitions, func(a, b Partition) bool { return slices.Equal(a.Nodes, b.Nodes) }) {
-		cmd.Down = down
-	}
+	cmd.Down = down
 }
 
 // Joined returns how many nodes have started as members of the cluster so far, including those that have left it.

@@ -38,7 +38,7 @@ func (m *planModel) do(cmd command) result {
 		m.Fatalf("%s was refused and changed the state: %v", cmd.Op, r.err)
 	}
 	m.State = next
-	if again, r := step(next, &cmd); r.err == nil && again != next && cmd.repeatable() && opFormat[cmd.Op] == 7 {
+	if again, r := step(next, &cmd); r.err == nil && again != next && cmd.repeatable() && cmd.Op != opAnnounce && (nodeChanges[cmd.Op] != nil || moveChanges[cmd.Op] != nil) {
 		m.Fatalf("%s changes something when it is repeated", cmd.Op)
 	}
 	if cmd.Op == opCreate || cmd.Op == opUpdate {
@@ -226,7 +226,7 @@ func (m *planModel) workAll() (worked bool) {
 func (m *planModel) start(id uint64) {
 	n := *m.Nodes[id]
 	m.do(command{Op: opAnnounce, Member: &Node{ID: id, Incarnation: n.Incarnation, Address: fmt.Sprintf("n%d:1", id), Boot: n.Boot + 1,
-		Run: fmt.Sprint(m.now), Formats: commandFormat, Zone: m.zone(id)}})
+		Run: fmt.Sprint(m.now), Formats: NewestFormat, Zone: m.zone(id)}})
 	delete(m.down, id)
 }
 
@@ -236,7 +236,7 @@ func TestPlansEndBalanced(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &planModel{T: t, State: newState(), down: map[uint64]bool{}, voters: map[uint64][]uint64{}, data: map[uint64]map[uint64]bool{},
 			zoned: rapid.SampledFrom([]int{0, 0, 2, 3}).Draw(t, "zones"), sized: rapid.IntRange(0, 2).Draw(t, "sized") == 2}
-		m.do(command{Op: opAnnounce, Member: &Node{ID: 1, Incarnation: 1, Address: "n1:1", Boot: 1, Run: "r", Formats: commandFormat, Zone: m.zone(1)}})
+		m.do(command{Op: opAnnounce, Member: &Node{ID: 1, Incarnation: 1, Address: "n1:1", Boot: 1, Run: "r", Formats: NewestFormat, Zone: m.zone(1)}})
 		join := func(replace uint64) {
 			r := m.do(command{Op: opAddNode, Member: &Node{ID: replace, Address: fmt.Sprintf("new%d:1", m.now)}})
 			if r.err == nil && rapid.IntRange(0, 4).Draw(m.T, "starts") > 0 {

@@ -9,7 +9,7 @@ import (
 // SetProbation replaces the probation of a node. It does nothing if that node was replaced, or its probation has
 // changed, since the caller has seen it.
 //
-// Errors: those of State.AllRead for FormatUpgrade; errors of package raft.
+// Errors: errors of package raft.
 func (c *Catalog) SetProbation(ctx context.Context, seen *Node, p health.Probation) error {
 	was := &Node{ID: seen.ID, Incarnation: seen.Incarnation, Probation: seen.Probation}
 	_, err := c.propose(ctx, command{Op: opProbation, Member: was, Probation: p})

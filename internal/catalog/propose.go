@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -101,13 +102,7 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 		}
 		c.State().guide(&cmd, down, full)
 	}
-	cmd.Format = cmd.format()
-	if err := c.State().refuseFormat(&cmd); err != nil {
-		return result{}, err
-	}
-	if err := c.refuseMoves(&cmd); err != nil {
-		return result{}, err
-	}
+	cmd.Format = cmp.Or(cmd.Format, FloorFormat)
 	if cmd.checkOnly {
 		if err := c.Confirm(ctx); err != nil {
 			return result{}, err
@@ -195,17 +190,11 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 	if err := json.Unmarshal(request, &cmd); err != nil {
 		return fmt.Errorf("%w: the command cannot be decoded: %w", raft.ErrRefused, err)
 	}
-	if cmd.Format > commandFormat || opFormat[cmd.Op] == 0 {
+	if cmd.Format > NewestFormat || !cmd.Op.known() {
 		return fmt.Errorf("%w: node %s leads the catalog and does not know command %q of format %d: upgrade that node first",
 			raft.ErrRefused, c.cfg.Server, cmd.Op, cmd.Format)
 	}
 	if err := c.State().refuseFormat(&cmd); err != nil {
-		return fmt.Errorf("%w: %w", raft.ErrRefused, err)
-	}
-	if err := c.refuseMoves(&cmd); err != nil {
-		return fmt.Errorf("%w: %w", raft.ErrRefused, err)
-	}
-	if err := c.State().refuseOlder(&cmd); err != nil {
 		return err
 	}
 	if cmd.Op == opAddNode && cmd.Member != nil {

@@ -17,11 +17,7 @@ import (
 // held are the groups of which the node has a log. The caller makes the node their only member (raft.Recover). All other partitions begin anew
 // on this node, without records. When the node starts, it recovers each partition that may lack records (Recovery).
 func Recover(log *storage.Log, stable *raft.Stable, survivor *Node, held []uint64) error {
-	cmd := command{Op: opRecover, Now: time.Now().UnixMilli(), Node: survivor.ID, Held: held}
-	if survivor.Formats >= FormatKnownLosses {
-		cmd.uses = FormatKnownLosses
-	}
-	cmd.Format = cmd.format()
+	cmd := command{Format: formatKnownLosses, Op: opRecover, Now: time.Now().UnixMilli(), Node: survivor.ID, Held: held}
 	b, err := json.Marshal(&cmd)
 	if err != nil {
 		return err
@@ -106,7 +102,7 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 		switch r := old.Recovery; {
 		case r != nil && r.Server == me.Server() && r.Resume != 0 && p.Group == old.Group: // its log may have skipped offsets
 			p.Recovery = r
-		case cmd.Format >= FormatKnownLosses && (r != nil || !slices.Equal(old.Nodes, []uint64{me.ID})):
+		case cmd.Format >= formatKnownLosses && (r != nil || !slices.Equal(old.Nodes, []uint64{me.ID})):
 			p.beginRecovery(st, Recovery{Node: me.ID, Server: me.Server(), Cause: LostInClusterRecovery})
 		}
 		return true

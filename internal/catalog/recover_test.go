@@ -20,7 +20,7 @@ func TestRecoverFrom(t *testing.T) {
 	}
 	start := func(n Node) {
 		t.Helper()
-		n.Boot, n.Run, n.Formats = 1, "run", commandFormat
+		n.Boot, n.Run, n.Formats = 1, "run", NewestFormat
 		apply(command{Op: opAnnounce, Member: &n})
 	}
 	join := func(replace uint64) {

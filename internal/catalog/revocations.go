@@ -65,15 +65,12 @@ func (a *Access) revoke(cmd *command) (r result, changed bool) {
 // key of the client that asks, if it shows a certificate. Without force, Revoke refuses a key that a node of the cluster has. With it, the
 // other nodes must be a majority, without those in down. The call can be repeated.
 //
-// Errors: *AccessError with ErrRevocation, ErrLockout or ErrLimit; *NodeError with ErrUnsupported if a node is too old; errors of package raft.
+// Errors: *AccessError with ErrRevocation, ErrLockout or ErrLimit; errors of package raft.
 func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force bool, down ...uint64) (*Revocation, error) {
 	if err := c.Confirm(ctx); err != nil { // a node may have announced a new key a moment ago
 		return nil, err
 	}
 	s := c.State()
-	if err := s.AllRead(FormatTeams); err != nil {
-		return nil, err
-	}
 	if err := s.checkRevocation(&r, force, down); err != nil {
 		return nil, err
 	}
@@ -155,12 +152,6 @@ func nameNodes(ids []uint64) string {
 
 // KeepsCertificate returns why the certificate of a node stays valid when the node leaves the cluster. It returns "" if the removal revokes it.
 func (s *State) KeepsCertificate(id uint64) (why string) {
-	if err := s.AllRead(FormatTeams); err != nil {
-		if limit := s.Rollback().Max; limit != 0 && limit < FormatTeams {
-			return "the setting cluster.max-format holds revocations back"
-		}
-		return "a node has a version of Tidewire that cannot revoke certificates"
-	}
 	n := s.Nodes[id]
 	if n == nil || n.Key == "" {
 		return "the node has not told the cluster its certificate"

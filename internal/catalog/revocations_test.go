@@ -13,7 +13,7 @@ func keyOf(n int) string { return fmt.Sprintf("%064x", n) }
 func stateWithKeys(keys ...int) *State {
 	s := newState()
 	for i, key := range keys {
-		n := &Node{ID: uint64(i + 1), Incarnation: 1, Run: "run", Formats: commandFormat}
+		n := &Node{ID: uint64(i + 1), Incarnation: 1, Run: "run", Formats: NewestFormat}
 		if key != 0 {
 			n.Key = keyOf(key)
 		}
@@ -71,14 +71,11 @@ func TestRevocationOfNodes(t *testing.T) {
 }
 
 func TestRemovalKeepsCertificate(t *testing.T) {
-	older := stateWithKeys(1, 2, 3)
-	older.Nodes[2].Formats = FormatTeams - 1
 	for want, s := range map[string]*State{
 		"": stateWithKeys(1, 1, 3),
-		"it is also the certificate of nodes 1, 2":                         stateWithKeys(1, 1, 1),
-		"it may also be the certificate of node 2":                         stateWithKeys(1, 0, 3),
-		"the node has not told the cluster its certificate":                stateWithKeys(1, 2, 0),
-		"a node has a version of Tidewire that cannot revoke certificates": older,
+		"it is also the certificate of nodes 1, 2":          stateWithKeys(1, 1, 1),
+		"it may also be the certificate of node 2":          stateWithKeys(1, 0, 3),
+		"the node has not told the cluster its certificate": stateWithKeys(1, 2, 0),
 	} {
 		if got := s.KeepsCertificate(3); got != want {
 			t.Errorf("%q, want %q", got, want)

@@ -16,6 +16,9 @@ type Release struct {
 	Format int // the newest that it reads
 }
 
+// lastRelease is the only build to which a cluster can return.
+var lastRelease = Release{"0.3.0", FloorFormat}
+
 // Rollback says to which builds a cluster can return.
 type Rollback struct {
 	Used    int       // the newest format that the cluster has written
@@ -27,18 +30,16 @@ type Rollback struct {
 // Rollback returns the formats of the cluster, and the builds that read its data.
 func (s *State) Rollback() Rollback {
 	r := Rollback{Used: s.Format, Allowed: s.Format, Max: s.maxFormat}
-	for r.Allowed < commandFormat && s.AllRead(r.Allowed+1) == nil {
-		r.Allowed++
+	if s.Accepts(NewestFormat) == nil {
+		r.Allowed = NewestFormat
 	}
 	for _, n := range s.members() {
 		if n.Knows() > n.Formats && (r.Max == 0 || n.Formats < r.Max) {
 			r.Max = n.Formats
 		}
 	}
-	for _, release := range releases {
-		if release.Format >= s.Format {
-			r.To = append(r.To, release)
-		}
+	if s.Format <= lastRelease.Format {
+		r.To = []Release{lastRelease}
 	}
 	return r
 }
@@ -51,7 +52,7 @@ func NewRun(maxFormat int) string {
 	if maxFormat == 0 {
 		return fmt.Sprintf("%x", name)
 	}
-	return fmt.Sprintf("%x/%d", name, commandFormat)
+	return fmt.Sprintf("%x/%d", name, NewestFormat)
 }
 
 // Knows returns the newest format of the node's version, even if the node holds it back.
@@ -59,10 +60,4 @@ func (n *Node) Knows() int {
 	_, suffix, _ := strings.Cut(n.Run, "/")
 	format, _ := strconv.Atoi(suffix) // 0 without a suffix
 	return max(format, n.Formats)
-}
-
-// heldBack is the error for a format above the MaxFormat of a node.
-func heldBack(format, limit int, node string) error {
-	return &NodeError{reason: ErrUnsupported, Detail: fmt.Sprintf("this needs data format %d, and the setting cluster.max-format of %s "+
-		"holds the cluster at %d for a rollback: remove the setting from all nodes and restart them", format, node, limit)}
 }

@@ -22,7 +22,7 @@ var updateScripts = flag.Bool("update", false, "write the sentences of the steps
 //	? act => the same; the catalog then applies the steps that are due
 //	? plan => the moves of PlanWith, which the catalog then applies, and "balanced"
 //	? too-full => the nodes of TooFull
-//	? create PARTITIONS REPLICAS => the nodes of each partition of a new stream, and the format of the command
+//	? create PARTITIONS REPLICAS => the nodes of each partition of a new stream
 //	? votes => the nodes that shall vote in the catalog
 //
 // After decide and act follow the sentences and the shifts of the steps, indented.
@@ -105,7 +105,6 @@ func (s *script) ask(words []string) (answer, details []string) {
 		for _, p := range s.must(cmd).stream.Partitions {
 			answer = append(answer, idList(slices.Sorted(slices.Values(p.Nodes))))
 		}
-		answer = append(answer, fmt.Sprint("format ", cmd.format()))
 	case "votes":
 		voters, _ := s.servers(s.raftMembers(), s.now)
 		s.voters = nil

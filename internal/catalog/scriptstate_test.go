@@ -43,7 +43,7 @@ func newScript(t *testing.T, changes ...string) *script {
 //	down|hangs|slow|well|unknown IDS [DURATION]   the health of nodes, and for how long they have had it
 //	other IDS GIB               other files on disks
 //	full-after IDS DURATION
-//	drain|remove|old IDS        old: these nodes do not read the format of the autopilot
+//	drain|remove IDS
 //	stopped GROUPS, replicas GROUP COUNT, delete GROUP, move GROUP IDS
 //	mode MODE, mixed, rebalance, voters IDS, wait DURATION
 //	arrive                      all moves end, and the old replicas are removed
@@ -52,7 +52,7 @@ func newScript(t *testing.T, changes ...string) *script {
 //	max-bytes GROUP GIB, size GROUP GIB   the retention of that stream; what the partition holds now
 //	filling IDS GROUP           the stream that grows most on disks
 //	throttled GROUP             a publisher of that stream has had to wait just now
-//	throttle on|off             also upgrades the format
+//	throttle on|off
 //	new-leader
 //	keep, observe               no new observations arrive; they arrive again
 func (s *script) change(lines ...string) {
@@ -93,7 +93,6 @@ func (s *script) change(lines ...string) {
 			st, _ := s.partition(s.number(words[1]))
 			s.throttled[st.ID] = s.now
 		case "throttle":
-			s.Format = FormatUpgrade
 			s.must(command{Op: opSetThrottling, On: words[1] == "on"})
 		case "new-leader":
 			s.began = s.now
@@ -139,8 +138,6 @@ func (s *script) changeNode(id uint64, what, value string) {
 		s.must(command{Op: opDrainNode, Member: &Node{ID: id, Drained: true}})
 	case "remove":
 		s.must(command{Op: opRemoveNode, Member: &Node{ID: id, Removing: true}})
-	case "old":
-		s.Nodes[id].Formats = FormatAutopilot - 1
 	default:
 		s.Fatalf("unknown change %q", what)
 	}

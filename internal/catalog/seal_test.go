@@ -33,7 +33,7 @@ func TestRemoveSubjectAndSeal(t *testing.T) {
 		{StreamUpdate{KeepLatest: &two}, nil, ErrSealed},
 	} {
 		st, err := c.UpdateStream(t.Context(), "a", change.update)
-		if !errors.Is(err, change.err) || err == nil && !slices.Equal(st.AllSubjects(), change.all) || !c.State().Uses(FormatSeal) {
+		if !errors.Is(err, change.err) || err == nil && !slices.Equal(st.AllSubjects(), change.all) {
 			t.Fatalf("change %d: %+v, %v", i, st, err)
 		}
 	}

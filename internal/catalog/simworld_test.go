@@ -127,9 +127,6 @@ func (w *simWorld) fail(format string, args ...any) {
 func (w *simWorld) do(cmd command) result {
 	cmd.Now = w.time().UnixMilli()
 	next, r := step(w.State, &cmd)
-	if next != w.State {
-		next.Format = max(w.Format, cmd.format())
-	}
 	w.State = next
 	return r
 }
@@ -149,7 +146,7 @@ func (w *simWorld) addNode(zone string) {
 	if id > 1 {
 		w.must(command{Op: opAddNode, Member: &Node{Address: address}})
 	}
-	w.must(command{Op: opAnnounce, Member: &Node{ID: id, Incarnation: 1, Address: address, Boot: 1, Run: "r", Formats: commandFormat, Zone: zone}})
+	w.must(command{Op: opAnnounce, Member: &Node{ID: id, Incarnation: 1, Address: address, Boot: 1, Run: "r", Formats: NewestFormat, Zone: zone}})
 	w.nodes = append(w.nodes, &simNode{id: id, capacity: simCapacity})
 }
 

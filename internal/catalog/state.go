@@ -25,21 +25,22 @@ type State struct {
 	LastNode     uint64             `json:"last_node,omitempty"` // the highest id of a node so far; ids are never used again
 	Rebalance    bool               `json:"rebalance,omitempty"` // replicas and leaders are being spread evenly
 
-	// LeastIncarnation is the lowest incarnation that a new data directory gets; 0 until the first recovery (Recover). Since format 9.
+	// LeastIncarnation is the lowest incarnation that a new data directory gets; 0 until the first recovery (Recover).
 	LeastIncarnation uint64 `json:"least_incarnation,omitempty"`
 
-	Autopilot *Autopilot `json:"autopilot,omitempty"` // nil: nobody has changed it, see CurrentAutopilot. Since format 12
+	Autopilot *Autopilot `json:"autopilot,omitempty"` // nil: nobody has changed it, see CurrentAutopilot
 
-	// KafkaGroups has what the coordinator knows of Kafka's consumer groups, by name. The catalog does not read it. Since format 18.
+	// KafkaGroups has what the coordinator knows of Kafka's consumer groups, by name. The catalog does not read it.
 	KafkaGroups map[string][]byte `json:"kafka_groups,omitempty"`
 
-	// EarlierFormat is what Format would be without the commands of FormatUpgrade and later; see Uses. Since format 21.
+	// EarlierFormat is the highest format below FloorFormat that a command has had. Nodes of 0.3.0 take it for the newest
+	// feature in use, and skip work for the others. So BeginFloor raises it to the top.
 	EarlierFormat int `json:"earlier_format,omitempty"`
 
-	// Consumers defines the consumer groups and queues. It is nil before format 21, when each partition has its own copy.
+	// Consumers defines the consumer groups and queues. It is never nil for readers (forReaders).
 	Consumers *definitions.Table `json:"consumers,omitempty"`
 
-	Mirrors map[string]MirrorReport `json:"mirrors,omitempty"` // by the name of the stream. Since format 21
+	Mirrors map[string]MirrorReport `json:"mirrors,omitempty"` // by the name of the stream
 
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
@@ -49,7 +50,7 @@ type State struct {
 }
 
 func newState() *State {
-	return &State{Format: clusterFormat, NextStream: 1, NextGroup: CatalogGroup + 1, NextProducer: 1,
+	return &State{Format: formatNodes, NextStream: 1, NextGroup: CatalogGroup + 1, NextProducer: 1,
 		Streams: map[uint64]*Stream{}, byName: map[string]*Stream{}, loads: map[uint64]nodeLoad{}}
 }
 
@@ -80,7 +81,7 @@ func (s *State) index() {
 			s.byName[st.Name] = st
 		}
 	}
-	for id := range s.Nodes { // formats below 7 do not store LastNode
+	for id := range s.Nodes { // an old snapshot lacks LastNode
 		s.LastNode = max(s.LastNode, id)
 	}
 	s.living = slices.SortedFunc(maps.Values(s.byName), func(a, b *Stream) int { return cmp.Compare(a.Name, b.Name) })

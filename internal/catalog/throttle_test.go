@@ -39,21 +39,7 @@ func TestTwoRateLimits(t *testing.T) {
 	}
 }
 
-// No older node may get a command with a rate limit, which it would ignore.
-func TestRateLimitFormat(t *testing.T) {
-	for _, cmd := range []command{
-		{Op: opCreate, Create: &StreamSpec{Replicas: 1, RateLimit: 1 << 10}},
-		{Op: opUpdate, Update: &StreamUpdate{RateLimit: new(uint64(1 << 10))}},
-		{Op: opSetThrottling, On: true},
-		{Op: opAct, Action: &Action{Kind: KindFlood, Stream: 1}},
-	} {
-		if cmd.format() != FormatUpgrade {
-			t.Errorf("%+v has format %d", cmd, cmd.format())
-		}
-	}
-	if cmd := (command{Op: opUpdate, Update: &StreamUpdate{RateLimit: new(uint64)}}); cmd.format() >= FormatUpgrade {
-		t.Error("to remove a limit needs the upgrade")
-	}
+func TestLeastRateLimit(t *testing.T) {
 	spec, update := StreamSpec{Name: "s", RateLimit: 1023}, StreamUpdate{RateLimit: new(uint64(1))}
 	if create, edit := spec.validate(), update.validate("s"); !errors.Is(create, ErrLimit) || !errors.Is(edit, ErrLimit) {
 		t.Errorf("limits below 1 KiB: %v, %v", create, edit)

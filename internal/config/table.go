@@ -127,7 +127,7 @@ var table = finish([]Setting{
 		Doc: "`N` bytes a second that new replicas get from the node. Records that are published meanwhile do not count"},
 	{Key: "cluster.max-format", Kind: Count, Max: 1 << 16, field: func(c *Config) any { return &c.MaxFormat },
 		Doc: "newest data format `N` that the cluster may use, 0 for no limit. It keeps a rollback possible after an upgrade: " +
-			"features that need a newer format are refused while any node has this setting"},
+			"with 21 you can return to 0.3.0. Features that need a newer format are off while any node has this setting"},
 
 	{Key: issuersKey, Kind: List, None: true, field: func(c *Config) any { return &c.Issuers },
 		Doc: "`LIST` of OIDC issuers whose tokens the node accepts, in YAML or JSON. They need certificates. " + sameEverywhere},

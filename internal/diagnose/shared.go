@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
@@ -20,6 +21,11 @@ func (s *Snapshot) examineShared(found *Findings) {
 		found.add(levelWarning, "clocks-differ", "cluster", "The clocks of the nodes differ by %s.", last.Clock.Sub(first.Clock).Round(time.Second)).unsettling().
 			because("The clock of node %d is ahead of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
 			do("Set them by NTP.")
+	}
+	if s.FormatWaits != "" {
+		found.add(levelNote, "format-held", "cluster", "The cluster does not use data format %d, so the features and fixes that need it are off.", catalog.NewestFormat).
+			because("It begins the format by itself when that is possible. For now, %s.", s.FormatWaits).
+			do("See the versions of the nodes, and whether a rollback is possible:", "cluster", "status")
 	}
 	for _, text := range s.Others {
 		found.add(levelWarning, "other", "cluster", "%s", text).unsettling()

@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -91,13 +90,12 @@ func (dk *Disk) replayWAL() error {
 	return err
 }
 
-// StartWAL starts the WAL, unless it runs, the disk is full, or the cluster holds its format back. It does not make the
-// cluster use that format, because a clean stop removes the WAL. It reports whether the WAL runs.
+// StartWAL starts the WAL, unless it runs or the disk is full. It reports whether the WAL runs.
 func (dk *Disk) StartWAL() bool {
 	if dk.WAL.Stats().Bytes > 0 {
 		return true
 	}
-	if dk.Space.Full.Load() || time.Since(dk.walFailed) < walRetry || dk.Catalog.State().AllRead(catalog.FormatWAL) != nil {
+	if dk.Space.Full.Load() || time.Since(dk.walFailed) < walRetry {
 		return false
 	}
 	err := dk.WAL.Start()

@@ -47,7 +47,7 @@ func TestClusterNodeRefusesLostFiles(t *testing.T) {
 // A node that crashed before it got the catalog does not begin one of its own if its secret is forgotten.
 func TestInterruptedJoinNeedsSecret(t *testing.T) {
 	t.Parallel()
-	id := disk.NewCluster(0)
+	id := disk.NewCluster()
 	id.Node = 2
 	identity, err := json.Marshal(id)
 	dir := t.TempDir()

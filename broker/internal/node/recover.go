@@ -138,7 +138,7 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 				}
 			}
 			p.Next = p.End
-			if !p.Only && !st.Restoring && me.Formats >= catalog.FormatKnownLosses {
+			if !p.Only && !st.Restoring {
 				p.Next = at.ResumeOffset(p.End, catalog.LostInClusterRecovery)
 			}
 			plan.Partitions = append(plan.Partitions, p)

@@ -6,7 +6,7 @@ import (
 
 // A node without data among members that its list does not name must not begin another cluster.
 func TestBeginKnowsMembers(t *testing.T) {
-	w := &waiter{}
+	w := &newcomer{}
 	if err := w.admit(&Claim{}); err != nil || len(w.members()) != 0 {
 		t.Errorf("a node without data: %v, members %q", err, w.members())
 	}

@@ -58,6 +58,7 @@ type Claim struct {
 	Run         string  `json:"run,omitempty"`  // names this start
 	Address     string  `json:"address,omitempty"`
 	External    string  `json:"external,omitempty"`
+	Format      int     `json:"format,omitempty"` // the newest data format that the node's build reads; 0.3.0 does not say
 	Purpose     Purpose `json:"purpose,omitempty"`
 	Compares    bool    `json:"compares,omitempty"` // always true: without it, a node of 0.3.0 skips compareMemories
 	Nonce       []byte  `json:"nonce"`

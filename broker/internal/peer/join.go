@@ -81,7 +81,7 @@ func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, add
 	}
 }
 
-// joinAt asks the node at an address to take this one into its cluster. run is that of this node's waiter; "" if it has none.
+// joinAt asks the node at an address to take this one into its cluster. run is that of this node as a newcomer; "" if it has none.
 //
 // Errors: errNoCluster; errSelf; those of the other node.
 func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identity, err error) {
@@ -278,7 +278,7 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 			}
 			return env.RefusedByCluster(refused)
 		}
-		if !transient(err) {
+		if !Transient(err) {
 			return env.RefusedByCluster(err)
 		}
 		if ctx.Err() != nil {
@@ -331,8 +331,8 @@ func (ps *Peers) awaitVoters(ctx context.Context) {
 // meetTime is how long a start waits for nodes of --join that do not answer, after a majority of the cluster has answered.
 const meetTime = 2 * time.Second
 
-// transient reports whether err only says that the cluster has no leader at the moment, or cannot be reached.
-func transient(err error) bool {
+// Transient reports whether err only says that the cluster has no leader at the moment, or cannot be reached.
+func Transient(err error) bool {
 	for _, may := range []error{context.DeadlineExceeded, raft.ErrNotLeader, raft.ErrUnknownOutcome, raft.ErrNoPeer} {
 		if errors.Is(err, may) {
 			return true

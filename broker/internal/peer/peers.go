@@ -1,12 +1,14 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -63,6 +65,7 @@ type Peers struct {
 	locations map[raft.ServerID]location // the latest address that each server has told, to this node or to another
 	externals map[raft.ServerID]external // from the last handshake with each server
 	hosts     map[raft.ServerID]net.IP   // the IP address of each server when it last shook hands
+	formats   map[raft.ServerID]int      // Claim.Format, from the last handshake with each server
 	refusal   error                      // why another node refuses this one; nil: none does
 	expellers map[raft.ServerID]string   // the servers that say that this node is removed or revoked, with the key that it had then
 }
@@ -99,7 +102,7 @@ func (ps *Peers) Offer(what Purpose, f Service) { ps.services[what] = f }
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps := &Peers{Env: nodeEnv, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
 		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
-		externals: make(map[raft.ServerID]external),
+		externals: make(map[raft.ServerID]external), formats: make(map[raft.ServerID]int),
 		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP), expellers: make(map[raft.ServerID]string)}
 	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
 	ps.hearing = newHearing()
@@ -138,7 +141,7 @@ func (ps *Peers) Member() catalog.Node {
 func (ps *Peers) Claim(what Purpose) Claim {
 	me := ps.Member()
 	return Claim{Cluster: ps.Identity.ClusterHex, Node: me.ID, Incarnation: me.Incarnation,
-		Boot: me.Boot, Run: me.Run, Address: me.Address, External: me.External, Purpose: what, Compares: true}
+		Boot: me.Boot, Run: me.Run, Address: me.Address, External: me.External, Format: catalog.NewestFormat, Purpose: what, Compares: true}
 }
 
 // dial connects to a server, at its latest address, for the requests of all groups.
@@ -251,6 +254,7 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 			"node %d is already running, at %s: if this one has a copy of its data, start it on an empty directory instead", theirs.Node, ps.locations[theirs.server()].address)}
 	}
 	delete(ps.expellers, theirs.server())
+	ps.formats[theirs.server()] = theirs.Format
 	ps.locateLocked(theirs.server(), location{theirs.Address, theirs.Boot})
 	ps.externals[theirs.server()] = external{location{theirs.External, theirs.Boot}, theirs.Run}
 	if tcp, ok := at.(*net.TCPAddr); ok {
@@ -304,8 +308,10 @@ func (ps *Peers) refused() error {
 	return ps.refusal
 }
 
-// Accept serves a connection that another node has dialled. credentials are from its HELLO, which has been read.
-func (ps *Peers) Accept(c net.Conn, credentials []byte) {
+// Accept serves a connection that another node has dialled. h is its HELLO, which Accept does not keep.
+func (ps *Peers) Accept(c net.Conn, h *wire.Hello) {
+	software := strings.Clone(h.Client)
+	credentials := bytes.Clone(h.Credentials)
 	ps.mu.Lock()
 	if ps.closed {
 		ps.mu.Unlock()
@@ -323,11 +329,11 @@ func (ps *Peers) Accept(c net.Conn, credentials []byte) {
 			delete(ps.conns, c)
 			ps.mu.Unlock()
 		}()
-		ps.serve(c, credentials)
+		ps.serve(c, software, credentials)
 	}()
 }
 
-func (ps *Peers) serve(c net.Conn, credentials []byte) {
+func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 	theirs, err := acceptHandshake(c, ps.Secret, credentials, ps.Claim(""), func(theirs *Claim) error {
 		if theirs.Purpose == ForJoin {
 			return nil // admitJoiner decides
@@ -338,7 +344,10 @@ func (ps *Peers) serve(c net.Conn, credentials []byte) {
 		if theirs.Purpose == ForNATS && ps.Stalled.Load() {
 			return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "a write to this node's disk hangs: it serves no NATS clients"}
 		}
-		return ps.checkClaim(theirs, c.RemoteAddr())
+		if err := ps.checkClaim(theirs, c.RemoteAddr()); err != nil {
+			return err
+		}
+		return ps.refuseOldNode(software, theirs)
 	})
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, os.ErrDeadlineExceeded) {
 		return // the other node refuses this one or is cut off, or this node has dialled itself

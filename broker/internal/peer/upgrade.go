@@ -4,12 +4,43 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
+
+// upgradePause is how often the catalog's leader checks whether the cluster can begin the newest data format.
+const upgradePause = time.Second
+
+// TryUpgrade begins the newest data format if all nodes are ready for it, and reports whether the cluster uses it.
+func (ps *Peers) TryUpgrade(ctx context.Context) bool {
+	state := ps.Catalog.State()
+	if state.Format == catalog.NewestFormat {
+		return true
+	}
+	if state.Accepts(catalog.NewestFormat) != nil { // `tidewire why` says so
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*StatusTime)
+	defer cancel()
+	_, err := ps.Upgrade(ctx, false)
+	if err != nil {
+		ps.Log.Debug("the cluster cannot begin the newest data format yet", zap.Error(err))
+	}
+	return err == nil
+}
+
+// KeepUpgrading runs until the cluster uses the newest data format, or the node stops.
+func (ps *Peers) KeepUpgrading() {
+	for ps.Catalog.State().Format < catalog.NewestFormat && ps.Pause(upgradePause) {
+		if ps.Catalog.Leads() {
+			ps.TryUpgrade(ps.Ctx)
+		}
+	}
+}
 
 // Upgrade begins the newest data format, and returns the format before. With check, it changes nothing.
 //
@@ -19,15 +50,16 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 	if err := ps.Catalog.Confirm(ctx); err != nil {
 		return 0, err
 	}
-	before = ps.Catalog.State().Format
+	state := ps.Catalog.State()
+	before = state.Format
 	if before == catalog.NewestFormat {
 		return before, nil
 	}
-	if err := ps.Catalog.Upgrade(ctx, catalog.CheckOnly()); err != nil {
+	if err := state.Accepts(catalog.NewestFormat); err != nil {
 		return before, err
 	}
 	if silent := ps.notReady(ctx); len(silent) > 0 {
-		return before, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %d does not answer, so its version is not known: "+
+		return before, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("node %d does not answer, so its version is not known: "+
 			"start it with this version, or remove it with `tidewire cluster remove %[1]d`", slices.Min(silent))}
 	}
 	if check {
@@ -60,7 +92,7 @@ func (ps *Peers) answerReady(ctx context.Context, _ Nothing) (bool, error) {
 
 // refuseOldJoiner refuses a node that could not read the catalog, before it gets an id or takes the place of another node.
 func (ps *Peers) refuseOldJoiner(reads int) error {
-	if used := ps.Catalog.State().Format; used >= catalog.FormatUpgrade && reads < used {
+	if used := ps.Catalog.State().Format; reads < used {
 		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
 			"the cluster uses data format %d, which the version of the new node does not read: start it with the version of the others", used)}
 	}

@@ -3,45 +3,46 @@ package peer
 import (
 	"bufio"
 	"bytes"
-	"crypto/rand"
 	"crypto/tls"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/sys"
 	"github.com/tidewire/tidewire/broker/internal/peer/sniff"
+	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// waiter answers at the address of a node that has no cluster yet: other nodes, and probes.
+// waiter answers at the addresses of a node that serves no clients yet: other nodes, and probes.
 type waiter struct {
-	peers     *Peers
-	run       string         // tells the node itself from others
+	peers   *Peers
+	refusal *wire.Error // the answer to clients
+	// meet serves another node after its HELLO. It reports whether it has taken the connection over.
+	meet func(c net.Conn, h *wire.Hello) (taken bool, err error)
+
 	listeners []sys.Listener // for clients and, if the node has a separate address for that, for HTTP
 	serving   sync.WaitGroup
 	places    chan struct{} // holds one item for each connection
 
 	mu    sync.Mutex
 	conns map[net.Conn]struct{}
-	known []string // addresses of members of a cluster that have connected
 }
 
 // waiterConnections is how many connections a waiter serves at once. More wait in the kernel's queue.
 const waiterConnections = 64
 
-// awaitCluster begins to answer at the node's addresses.
-func (ps *Peers) awaitCluster() (*waiter, error) {
-	name := make([]byte, 8)
-	_, _ = rand.Read(name) // never fails: crypto/rand
-	w := &waiter{peers: ps, run: hex.EncodeToString(name), places: make(chan struct{}, waiterConnections), conns: make(map[net.Conn]struct{})}
+// listen binds the node's addresses.
+func (w *waiter) listen() error {
+	ps := w.peers
+	w.places = make(chan struct{}, waiterConnections)
+	w.conns = make(map[net.Conn]struct{})
 	for _, address := range []string{ps.Config().Address, ps.Config().AdminAddress} {
 		if address == "" {
 			continue
@@ -49,12 +50,18 @@ func (ps *Peers) awaitCluster() (*waiter, error) {
 		l, err := ps.Host.Listen(address)
 		if err != nil {
 			w.close()
-			return nil, err
+			return err
 		}
 		w.listeners = append(w.listeners, l)
+	}
+	return nil
+}
+
+// start begins to answer.
+func (w *waiter) start() {
+	for _, l := range w.listeners {
 		w.serving.Go(func() { w.accept(l) })
 	}
-	return w, nil
 }
 
 func (w *waiter) accept(l sys.Listener) {
@@ -72,8 +79,9 @@ func (w *waiter) accept(l sys.Listener) {
 		w.conns[c] = struct{}{}
 		w.mu.Unlock()
 		w.serving.Go(func() {
-			w.serve(c)
-			_ = c.Close()
+			if taken := w.serve(c); !taken {
+				_ = c.Close()
+			}
 			w.mu.Lock()
 			delete(w.conns, c)
 			w.mu.Unlock()
@@ -95,59 +103,46 @@ func (w *waiter) close() {
 	w.serving.Wait()
 }
 
-// members are the addresses of members of a cluster that have connected. They know the secret, so there is a cluster to join, whatever
-// Config.Nodes says.
-func (w *waiter) members() []string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.known)
-}
-
-func (w *waiter) serve(socket sys.Conn) {
+func (w *waiter) serve(socket sys.Conn) (taken bool) {
 	ps := w.peers
 	_ = socket.SetDeadline(time.Now().Add(handshakeTime))
-	c := net.Conn(socket)
+	c := &replayed{Conn: socket, identity: access.Anonymous(socket.RemoteAddr())}
 	if ps.Certs != nil {
-		c = tls.Server(socket, ps.TLS)
+		secured := tls.Server(socket, ps.TLS)
+		if secured.Handshake() != nil {
+			return false
+		}
+		if shown := secured.ConnectionState().PeerCertificates; len(shown) > 0 {
+			access.Certified(&c.identity, shown[0])
+		}
+		c.Conn = secured
 	}
-	said, first, err := sniff.Read(c)
+	said, first, err := sniff.Read(c.Conn)
 	if err != nil {
-		return
+		return false
 	}
-	c = &replayed{c, io.MultiReader(bytes.NewReader(first), c)}
+	c.all = io.MultiReader(bytes.NewReader(first), c.Conn)
 	switch said {
 	case sniff.HTTP1:
 		w.probe(c)
 		sys.Linger(socket)
-		return
+		return false
 	case sniff.Wire:
 	default:
-		return
+		return false
 	}
 	h, err := ReadHello(c)
 	if err == nil && (h.Role != wire.RolePeer || h.Mechanism != SecretMechanism) {
-		err = errWaits
+		err = w.refusal
 	}
 	if err == nil {
-		_, err = acceptHandshake(c, ps.Secret, h.Credentials, Claim{Run: w.run}, w.admit)
+		taken, err = w.meet(c, &h)
 	}
 	if we, ok := errors.AsType[*wire.Error](err); ok {
 		_, _ = c.Write(we.AppendFor(nil, 0, h.Features))
 		sys.Linger(socket)
 	}
-}
-
-// admit lets other nodes without data see that this one has none. A member of a cluster must not see that: it would take it for a member of another.
-func (w *waiter) admit(theirs *Claim) error {
-	if theirs.Cluster == "" {
-		return nil
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if theirs.Address != "" && !slices.Contains(w.known, theirs.Address) && len(w.known) < waiterConnections {
-		w.known = append(w.known, theirs.Address)
-	}
-	return errWaits
+	return taken
 }
 
 // probe answers an HTTP request: the process lives, and is not ready.
@@ -157,11 +152,11 @@ func (w *waiter) probe(c net.Conn) {
 		return
 	}
 	status := "503 Service Unavailable"
-	body := "[-] cluster: the node has no data yet: it waits for the nodes of cluster.nodes\nnot ok\n"
+	body := "[-] cluster: " + w.refusal.Message + "\nnot ok\n"
 	kind := "text/plain; charset=utf-8"
 	if r.URL.Path == "/livez" {
 		status, body = "200 OK", "ok\n"
-	} else if e := errWaits; strings.HasPrefix(r.URL.Path, "/v1/") {
+	} else if e := w.refusal; strings.HasPrefix(r.URL.Path, "/v1/") {
 		kind = "application/json"
 		body = fmt.Sprintf(`{"reason":%q,"message":%q,"detail":%q,"transient":%t}`+"\n", e.Code, e.Message, e.Detail, e.Transient())
 	}
@@ -171,7 +166,38 @@ func (w *waiter) probe(c net.Conn) {
 // replayed is a connection from which some bytes were read before.
 type replayed struct {
 	net.Conn
-	all io.Reader
+	all      io.Reader
+	identity auth.Identity
 }
 
 func (r *replayed) Read(b []byte) (int, error) { return r.all.Read(b) }
+
+// Identity returns the holder of the other end's certificate, or an anonymous client.
+func (r *replayed) Identity() auth.Identity { return r.identity }
+
+// starting returns the answer of a node that serves no clients yet.
+func starting(why string) *wire.Error {
+	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second,
+		Detail: wire.DetailStarting, Message: why}
+}
+
+// ServeOnlyNodes listens at the node's addresses until stop is called. It serves the catalog to other nodes, and tells
+// clients why they must wait. The other parts of the node do not run, so it forgets their questions and services for good.
+func (ps *Peers) ServeOnlyNodes(why string) (stop func(), err error) {
+	clear(ps.answerers)
+	clear(ps.services)
+	w := &waiter{peers: ps, refusal: starting(why)}
+	w.meet = func(c net.Conn, h *wire.Hello) (bool, error) {
+		if ps.Certs != nil && !identityOf(c).Node {
+			return false, ErrNotPeer
+		}
+		ps.Accept(c, h)
+		return true, nil
+	}
+	if err := w.listen(); err != nil {
+		return nil, err
+	}
+	ps.Bound = w.listeners[0].Addr()
+	w.start()
+	return w.close, nil
+}

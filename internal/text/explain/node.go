@@ -20,6 +20,7 @@ const (
 	CertsForgotten ID = 3023
 	NodeRemoved    ID = 3024
 	Issuers        ID = 3025
+	ClusterTooOld  ID = 3026
 
 	RecoveryRefused ID = 3030
 
@@ -82,6 +83,11 @@ var nodeEntries = []Entry{
 			"Nothing was changed.",
 		"Do as the message says. If the node's disk is lost, start the node on an empty directory with --join and --replace NODE. " +
 			"`tidewire cluster status` shows the numbers of the nodes."},
+	{ClusterTooOld, "the cluster is too old for this version",
+		"This version works only with nodes of 0.3.0 or later, and needs data format 21. Another node is older, or holds an " +
+			"older format with cluster.max-format. The version that ran before can still use the data directory.",
+		"Stop all nodes and start them with this version. For an upgrade without downtime, first upgrade all nodes to 0.3.0, " +
+			"and remove a cluster.max-format below 21."},
 	{ClusterSecret, "the cluster's secret is missing or wrong",
 		"The nodes of a cluster recognize each other by a shared secret. This node has none, or another one.",
 		"If the cluster has certificates, the secret is beside them: name their directory with --certs. " +

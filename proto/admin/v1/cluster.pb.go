@@ -131,7 +131,7 @@ type Cluster struct {
 	ProblemDetails []*Problem `protobuf:"bytes,6,rep,name=problem_details,json=problemDetails,proto3" json:"problem_details,omitempty"`
 	// All problems and warnings, also those of streams and consumers, as FindingService.Examine returns them. Only with with_findings.
 	Findings []*Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
-	// The data format, and whether a rollback is possible. Absent if the node that answers is too old to tell.
+	// The data format, and whether a rollback is possible.
 	DataFormat    *DataFormat `protobuf:"bytes,8,opt,name=data_format,json=dataFormat,proto3" json:"data_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -228,7 +228,7 @@ type DataFormat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The newest format that the cluster has written.
 	Used uint32 `protobuf:"varint,1,opt,name=used,proto3" json:"used,omitempty"`
-	// The newest format that it may write. Old nodes and the setting cluster.max-format limit it. It is at most 20 until UpgradeCluster.
+	// The newest format that it may write. Old nodes and the setting cluster.max-format limit it.
 	Allowed uint32 `protobuf:"varint,2,opt,name=allowed,proto3" json:"allowed,omitempty"`
 	// The lowest cluster.max-format of the nodes. 0 if no node holds formats back.
 	MaxFormat uint32 `protobuf:"varint,3,opt,name=max_format,json=maxFormat,proto3" json:"max_format,omitempty"`

@@ -28,7 +28,7 @@ const (
 //
 // UpgradeService finishes an upgrade. Every node can answer.
 type UpgradeServiceClient interface {
-	// UpgradeCluster begins the newest data format. Older versions cannot run in the cluster afterwards. The call is refused while a node
+	// UpgradeCluster begins the newest data format at once, as the cluster does by itself within seconds. The call is refused while a node
 	// runs an older version, holds the format back with cluster.max-format, or does not answer. It is safe to repeat.
 	UpgradeCluster(ctx context.Context, in *UpgradeClusterRequest, opts ...grpc.CallOption) (*UpgradeClusterResponse, error)
 }
@@ -57,7 +57,7 @@ func (c *upgradeServiceClient) UpgradeCluster(ctx context.Context, in *UpgradeCl
 //
 // UpgradeService finishes an upgrade. Every node can answer.
 type UpgradeServiceServer interface {
-	// UpgradeCluster begins the newest data format. Older versions cannot run in the cluster afterwards. The call is refused while a node
+	// UpgradeCluster begins the newest data format at once, as the cluster does by itself within seconds. The call is refused while a node
 	// runs an older version, holds the format back with cluster.max-format, or does not answer. It is safe to repeat.
 	UpgradeCluster(context.Context, *UpgradeClusterRequest) (*UpgradeClusterResponse, error)
 	mustEmbedUnimplementedUpgradeServiceServer()

@@ -107,8 +107,8 @@ type Config struct {
 	// MoveRate is how many bytes a second the node sends to new replicas, which get all data of their partitions. What is published meanwhile
 	// comes on top. Default 50 MiB; -1: no limit.
 	MoveRate int64
-	// MaxFormat keeps the whole cluster from beginning to use a newer data format, so that a rollback stays possible.
-	// From cluster.LeastMaxFormat to cluster.NewestFormat. Default: no limit.
+	// MaxFormat keeps the whole cluster from beginning a newer data format, so that a rollback stays possible.
+	// From catalog.FloorFormat to catalog.NewestFormat. Default: no limit.
 	MaxFormat int
 	// ProbationOff lets a sick node lead until its links or its writes time out. Give all nodes the same value. Default: false.
 	ProbationOff bool
@@ -451,8 +451,12 @@ func (c Config) Validate() error {
 	if c.KafkaPartitions < 0 || c.KafkaPartitions > catalog.MaxPartitions {
 		bad("KafkaPartitions", "%d partitions are not between 1 and %d", c.KafkaPartitions, catalog.MaxPartitions)
 	}
-	if c.MaxFormat != 0 && (c.MaxFormat < catalog.LeastMaxFormat || c.MaxFormat > catalog.NewestFormat) {
-		bad("MaxFormat", "data format %d is not between %d and %d", c.MaxFormat, catalog.LeastMaxFormat, catalog.NewestFormat)
+	if c.MaxFormat != 0 && c.MaxFormat < catalog.FloorFormat {
+		bad("MaxFormat", "this version cannot keep data format %d: use %d to keep the rollback to 0.3.0, or remove the setting",
+			c.MaxFormat, catalog.FloorFormat)
+	}
+	if c.MaxFormat > catalog.NewestFormat {
+		bad("MaxFormat", "data format %d is newer than this version's, which is %d", c.MaxFormat, catalog.NewestFormat)
 	}
 	if err := catalog.ValidZone(c.Zone); err != nil {
 		bad("Zone", "%v", err)

@@ -56,7 +56,6 @@ type Env struct {
 	Catalog     *catalog.Catalog
 	CatalogOpen chan struct{} // closed when the catalog is open
 	CaughtUp    atomic.Bool   // the node has known the latest catalog since its start
-	usingFormat atomic.Int64  // the newest format for which useFormat was started
 
 	Started   atomic.Bool // the node serves all its protocols
 	Draining  atomic.Bool // the node stops

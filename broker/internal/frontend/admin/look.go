@@ -78,6 +78,9 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 			l.Withheld[c.Stream] = true
 		}
 	}
+	if err := catalogState.Accepts(catalog.NewestFormat); err != nil {
+		l.FormatWaits = err.Error()
+	}
 	l.Unanswered = !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)
 	l.Unmirrored = v.unmirrored()

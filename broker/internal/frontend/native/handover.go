@@ -84,7 +84,7 @@ func (s *session) peer(h *wire.Hello) error {
 	if err != nil {
 		return err
 	}
-	srv.peers.Accept(c, bytes.Clone(h.Credentials))
+	srv.peers.Accept(c, h)
 	s.hangUp() // closes only gnet's descriptor
 	return nil
 }

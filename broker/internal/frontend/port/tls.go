@@ -333,7 +333,7 @@ func (pt *Port) peerArrived(s *TLSStream, first []byte, known func()) {
 	default:
 		known()
 		_ = c.SetDeadline(time.Time{})
-		pt.peers.Accept(c, h.Credentials)
+		pt.peers.Accept(c, &h)
 		return
 	}
 	if err != nil && err != peer.ErrNoKey { // which is an answer, and not a refusal

@@ -106,7 +106,7 @@ func clusterEvents(before, after *catalog.State) (all []timeline.Event) {
 		e.Undo = []string{"autopilot", fmt.Sprint("--throttle=", was.Throttling)}
 	}
 	isNew := len(before.Nodes) < 2 && len(before.Streams) == 0 // a new cluster begins with the format
-	if after.Format > before.Format && !isNew {
+	if after.Format > before.Format && after.Format >= catalog.FloorFormat && !isNew {
 		e.Changes = append(e.Changes, timeline.Change{Field: "data_format", Before: fmt.Sprint(before.Format), After: fmt.Sprint(after.Format)})
 	}
 	if e.Changes != nil {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/sys"
-	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/testing/testenv"
@@ -25,29 +24,7 @@ const testSecret = "a secret of the tests"
 // StartCluster runs several nodes of one cluster. It returns when all know each other.
 func StartCluster(t *testing.T, count int, change ...func(*env.Config)) []*node.Node {
 	t.Helper()
-	return startCluster(t, t.TempDir(), count, change)
-}
-
-// StartUpgradedCluster is StartCluster for a cluster that an older version has begun. It does not use cluster.FormatUpgrade.
-func StartUpgradedCluster(t *testing.T, count int, change ...func(*env.Config)) []*node.Node {
-	t.Helper()
-	return startCluster(t, OldDir(t), count, change)
-}
-
-// OldDir returns a data directory in which an older version has begun a cluster, and stored nothing.
-func OldDir(t testing.TB) string {
-	t.Helper()
-	d, _, err := disk.OpenDataDir(host, t.TempDir(), func() (env.Identity, error) { return disk.NewCluster(catalog.LeastMaxFormat), nil })
-	if err != nil {
-		t.Fatal(err)
-	}
-	d.Close()
-	return d.Dir
-}
-
-func startCluster(t *testing.T, firstDir string, count int, change []func(*env.Config)) []*node.Node {
-	t.Helper()
-	nodes := []*node.Node{StartNode(t, firstDir, append(change, InCluster(nil))...)}
+	nodes := []*node.Node{StartNode(t, t.TempDir(), append(change, InCluster(nil))...)}
 	for len(nodes) < count {
 		nodes = append(nodes, StartNode(t, t.TempDir(), append(change, InCluster(nodes[0]))...))
 	}
@@ -106,21 +83,6 @@ func FetchAll(t *testing.T, n *node.Node, st *catalog.Stream) (values []string) 
 			values = append(values, r.Value)
 		}
 		start = wire.Start{From: wire.FromOffset, Value: h.Next}
-	}
-}
-
-// Announce has the second node tell the others the newest format that it reads. An old one needs StartUpgradedCluster.
-func Announce(t *testing.T, nodes []*node.Node, formats int) {
-	t.Helper()
-	me := nodes[1].Peers.Member()
-	me.Formats = formats
-	if err := nodes[1].Catalog.Announce(t.Context(), me); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range nodes {
-		if err := n.Catalog.Confirm(t.Context()); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 

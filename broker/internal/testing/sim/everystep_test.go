@@ -68,9 +68,7 @@ func (p *crashPoint) interrupt(m *machine, begin func()) {
 	if m.node().Disk.ClockDoubt.Load() || m.node().Disk.CatalogOld.Load() {
 		p.t.Error("the node doubts its clock or its catalog, so retention has stopped")
 	}
-	if !p.upgraded {
-		p.checkUpgraded(true)
-	}
+	p.checkFormat(catalog.NewestFormat)
 	if m.node().Catalog.State().NextStream > 1<<32 {
 		p.t.Error("the node has taken its catalog for an older copy, and has skipped ids")
 	}
@@ -85,6 +83,9 @@ func (w *world) complete() error {
 	for _, m := range w.machines {
 		if len(m.node().Catalog.State().Purged) > 0 {
 			return fmt.Errorf("node %d knows of an unfinished purge", m.id)
+		}
+		if state := m.node().Catalog.State(); state.Format < catalog.NewestFormat && state.Accepts(catalog.NewestFormat) == nil {
+			return fmt.Errorf("node %d still has data format %d", m.id, state.Format)
 		}
 		for _, g := range m.node().Replicas.Groups() {
 			for _, member := range g.Members() {

@@ -72,7 +72,7 @@ var faults = map[string]func(*trial, *machine){
 	"transfer":  (*trial).transferLeadership,
 	"drain":     (*trial).drain,
 	"autopilot": (*trial).switchAutopilot,
-	"upgrade":   func(r *trial, _ *machine) { r.operate(upgradeCluster) },
+	"upgrade":   (*trial).allowNewestFormat,
 }
 
 // somePeriod returns the period of a fault that comes and goes.
@@ -246,4 +246,19 @@ func (r *trial) switchAutopilot(*machine) {
 		_, err := adminv1.NewAutopilotServiceClient(c).SetAutopilot(ctx, request)
 		return err
 	})
+}
+
+// allowNewestFormat removes cluster.max-format, and restarts the running nodes one after the other.
+func (r *trial) allowNewestFormat(*machine) {
+	if !r.holdsFloor {
+		return
+	}
+	r.holdsFloor = false
+	for _, m := range r.machines {
+		if m.node() != nil {
+			m.kill()
+			m.start()
+			time.Sleep(rand.N(time.Second))
+		}
+	}
 }

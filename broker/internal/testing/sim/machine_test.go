@@ -16,7 +16,6 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/internal/testing/crashfs"
 )
@@ -126,11 +125,6 @@ func (m *machine) start() {
 	p := &process{host: m.w.net.Boot(m.ip, m.disk), cancel: cancel, Threads: NewThreads()}
 	m.run = p
 	cfg := m.config(p)
-	if m.w.upgraded && len(m.w.machines) == 1 && m.disk.Files().ReadFile(disk.IdentityFile) == nil {
-		d, _, err := disk.OpenDataDir(p.host, cfg.DataDir, func() (env.Identity, error) { return disk.NewCluster(previousFormat), nil })
-		m.w.ok(err, "an old data directory")
-		d.Close()
-	}
 	p.Go(func() {
 		defer os.RemoveAll(cfg.DataDir) // the crash has copied it
 		var err error

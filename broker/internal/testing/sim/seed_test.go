@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,6 +38,8 @@ type trial struct {
 	victim  *machine        // the only machine that loses synced data
 	careful bool            // the workloads make no mistakes on purpose
 	oldCopy *Image          // of the victim's disk
+
+	holdsFloor bool // nodes start with cluster.max-format, until the fault "upgrade"
 }
 
 // TestSeed runs the cluster, the workloads and the faults that the seed chooses.
@@ -92,13 +95,17 @@ func (r *trial) bootRandomCluster() {
 	}
 	r.configure = func(_ *machine, c *env.Config) {
 		c.SegmentBytes, c.TieringStore = segmentBytes, objects
+		if r.holdsFloor {
+			c.MaxFormat = catalog.FloorFormat
+		}
 		if r.huge() {
 			c.NATSMaxPayload = wire.MaxRecord
 		}
 	}
 	r.link.Delay = pick(LAN.Delay, LAN.Delay, time.Millisecond, 25*time.Millisecond)
 	r.syncTime = pick(200*time.Microsecond, time.Millisecond, 8*time.Millisecond)
-	r.t.Logf("%d nodes, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.link.Delay, r.syncTime, segmentBytes, r.shape)
+	r.holdsFloor = pick(true, false)
+	r.t.Logf("%d nodes, max-format %t, delay %v, sync %v, segments of %d bytes, %+v", r.nodes, r.holdsFloor, r.link.Delay, r.syncTime, segmentBytes, r.shape)
 	r.boot(r.nodes)
 	for _, m := range r.machines {
 		m.skew, m.drift = plusMinus(100*time.Millisecond), plusMinus(200*time.Microsecond)

@@ -5,7 +5,6 @@ package sim
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -19,159 +18,119 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// previousFormat is the newest format of build c5d472e.
-const previousFormat = 14
-
-// poseAsOld announces the node as one of the previous build. That lasts until it announces itself again: at its next
-// start, or after it has run for a minute.
-func (m *machine) poseAsOld() {
-	me := m.node().Peers.Member()
-	me.Formats = previousFormat
-	m.w.ok(m.node().Catalog.Announce(m.w.ctx, me), "announce")
-	time.Sleep(100 * time.Millisecond)
-}
-
 func (m *machine) setReplicas(stream string, count uint8) error {
 	_, err := m.node().Catalog.UpdateStream(m.w.ctx, stream, catalog.StreamUpdate{Replicas: &count})
 	return err
 }
 
-// placedOn returns a check that the stream "a" has its replicas on that many nodes, all of which run.
-func (w *world) placedOn(count int) func() error {
-	return func() error {
-		st := w.machines[0].node().Catalog.State().Stream("a")
-		p := st.Partitions[0]
-		if p.Target != nil || len(p.Nodes) != count || slices.ContainsFunc(p.Nodes, func(id uint64) bool { return w.machines[id-1].replica(st.ID, 0) == nil }) {
-			return fmt.Errorf("the partition is %+v", p)
+func holdFloor(_ *machine, c *env.Config) { c.MaxFormat = catalog.FloorFormat }
+
+// checkFormat checks the data format of the running nodes, and that their disks keep older builds out.
+func (w *world) checkFormat(want int) {
+	w.t.Helper()
+	mark := map[int]string{catalog.FloorFormat: `"format": 3`, catalog.NewestFormat: `"format": 4`}[want]
+	for _, m := range w.machines {
+		if m.node() == nil {
+			continue
 		}
-		return nil
+		state := m.node().Catalog.State()
+		identity := string(m.disk.Files().Image(0).ReadFile(disk.IdentityFile))
+		if state.Format != want || state.EarlierFormat != catalog.FloorFormat-1 || !strings.Contains(identity, mark) {
+			w.t.Errorf("node %d has format %d after %d, and %s; want format %d", m.id, state.Format, state.EarlierFormat, identity, want)
+		}
 	}
 }
 
-// saysMovesWait returns nil if the findings and the list of moves say that moves wait for an upgrade.
-func (w *world) saysMovesWait() error {
-	return w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
-		api := adminv1.NewClusterServiceClient(c)
-		status := must(api.GetCluster(ctx, &adminv1.GetClusterRequest{WithFindings: true}))
-		moves := must(api.ListMoves(ctx, &adminv1.ListMovesRequest{}))
-		if !strings.Contains(status.String(), "moves-wait") || !strings.Contains(moves.String(), "too old") {
-			return fmt.Errorf("findings %v, moves %v", status.Cluster.Findings, moves)
-		}
-		return nil
+// staysAtFloor checks that the newest format does not begin, and that the admin API says why.
+func (w *world) staysAtFloor(why string) {
+	w.t.Helper()
+	time.Sleep(5 * time.Second)
+	err := w.admin(w.machines[0], func(ctx context.Context, c *grpc.ClientConn) error {
+		_, err := adminv1.NewUpgradeServiceClient(c).UpgradeCluster(ctx, &adminv1.UpgradeClusterRequest{})
+		return err
 	})
+	if err == nil || !strings.Contains(err.Error(), why) {
+		w.t.Errorf("the upgrade: %v, want %q", err, why)
+	}
+	w.checkFormat(catalog.FloorFormat)
 }
 
-func TestUpgradeRefusesMoves(t *testing.T) {
-	w := newUpgradedCluster(t, 4)
-	check, first := w.storeRecords(3), w.machines[0]
-	w.machines[1].poseAsOld()
-	cat := first.node().Catalog
-	_, removal := cat.RemoveNode(w.ctx, 3, 4)
-	for i, err := range []error{removal, first.setReplicas("a", 1), first.setReplicas("a", 4), cat.Rebalance(w.ctx, true)} {
-		if !errors.Is(err, catalog.ErrUnsupported) || !strings.Contains(err.Error(), "node 2 is too old") {
-			t.Errorf("request %d: %v", i, err)
-		}
-	}
-	w.ok(first.setReplicas("a", 3), "no change")
-	check()
-}
-
-func TestUpgradePausesOpenMove(t *testing.T) {
-	w := newUpgradedCluster(t, 5)
-	check, first, old := w.storeRecords(3), w.machines[0], w.machines[4]
-	old.poseAsOld()
-	old.kill()
-	time.Sleep(time.Second)
-	group := first.node().Catalog.State().Stream("a").Partitions[0].Group
-	w.ok(first.node().Catalog.MoveReplicas(w.ctx, []catalog.Move{{Group: group, Target: []uint64{1, 2, 4}}}), "move")
-	w.machines[1].loseDisk() // its replacement must not wait
-	w.machines[1].start()
-	time.Sleep(30 * time.Second)
-	var members []string
-	for _, m := range first.node().Replicas.Group(group).Members() {
-		members = append(members, fmt.Sprint(m.Server, m.Voter))
-	}
-	if slices.Sort(members); !slices.Equal(members, []string{"1.1true", "2.2true", "3.1true"}) {
-		t.Errorf("the members are %v", members)
-	}
-	w.await("status", time.Second, w.saysMovesWait)
-	old.start()
-	w.await("move", time.Minute, w.complete)
-	check()
-}
-
-func TestUpgradeRemovesDeadOldNodes(t *testing.T) {
-	w := newUpgradedCluster(t, 5)
-	check, first := w.storeRecords(3), w.machines[0]
-	for _, m := range w.machines[2:4] {
-		m.poseAsOld()
-		m.kill()
-	}
-	time.Sleep(time.Second)
-	must(first.node().Catalog.RemoveNode(w.ctx, 3, 0))
-	time.Sleep(10 * time.Second)
-	w.await("status", time.Second, w.saysMovesWait)
-	must(first.node().Catalog.RemoveNode(w.ctx, 4, 0))
-	w.await("move", time.Minute, w.placedOn(3))
-	check()
-}
-
-func TestUpgradeShrinksAwayFromDeadOldNode(t *testing.T) {
-	w := newUpgradedCluster(t, 3)
+func TestFormatBeginsByItself(t *testing.T) {
+	w := newWorld(t)
+	w.configure = holdFloor
+	w.boot(3)
 	check := w.storeRecords(3)
-	w.machines[2].poseAsOld()
-	w.machines[2].kill()
-	time.Sleep(time.Second)
-	w.ok(w.machines[0].setReplicas("a", 2), "edit")
-	w.await("move", time.Minute, w.placedOn(2))
-	must(w.machines[0].node().Catalog.RemoveNode(w.ctx, 3, 0))
+	first, second, last := w.machines[0], w.machines[1], w.machines[2]
+	w.staysAtFloor("cluster.max-format of this node")
+
+	w.configure = nil
+	first.restart()
+	last.restart()
+	w.staysAtFloor("cluster.max-format of node 2")
+	last.stop() // it may be rolled back meanwhile
+	second.restart()
+	w.staysAtFloor("node 3 does not answer")
+
+	last.start()
+	w.await("start", patience, last.started)
+	w.checkFormat(catalog.NewestFormat)
+	w.configure = holdFloor // too late
+	for _, m := range w.machines {
+		m.cutPower()
+	}
+	w.heal()
+	w.await("restart", time.Minute, w.complete)
+	w.checkFormat(catalog.NewestFormat)
 	check()
 }
 
-// One node with the setting holds the whole cluster back, and so does a node without a cluster.
-func TestUpgradeHoldsFormatsBack(t *testing.T) {
-	for _, nodes := range []int{1, 3} {
-		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			w, limit := newWorld(t), previousFormat
-			w.upgraded = true
-			w.configure = func(m *machine, cfg *env.Config) {
-				if m.id == nodes {
-					cfg.MaxFormat = limit
-				}
-				if nodes == 1 {
-					cfg.Secret = ""
-				}
-			}
-			w.boot(nodes)
-			w.create(&adminv1.Stream{Name: "a", Replicas: 1})
-			first, holder := w.machines[0], w.machines[nodes-1]
-			restart := func(maxFormat int) {
-				limit = maxFormat
-				holder.stop()
-				holder.start()
-				w.await("restart", time.Minute, w.settled)
-			}
-			w.ok(first.setReplicas("a", uint8(nodes)), "edit")
-			w.await("move", time.Minute, w.placedOn(nodes))
-			restart(previousFormat)
-			for _, err := range []error{first.node().UseFormat(catalog.FormatAges), first.node().Catalog.Use(w.ctx, catalog.NewestFormat)} {
-				if !errors.Is(err, catalog.ErrUnsupported) || !strings.Contains(err.Error(), "cluster.max-format") {
-					t.Errorf("a newer format: %v", err)
-				}
-			}
-			w.ok(first.node().Catalog.Use(w.ctx, previousFormat), "use")
-			if r := first.node().Catalog.State().Rollback(); r.Allowed != limit || r.Max != limit || len(r.To) != 2 {
-				t.Errorf("with the setting: %+v", r)
-			}
-
-			restart(0)
-			w.ok(first.node().Catalog.Use(w.ctx, catalog.FormatAges), "use")
-			restart(previousFormat) // too late for this format
-			if r := first.node().Catalog.State().Rollback(); r.Allowed != catalog.FormatAges || len(r.To) != 1 {
-				t.Errorf("after a newer format: %+v", r)
-			}
-		})
+// No node starts after the removal, so only the leader of the catalog can notice.
+func TestFormatBeginsWhenTheLastOldNodeLeaves(t *testing.T) {
+	w := newWorld(t)
+	w.configure = holdFloor
+	w.boot(4)
+	w.machines[3].stop()
+	w.configure = nil
+	for _, m := range w.machines[:3] {
+		m.restart()
 	}
+	w.staysAtFloor("node 4")
+	_, err := w.machines[0].node().Catalog.RemoveNode(w.ctx, 4, 0)
+	w.ok(err, "remove")
+	w.until("the format has begun", func() bool { return w.leadersCatalog().Format == catalog.NewestFormat })
+}
+
+// A new node begins with the newest format. With the setting, it does so when it loses the setting.
+func TestFormatOfNewNode(t *testing.T) {
+	for limit, want := range map[int]int{0: catalog.NewestFormat, catalog.FloorFormat: catalog.FloorFormat} {
+		w := newWorld(t)
+		w.configure = func(_ *machine, c *env.Config) {
+			c.Secret = ""
+			c.MaxFormat = limit
+		}
+		w.boot(1)
+		w.checkFormat(want)
+		w.configure = nil
+		w.machines[0].restart()
+		w.checkFormat(catalog.NewestFormat)
+		w.boot(2)
+		w.checkFormat(catalog.NewestFormat)
+	}
+}
+
+func TestCrashInUpgrade(t *testing.T) {
+	atEveryStep(t, func(p *crashPoint) {
+		p.configure = holdFloor
+		p.boot(3)
+		check := p.storeRecords(3)
+		p.configure = nil
+		p.machines[0].restart()
+		p.machines[1].restart()
+		last := p.machines[2]
+		last.stop()
+		p.interrupt(last, last.start)
+		check()
+	})
 }
 
 // eb67400 stores no doubt for a new replica. A half-copied log names its node as the voter that it once was.

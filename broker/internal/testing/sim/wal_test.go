@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/disk"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/testing/crashfs"
@@ -225,40 +223,5 @@ func TestWALDeletedUnderARunningNode(t *testing.T) {
 	w.publishMore(w.connect(), "a", 1500, acked)
 	if w.recoversWith(acked); exits != 1 {
 		t.Errorf("the node has exited %d times", exits)
-	}
-}
-
-// Builds without a WAL read only format 1 of the identity.
-func TestWALKeepsOlderBuildsOut(t *testing.T) {
-	w, acked := newWorld(t), ledger{}
-	w.configure = func(m *machine, c *env.Config) {
-		if m.id == 1 {
-			c.MaxFormat = catalog.FormatWAL - 1
-		}
-	}
-	w.boot(3)
-	w.create(&adminv1.Stream{Name: "a"})
-	m := w.machines[1]
-	expect := func(when string, wal bool) {
-		t.Helper()
-		files := m.disk.Files().Image(0)
-		identity := files.ReadFile(disk.IdentityFile)
-		if bytes.Contains(identity, []byte(`"format": 1`)) == wal || slices.ContainsFunc(files.Files(), isWAL) != wal {
-			t.Errorf("%s, the node has %s and %v", when, identity, files.Files())
-		}
-	}
-	if within(5*time.Second, w.walsRun) == nil {
-		t.Error("the WAL runs while its format is held back")
-	}
-	expect("while another node holds the format back", false)
-	w.configure = nil
-	w.machines[0].restart()
-	w.await("WAL", time.Minute, w.walsRun)
-	w.publishNamed(acked, "first")
-	expect("with a WAL", true)
-	m.stop()
-	expect("after a clean stop", false)
-	if w.recoversWith(acked); w.leadersCatalog().Uses(catalog.FormatWAL) {
-		t.Error("the catalog keeps older builds out")
 	}
 }

@@ -20,7 +20,6 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/backup/saved"
-	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/consumers"
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -60,7 +59,7 @@ func (r *trial) readOnlyWork() {
 	}
 	r.goWriter("the operator of moving", func() {
 		for freeze := 1; r.pause(3 * time.Second); freeze++ {
-			if r.leadersCatalog() != nil && r.leadersCatalog().Uses(catalog.FormatStandby) {
+			if r.leadersCatalog() != nil {
 				f.freezeOnce(freeze)
 			}
 		}

@@ -48,7 +48,6 @@ type world struct {
 	link      Link
 	syncTime  time.Duration
 	configure func(*machine, *env.Config) // changes the settings of each start; may be nil
-	upgraded  bool                        // an older version has begun the cluster
 	shape
 
 	// With certificates, these give the credentials of admin, and of connect if it has no options. They may be nil.
@@ -74,14 +73,6 @@ func newWorld(t *testing.T) *world {
 // newCluster returns a world with a cluster that is ready.
 func newCluster(t *testing.T, nodes int) *world {
 	w := newWorld(t)
-	w.boot(nodes)
-	return w
-}
-
-// newUpgradedCluster is newCluster for one that does not use cluster.FormatUpgrade.
-func newUpgradedCluster(t *testing.T, nodes int) *world {
-	w := newWorld(t)
-	w.upgraded = true
 	w.boot(nodes)
 	return w
 }

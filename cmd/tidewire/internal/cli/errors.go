@@ -220,7 +220,7 @@ func NodeExitCode(err error) int {
 		return problem.ExitDataDir
 	case explain.ClusterRefused:
 		return problem.ExitDataDir
-	case explain.ClusterSecret, explain.Certificates, explain.CertsForgotten:
+	case explain.ClusterSecret, explain.Certificates, explain.CertsForgotten, explain.ClusterTooOld:
 		return problem.ExitConfig
 	case explain.WriteFailed:
 		return problem.ExitWrite

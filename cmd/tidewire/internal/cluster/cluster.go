@@ -50,7 +50,7 @@ type clusterJSON struct {
 	Moves       []moveJSON     `json:"moves" doc:"partitions whose replicas are moving now"`
 	Left        moves.WorkJSON `json:"left" doc:"what is left to move, including what has not begun yet"`
 
-	DataFormat *dataFormatJSON `json:"data_format,omitempty" doc:"the data format, and whether a rollback is possible; missing if the node that was asked is too old to tell"`
+	DataFormat *dataFormatJSON `json:"data_format,omitempty" doc:"the data format, and whether a rollback is possible"`
 
 	Mirrors *diagnose.Mirrors `json:"mirrors,omitempty" doc:"the streams that are mirrors or read-only; missing if there are none"`
 }

@@ -3,11 +3,9 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
-	"github.com/tidewire/tidewire/internal/catalog"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -30,30 +28,17 @@ func toDataFormatJSON(c *adminv1.Cluster) *dataFormatJSON {
 		return nil
 	}
 	j := &dataFormatJSON{f.Used, f.Allowed, f.MaxFormat, []rollbackJSON{}}
-	for _, to := range append(ownBuild(c), f.RollbackTo...) {
+	for _, to := range f.RollbackTo {
 		j.RollbackTo = append(j.RollbackTo, rollbackJSON{to.Name, to.Format, f.MaxFormat != 0 && f.MaxFormat <= to.Format})
 	}
 	return j
 }
 
-// ownBuild returns what a node of 0.2.0 leaves out during an upgrade: the others can return to its own build.
-func ownBuild(c *adminv1.Cluster) []*adminv1.EarlierBuild {
-	own := &adminv1.EarlierBuild{Name: "0.2.0", Format: catalog.FormatUpgrade - 1}
-	upgrading := slices.ContainsFunc(c.Nodes, func(n *adminv1.Member) bool { return n.NewestFormat > own.Format })
-	listed := slices.ContainsFunc(c.DataFormat.RollbackTo, func(b *adminv1.EarlierBuild) bool { return b.Format == own.Format })
-	if !upgrading || listed || c.DataFormat.Used > own.Format {
-		return nil
-	}
-	return []*adminv1.EarlierBuild{own}
-}
-
 // describeVersions returns the paragraph of cluster status about versions and rollbacks.
 func describeVersions(c *clusterJSON) string {
 	var versions []string
-	var newest uint32
 	nodes := make(map[string][]uint64)
 	for _, n := range c.Nodes {
-		newest = max(newest, n.NewestFormat)
 		version := cmp.Or(n.Version, "not known")
 		if n.NewestFormat != 0 {
 			version += fmt.Sprintf(" (reads format %d)", n.NewestFormat)
@@ -74,44 +59,12 @@ func describeVersions(c *clusterJSON) string {
 		return text
 	}
 	text += fmt.Sprintf("data format: %d in use, up to %d allowed\n", f.Used, f.Allowed)
-	if f.Used < catalog.FormatUpgrade {
-		text += "rollback: " + f.rollback() + "\n"
-	}
-	if newest >= catalog.FormatUpgrade && newest > f.Used {
-		text += fmt.Sprintf("upgrade: `tidewire cluster upgrade` begins data format %d, and ends the rollback\n", newest)
+	for _, to := range f.RollbackTo {
+		until := "until all nodes run a newer build"
+		if to.Kept {
+			until = fmt.Sprintf("kept by cluster.max-format %d", f.MaxFormat)
+		}
+		text += fmt.Sprintf("rollback: possible to %s (format %d), %s\n", to.Build, to.Format, until)
 	}
 	return text
-}
-
-// version names a build for people. The builds of 0.1.0 differ in their formats, and Build has their commits.
-func (r rollbackJSON) version() string {
-	if r.Format <= catalog.FormatCommits {
-		r.Build = "0.1.0"
-	}
-	return fmt.Sprintf("%s (format %d)", r.Build, r.Format)
-}
-
-func (f *dataFormatJSON) rollback() string {
-	const cleanStop = ". It needs a clean stop of each node" // a WAL that runs is not ended by cluster.max-format on another node
-	var kept, ways, open []string
-	for _, to := range f.RollbackTo {
-		switch {
-		case to.Kept:
-			kept = append(kept, to.version())
-		case to.Format+1 >= catalog.FormatUpgrade: // only the command ends it
-			ways = append(ways, to.version())
-		default:
-			open = append(open, to.version())
-		}
-	}
-	if len(open) > 0 {
-		ways = append(ways, strings.Join(open, " or ")+" until a newer format is used, which cluster.max-format can prevent")
-	}
-	switch {
-	case len(kept) > 0:
-		return fmt.Sprintf("possible to %s, kept by cluster.max-format %d"+cleanStop, strings.Join(kept, " or "), f.MaxFormat)
-	case len(ways) > 0:
-		return "possible to " + strings.Join(ways, "; also to ") + cleanStop
-	}
-	return "not possible, no earlier build reads this data format"
 }

@@ -1,0 +1,67 @@
+package catalog
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/internal/catalog/definitions"
+)
+
+// The formats below FloorFormat that a node still writes, or that change what a stored command does.
+const (
+	formatNodes       = 4               // of announcements, which a node makes before it migrates, and of the first state
+	formatKnownLosses = 16              // of Recover, which runs before a migration. Earlier ones begin no Recovery
+	formatBelowFloor  = FloorFormat - 1 // see State.EarlierFormat
+)
+
+// BeginFloor brings the catalog to FloorFormat. It needs only a majority, so that old data open although a disk is dead:
+// the caller decides whether the other nodes are ready. It is idempotent, also after a crash.
+//
+// Errors: raft.ErrRefused from a leader of 0.3.0, while a node is older or holds the format back; other errors of package raft.
+func (c *Catalog) BeginFloor(ctx context.Context) error {
+	if c.State().Format < FloorFormat {
+		if _, err := c.propose(ctx, command{Op: opUpgrade, Format: FloorFormat}); err != nil {
+			return err
+		}
+	}
+	if c.State().EarlierFormat == formatBelowFloor {
+		return nil
+	}
+	_, err := c.propose(ctx, command{Op: opLease, Format: formatBelowFloor}) // a lease of no ids changes only the format
+	return err
+}
+
+// noteFormat records the format of a command in a state that is not published yet.
+func (s *State) noteFormat(format int) {
+	lower, higher := min(s.Format, format), max(s.Format, format)
+	s.Format = higher
+	if lower < FloorFormat && higher >= FloorFormat {
+		s.EarlierFormat = max(s.EarlierFormat, lower)
+	}
+}
+
+// beginConsumers gives a state that is not published its table of consumers, when FloorFormat begins.
+func (s *State) beginConsumers() {
+	if s.Consumers == nil && s.Format >= FloorFormat {
+		s.Consumers = s.firstConsumers()
+	}
+}
+
+// firstConsumers returns a table which says that the partitions of all streams have their own copies of the consumers.
+func (s *State) firstConsumers() *definitions.Table {
+	table := &definitions.Table{Unsurveyed: make(map[uint64]bool)}
+	for id := range s.Streams {
+		table.Unsurveyed[id] = true
+	}
+	return table
+}
+
+// forReaders returns s with a table of consumers. A node that starts or joins passes through the states of its log, and
+// those below FloorFormat have none.
+func (s *State) forReaders() *State {
+	if s.Consumers != nil {
+		return s
+	}
+	view := *s
+	view.Consumers = s.firstConsumers()
+	return &view
+}
