@@ -16,9 +16,12 @@
 // Other parts repair what earlier builds have left on disk, when they meet it:
 //
 //   - replica doubts a log that an unfinished move has left (doubtOldMove);
-//   - engine finds keys that Kafka clients have written to the wrong partition of a KV bucket (FindStrayKeys);
-//   - the NATS front end reads the old notes of its consumers;
-//   - raft moves votes from their first file format.
+//   - engine finds the keys that Kafka clients have written to any partition of a KV bucket (FindStrayKeys);
+//   - groups adds the records of Kafka groups that have only offsets (reconcile);
+//   - nats moves a consumer whose settings are a note of its stream, at its next update (kept.go);
+//   - jsapi and kafkatopic read the notes that lack later fields, such as a record limit;
+//   - manage removes the forecasts of single consumers (forecasthistory.go);
+//   - raft reads votes in their first file format (internal/ballots).
 package migrate
 
 import (
