@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidewire/tidewire/internal/text/errortext"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // ErrUnreachable means that the client finds the leader of a partition at no address. The client keeps trying, so this
@@ -53,7 +53,7 @@ func (c *Client) Unreachable() error {
 			}
 			return fmt.Errorf("%w: node %d (%s). It was not found through %s either. If the node runs, give the client "+
 				"an address of each node, or set advertise-external on each node to an address that the client reaches",
-				ErrUnreachable, node, errortext.Unprefixed(p.unreachable, "tidewire"), strings.Join(c.addresses, ","))
+				ErrUnreachable, node, prose.Unprefixed(p.unreachable, "tidewire"), strings.Join(c.addresses, ","))
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ import (
 	"github.com/tidewire/tidewire/internal/config"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
-	"github.com/tidewire/tidewire/internal/text/spelling"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // run does what args say and returns the exit code.
@@ -94,7 +94,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 			}
 		}
 		if name, unknown := strings.CutPrefix(err.Error(), "unknown flag: --"); unknown {
-			if near := spelling.Nearest(name, flagNames(c)); near != "" {
+			if near := prose.Nearest(name, flagNames(c)); near != "" {
 				err = fmt.Errorf("%w; did you mean --%s?", err, near)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/goccy/go-yaml/ast"
 
-	"github.com/tidewire/tidewire/internal/text/spelling"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/internal/text/yamlfile"
 )
 
@@ -196,7 +196,7 @@ func nearSection(key string) string {
 	at := 3
 	for i := range table {
 		section, _, ok := strings.Cut(table[i].Key, ".")
-		if d := spelling.Distance(key[:min(len(key), maxKey)], section); ok && d < at {
+		if d := prose.Distance(key[:min(len(key), maxKey)], section); ok && d < at {
 			best = section
 			at = d
 		}

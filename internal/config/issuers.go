@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/auth/issuers"
-	"github.com/tidewire/tidewire/internal/text/spelling"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/internal/text/yamlfile"
 )
 
@@ -137,7 +137,7 @@ func (r *reader) issuer(what string, n ast.Node) (issuer broker.Issuer, places i
 			r.problems.add(idType, where, "%s: a key is %s: keys are plain words", what, yamlfile.Describe(pair.Key))
 		case at < 0:
 			todo := "an issuer has " + strings.Join(issuerKeyNames(), ", ")
-			if near := spelling.Nearest(strings.ToLower(name[:min(len(name), maxKey)]), issuerKeyNames()); near != "" {
+			if near := prose.Nearest(strings.ToLower(name[:min(len(name), maxKey)]), issuerKeyNames()); near != "" {
 				todo = "did you mean " + near + "?"
 				places.wrong[near] = true
 			}

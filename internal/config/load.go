@@ -15,7 +15,7 @@ import (
 	"github.com/knadh/koanf/v2"
 
 	"github.com/tidewire/tidewire/broker"
-	"github.com/tidewire/tidewire/internal/text/spelling"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // Given is a value from the command line.
@@ -298,13 +298,13 @@ func nearestEnv(name string) string {
 		}
 	}
 	for _, own := range []string{"SERVER", "CONTEXT", "CONFIG"} {
-		consider("TIDEWIRE_"+own, spelling.Distance(rest, own))
+		consider("TIDEWIRE_"+own, prose.Distance(rest, own))
 	}
 	for i := range table {
 		full := strings.TrimPrefix(table[i].Env(), "TIDEWIRE_")
-		consider(table[i].Env(), spelling.Distance(rest, full))
+		consider(table[i].Env(), prose.Distance(rest, full))
 		if _, in, ok := strings.Cut(full, "_"); ok { // the right name with a wrong section, or without one
-			consider(table[i].Env(), 1+min(spelling.Distance(rest, in), spelling.Distance(short, in)))
+			consider(table[i].Env(), 1+min(prose.Distance(rest, in), prose.Distance(short, in)))
 		}
 	}
 	return best

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/text/explain"
-	"github.com/tidewire/tidewire/internal/text/spelling"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/internal/text/units"
 )
 
@@ -136,9 +136,9 @@ func nearest(key string) string {
 	at := 1 + len(key)/3
 	for i := range table {
 		k := table[i].Key
-		d := spelling.Distance(key, k)
+		d := prose.Distance(key, k)
 		if _, name, ok := strings.Cut(k, "."); ok {
-			d = min(d, 1+spelling.Distance(key[strings.LastIndexByte(key, '.')+1:], name)) // right name, wrong section
+			d = min(d, 1+prose.Distance(key[strings.LastIndexByte(key, '.')+1:], name)) // right name, wrong section
 		}
 		if d < at || d == at && best == "" {
 			best = k

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
-	"github.com/tidewire/tidewire/internal/text/spelling"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -106,7 +105,7 @@ func (s *Snapshot) unknown(kind, name string, names []string) error {
 	if kind == "" {
 		p.What = fmt.Sprintf("there is no stream, consumer or node %q", name)
 	}
-	if near := spelling.Nearest(name, names); near != "" {
+	if near := prose.Nearest(name, names); near != "" {
 		p.Todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+prose.QuoteArg(near)) + "?"
 	}
 	if s.Unanswered && (kind == "" || kind == KindConsumer) {

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/tidewire/tidewire/internal/text/prose"
-	"github.com/tidewire/tidewire/internal/text/spelling"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -170,9 +169,9 @@ func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
 	for _, t := range s.Targets() {
 		names = append(names, t.Name)
 	}
-	if near := spelling.Nearest(filter, names); near != "" {
+	if near := prose.Nearest(filter, names); near != "" {
 		f.do("If you meant "+near+":", "why", operand(near))
-	} else if st := s.Named[spelling.Nearest(first, names)]; st != nil {
+	} else if st := s.Named[prose.Nearest(first, names)]; st != nil {
 		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", operand(st.Name), "--add-subject", filter)
 	}
 	f.do("Create a stream for it:", "stream", "create", "NAME", "--subject", filter)

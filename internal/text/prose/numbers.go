@@ -1,5 +1,6 @@
 // Package prose writes numbers, times and names as they stand in sentences and tables for people: 1,234 records, 1.50 MiB, in 18h.
-// It also decides which characters are escaped for a terminal. Its functions do no I/O and cannot fail.
+// It also decides which characters are escaped for a terminal, and finds the name that a person may have misspelt.
+// Its functions do no I/O and cannot fail.
 package prose
 
 import (

@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
-	"github.com/tidewire/tidewire/internal/text/errortext"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -125,7 +125,7 @@ func ToWire(err error) *wire.Error {
 		return &wire.Error{Code: wire.CodeWrongOffset, Value: uint64(offset.Next),
 			Message: fmt.Sprintf("the next offset of the partition is %d, not %d", offset.Next, offset.Expected)}
 	case errors.As(err, &key):
-		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: errortext.Unprefixed(key, "raft")}
+		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: prose.Unprefixed(key, "raft")}
 	case errors.As(err, &duplicate):
 		return make(wire.CodeDuplicate, false) // the client gets DUPLICATES instead
 	case errors.Is(err, raft.ErrRepeatedID):

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/config"
 	"github.com/tidewire/tidewire/internal/text/prose"
-	"github.com/tidewire/tidewire/internal/text/spelling"
 	"github.com/tidewire/tidewire/internal/text/yamlfile"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -170,7 +169,7 @@ func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string
 func (r *reader) known(n ast.Node, what string, keys []string, visit func(key string, value ast.Node)) {
 	normal := func(key string) string { return strings.ReplaceAll(strings.ToLower(key), "-", "_") }
 	r.pairs(n, what, "`"+keys[0]+": …`", normal, func(key string, pair *ast.MappingValueNode) {
-		switch near := spelling.Nearest(key[:min(len(key), 100)], keys); {
+		switch near := prose.Nearest(key[:min(len(key), 100)], keys); {
 		case slices.Contains(keys, key):
 			visit(key, pair.Value)
 		case what == topLevel && strings.HasPrefix(key, "x_"): // holds anchors, as in Docker Compose

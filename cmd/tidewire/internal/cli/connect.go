@@ -25,7 +25,6 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/config"
-	"github.com/tidewire/tidewire/internal/text/errortext"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -303,7 +302,7 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 			switch s {
 			case client.Disconnected:
 				lost = time.Now()
-				why := errortext.Unprefixed(errors.New(Reason(err)), Reason(client.ErrDisconnected))
+				why := prose.Unprefixed(errors.New(Reason(err)), Reason(client.ErrDisconnected))
 				fmt.Fprintf(cn.App.Err, "connection lost (%s); trying again\n", why)
 			case client.Reconnected:
 				fmt.Fprintf(cn.App.Err, "connected again after %s\n", prose.Span(time.Since(lost)))

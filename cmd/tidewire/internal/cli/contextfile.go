@@ -25,7 +25,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/plaintext"
 	"github.com/tidewire/tidewire/internal/text/problem"
-	"github.com/tidewire/tidewire/internal/text/spelling"
+	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
 // ContextEntry gives a name to the addresses of one or several nodes of a cluster.
@@ -251,7 +251,7 @@ func (all *Contexts) Find(name string) (*ContextEntry, error) {
 		return &all.Contexts[i], nil
 	}
 	p := &problem.Error{ID: explain.UnknownContext, What: fmt.Sprintf("there is no context %q", name), Code: problem.ExitUsage}
-	if near := spelling.Nearest(name, all.names()); near != "" {
+	if near := prose.Nearest(name, all.names()); near != "" {
 		p.Todo = "did you mean " + near + "? `tidewire context ls` lists them"
 	}
 	return nil, p

@@ -13,9 +13,9 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
-	"github.com/tidewire/tidewire/internal/text/errortext"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
+	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -112,7 +112,7 @@ func Reason(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "no answer in time"
 	}
-	return errortext.Unprefixed(err, "tidewire")
+	return prose.Unprefixed(err, "tidewire")
 }
 
 // Advice is what the catalogue says to do about err; empty if it has no number of its own.

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
-	"github.com/tidewire/tidewire/internal/text/spelling"
 )
 
 // Subcommands runs a command that only has subcommands: it prints the help, or the error for an unknown subcommand.
@@ -25,7 +24,7 @@ func Subcommands(c *cobra.Command, args []string) error {
 	p := &problem.Error{ID: explain.UnknownVerb, What: fmt.Sprintf("there is no %s %q", what, args[0]), Code: problem.ExitUsage,
 		Todo: fmt.Sprintf("see %s --help", c.CommandPath())}
 	if near := c.SuggestionsFor(args[0]); len(near) > 0 {
-		if best := spelling.Nearest(args[0], near); best != "" {
+		if best := prose.Nearest(args[0], near); best != "" {
 			near = Union([]string{best}, near)
 		}
 		p.Todo = "did you mean " + c.CommandPath() + " " + strings.Join(near, ", or "+c.CommandPath()+" ") + "?"

@@ -19,7 +19,6 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
 	"github.com/tidewire/tidewire/internal/network/link"
-	"github.com/tidewire/tidewire/internal/text/errortext"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -89,7 +88,7 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 		p.Todo = "`tidewire kv ls " + prose.QuoteArg(store) + "` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
 		p.ID = explain.KeyChanged
-		p.Err = errors.New(errortext.Unprefixed(err, client.ErrKeyChanged.Error()))
+		p.Err = errors.New(prose.Unprefixed(err, client.ErrKeyChanged.Error()))
 	case errors.Is(err, client.ErrUnknownStream):
 		p.Todo = "create the KV bucket with `tidewire kv create " + prose.QuoteArg(store) + "`"
 	case errors.Is(err, client.ErrUnsupported):

@@ -21,7 +21,6 @@ import (
 	"github.com/tidewire/tidewire/internal/config"
 	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/internal/record/recordjson"
-	"github.com/tidewire/tidewire/internal/text/errortext"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/plaintext"
 	"github.com/tidewire/tidewire/internal/text/problem"
@@ -553,7 +552,7 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 			}
 			v.subject = m.Subject
 			if errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
-				return fmt.Errorf("line %s is too long: %s; %w", prose.Count(in.Line), errortext.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
+				return fmt.Errorf("line %s is too long: %s; %w", prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
 			}
 			return err
 		}

@@ -1,5 +1,4 @@
-// Package errortext shortens the text of an error for printing.
-package errortext
+package prose
 
 import "strings"
 

@@ -1,5 +1,4 @@
-// Package spelling compares words that a person may have misspelt.
-package spelling
+package prose
 
 import "strings"
 
