@@ -60,6 +60,7 @@ func TestPubText(t *testing.T) {
 	c := newCLI(t, clitest.StartNode(t, t.TempDir(), true))
 	for i, x := range []struct{ in, out, note string }{
 		{"\xff\xfeo\x00r\x00\n\x00\xac\x20\n\x00", "or\n€\n", ""},
+		{"\xff\xfea\x00\n\x00b", "a\n\uFFFD\n", ""},
 		{"\xfe\xff\x00a\x00\r\x00\n", "a\r\n", "the lines end in CR LF"},
 		{"\uFEFF{\"id\": 1}\n\uFEFF\n", "{\"id\": 1}\n\uFEFF\n", ""},
 		{"id,name\r\n1,Ana\r\n", "id,name\r\n1,Ana\r\n", "the lines end in CR LF"},
@@ -77,7 +78,6 @@ func TestPubText(t *testing.T) {
 			t.Errorf("%q came back as %q", x.in, got)
 		}
 	}
-	c.typing("\xff\xfea\x00\n\x00b").fails(problem.ExitError, []string{"pub", "t"}, "not every line was stored", "line 2", "UTF-16", "line 1 is stored")
 	c.typing("\uFEFF"+`{"subject":"u","value":"v"}`+"\r\n").ok("pub", "--from-json")
 }
 

@@ -306,7 +306,7 @@ func TestFiles(t *testing.T) {
 		"byte order":    {write(t, "\uFEFFdev: true\n"), ""},
 		"CRLF":          {write(t, "limits:\r\n  max-requests: 5\r\ndev: true\r\n"), ""},
 		"UTF-16":        {write(t, "\xFF\xFEd\x00e\x00v\x00:\x00 \x00t\x00r\x00u\x00e\x00"), ""},
-		"half UTF-16":   {write(t, "\xFF\xFEd"), "marked as UTF-16 text but is not valid UTF-16: it ends after half a character"},
+		"half UTF-16":   {write(t, "\xFF\xFEd"), "the file is a single value"},
 		"huge":          {write(t, strings.Repeat("# large\n", 1<<16)), "larger than 256KiB"},
 		"endless":       {"/dev/zero", "larger than 256KiB"},
 		"latin-1":       {write(t, "dev: true\ndata: \xe4\n"), ":2: it is not text in UTF-8"},

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/internal/auth/ca"
 	"github.com/tidewire/tidewire/internal/auth/creds"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 // OpenCerts reads the node's certificates, if there are any, and the cluster's secret beside them.
@@ -52,18 +51,21 @@ func (gd *Guard) OpenCerts() (err error) {
 // readSecret returns the cluster's secret from a directory of certificates; "" if it has none.
 func readSecret(dir string) (string, error) {
 	path := filepath.Join(dir, creds.SecretFile)
-	b, err := os.ReadFile(path)
+	b, err := creds.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	if err == nil {
-		b, err = plaintext.Decode(b)
-	}
-	secret := strings.TrimSpace(string(b))
-	if err == nil && len(secret) < env.MinSecret {
-		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret), env.MinSecret)
-	}
 	if err != nil {
+		return "", env.CertsError(err)
+	}
+	text := string(b)
+	// A secret of several lines, as `openssl rand -base64 64` prints it, is the same with the line ends of Windows.
+	if first, _, _ := strings.Cut(text, "\n"); strings.HasSuffix(first, "\r") {
+		text = strings.ReplaceAll(text, "\r\n", "\n")
+	}
+	secret := strings.TrimSpace(text)
+	if len(secret) < env.MinSecret {
+		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret), env.MinSecret)
 		return "", env.CertsError(err)
 	}
 	return secret, nil

@@ -205,10 +205,9 @@ func TestFile(t *testing.T) {
 	for _, x := range []struct{ content, want, complaint string }{
 		{content: token, want: token},
 		{content: "\xEF\xBB\xBF" + token + "\r\n", want: token},
-		{content: "\xFF\xFE" + wide(token+"\r\n"), want: token},
+		{content: "\xFF\xFE" + wide(token+"\r\n"), complaint: "is in UTF-16: save it in UTF-8"},
 		{content: " " + own + "\n", want: own},
 		{content: wide(token), complaint: "not a token"},
-		{content: "\xFF\xFE" + wide(token) + "x", complaint: "UTF-16"},
 		{content: "\n", complaint: "empty"},
 		{content: token[:40], complaint: "cut off"},
 		{content: own[:50], complaint: "four parts"},

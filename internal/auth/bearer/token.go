@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/auth/creds"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 // Token is a token of either kind. The zero value is no token.
@@ -76,10 +75,10 @@ func Parse(text string) (Token, error) {
 // Source returns the text of a token that is valid now.
 type Source func(ctx context.Context) (string, error)
 
-// maxFileBytes leaves room for the largest token in UTF-16.
+// maxFileBytes leaves room for the largest token and the space around it.
 const maxFileBytes = 4 * creds.MaxJWT
 
-// File returns a source that reads a file each time. The file may have a byte-order mark, or be in UTF-16.
+// File returns a source that reads a file each time. The file may have the byte-order mark of UTF-8.
 func File(path string) Source {
 	return func(context.Context) (string, error) {
 		f, err := os.Open(path)
@@ -96,7 +95,8 @@ func File(path string) Source {
 		if len(b) > maxFileBytes {
 			return "", fmt.Errorf("%s is too large for a token, which has at most %d bytes", path, creds.MaxJWT)
 		}
-		if b, err = plaintext.Decode(b); err == nil {
+		b, err = creds.Text(b)
+		if err == nil {
 			_, err = Parse(string(b))
 		}
 		if err != nil {

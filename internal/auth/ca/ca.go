@@ -29,7 +29,6 @@ import (
 	"github.com/cloudflare/cfssl/helpers"
 
 	"github.com/tidewire/tidewire/internal/auth/creds"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 // How long certificates are valid.
@@ -301,12 +300,9 @@ func encode(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-// load reads a text file, also one that an editor has saved with a byte-order mark or as UTF-16.
+// load reads a file. Its error is a *creds.FileError.
 func load(path string) ([]byte, error) {
-	b, err := os.ReadFile(path)
-	if err == nil {
-		b, err = plaintext.Decode(b)
-	}
+	b, err := creds.ReadFile(path)
 	if err != nil {
 		return nil, fileError(path, err)
 	}

@@ -123,7 +123,7 @@ func TestOpen(t *testing.T) {
 		want    string // "": no error
 	}{
 		"BOM and CRLF":       {"ca.key", func(s string) string { return "\ufeff" + strings.ReplaceAll(s, "\n", "\r\n") }, ""},
-		"UTF-16":             {"ca.crt", func(s string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(s, ""), "\x00") }, ""},
+		"UTF-16":             {"ca.crt", func(s string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(s, ""), "\x00") }, "is in UTF-16"},
 		"a second CA":        {"ca.crt", func(s string) string { return string(foreign.CA()) + s }, ""},
 		"another CA":         {"ca.crt", func(string) string { return string(foreign.CA()) }, "does not belong to ca.key"},
 		"empty key":          {"ca.key", func(string) string { return "" }, "has no line BEGIN PRIVATE KEY"},

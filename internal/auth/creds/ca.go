@@ -3,10 +3,7 @@ package creds
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"os"
 	"sync/atomic"
-
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 // CA is a PEM file with the CAs whose nodes a client trusts. The zero value trusts the system's roots.
@@ -25,10 +22,7 @@ func OpenCA(path string) (*CA, error) {
 
 // Refresh reads the file again. After an error the old CAs stay in use.
 func (c *CA) Refresh() error {
-	b, err := os.ReadFile(c.path)
-	if err == nil {
-		b, err = plaintext.Decode(b)
-	}
+	b, err := ReadFile(c.path)
 	var cas []*x509.Certificate
 	if err == nil {
 		cas, err = certificates(b)

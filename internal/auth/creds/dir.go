@@ -14,8 +14,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 // The files in a directory of certificates. All certificates and keys are PEM.
@@ -196,13 +194,10 @@ func (d *Dir) readOwn(f *files) error {
 	return nil
 }
 
-// load reads a text file, also one that an editor has saved with a byte-order mark or as UTF-16.
+// load reads a file. Its error is a *FileError.
 func (d *Dir) load(name string) ([]byte, error) {
 	path := filepath.Join(d.path, name)
-	b, err := os.ReadFile(path)
-	if err == nil {
-		b, err = plaintext.Decode(b)
-	}
+	b, err := ReadFile(path)
 	if err != nil {
 		return nil, &FileError{path, reason(err)}
 	}

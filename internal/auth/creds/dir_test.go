@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/binary"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf16"
 
 	"github.com/tidewire/tidewire/internal/auth/ca"
 	"github.com/tidewire/tidewire/internal/auth/creds"
@@ -141,10 +139,10 @@ func TestBadDirectories(t *testing.T) {
 		"damaged CA": {func(dir string) {
 			write(t, dir, "ca.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("x")}))
 		}, "ca.crt", "x509"},
-		"cut certificate":      {func(dir string) { write(t, dir, "node.crt", read(t, dir, "node.crt")[:100]) }, "node.crt", "with node.key"},
-		"key of another":       {func(dir string) { write(t, dir, "node.key", read(t, a.Dir(), "client.key")) }, "node.crt", "with node.key"},
-		"certificate as key":   {func(dir string) { write(t, dir, "node.key", read(t, dir, "node.crt")) }, "node.crt", "with node.key"},
-		"UTF-16 cut in a unit": {func(dir string) { write(t, dir, "node.crt", []byte("\xff\xfea")) }, "node.crt", "UTF-16"},
+		"cut certificate":    {func(dir string) { write(t, dir, "node.crt", read(t, dir, "node.crt")[:100]) }, "node.crt", "with node.key"},
+		"key of another":     {func(dir string) { write(t, dir, "node.key", read(t, a.Dir(), "client.key")) }, "node.crt", "with node.key"},
+		"certificate as key": {func(dir string) { write(t, dir, "node.key", read(t, dir, "node.crt")) }, "node.crt", "with node.key"},
+		"UTF-16":             {func(dir string) { write(t, dir, "node.crt", []byte("\xff\xfe-\x00")) }, "node.crt", "is in UTF-16"},
 		"of a client": {func(dir string) {
 			a.replace(dir, creds.Holder{Role: creds.Client, Name: "a"}, 0)
 			rename(t, dir, "client.crt", "node.crt")
@@ -232,15 +230,8 @@ func TestSavedByEditors(t *testing.T) {
 	a := newAuthority(t)
 	crlf := func(b []byte) []byte { return []byte(strings.ReplaceAll(string(b), "\n", "\r\n")) }
 	for name, save := range map[string]func([]byte) []byte{
-		"BOM":  func(b []byte) []byte { return append([]byte("\xef\xbb\xbf"), b...) },
-		"CRLF": crlf,
-		"UTF-16": func(b []byte) []byte {
-			out := []byte("\xff\xfe")
-			for _, u := range utf16.Encode([]rune(string(crlf(b)))) {
-				out = binary.LittleEndian.AppendUint16(out, u)
-			}
-			return out
-		},
+		"BOM":         func(b []byte) []byte { return append([]byte("\xef\xbb\xbf"), b...) },
+		"CRLF":        crlf,
 		"text around": func(b []byte) []byte { return append([]byte("subject=a\n\n"), append(b, "\n  \n"...)...) },
 	} {
 		dir := a.node()

@@ -17,7 +17,6 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/tidewire/tidewire/internal/auth/creds"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 )
 
 const (
@@ -211,16 +210,23 @@ func (f *fetcher) get(ctx context.Context, address string) ([]byte, error) {
 	return text, nil
 }
 
-// readText reads a file that a person may have saved.
+// readText reads a file with keys, certificates or a token.
 func readText(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(plaintext.NewReader(file), maxDocument+1))
-	if err == nil && len(text) > maxDocument {
-		err = fmt.Errorf("%s is larger than %d KiB", path, maxDocument>>10)
+	text, err := io.ReadAll(io.LimitReader(file, maxDocument+1))
+	if err != nil {
+		return nil, err
 	}
-	return text, err
+	if len(text) > maxDocument {
+		return nil, fmt.Errorf("%s is larger than %d KiB", path, maxDocument>>10)
+	}
+	text, err = creds.Text(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return text, nil
 }

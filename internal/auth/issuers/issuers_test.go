@@ -20,7 +20,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-	"unicode/utf16"
 
 	"github.com/go-jose/go-jose/v4"
 	"go.uber.org/zap"
@@ -365,11 +364,7 @@ func TestKeysFile(t *testing.T) {
 		s.want(set, s.Sign(nil), "corp:ann")
 		s.Rotate()
 		text, _ := os.ReadFile(s.KeysFile)
-		saved := []byte{0xff, 0xfe}
-		for _, unit := range utf16.Encode([]rune(string(text) + "\r\n")) {
-			saved = append(saved, byte(unit), byte(unit>>8))
-		}
-		write(s.t, s.KeysFile, saved)
+		write(s.t, s.KeysFile, []byte("\ufeff"+string(text)+"\r\n"))
 		s.want(set, s.Sign(nil), "corp:ann")
 
 		write(s.t, s.KeysFile, []byte(`{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}`))
@@ -380,6 +375,12 @@ func TestKeysFile(t *testing.T) {
 		}
 		if err := new(Set).Open([]Config{s.config}, &s.store, zap.NewNop()); err == nil {
 			s.t.Error("a node starts with a file without keys")
+		}
+
+		write(s.t, s.KeysFile, []byte("\xff\xfe{\x00}\x00"))
+		err := new(Set).Open([]Config{s.config}, &s.store, zap.NewNop())
+		if err == nil || !strings.Contains(err.Error(), s.KeysFile+": the file is in UTF-16") {
+			s.t.Errorf("a file in UTF-16: %v", err)
 		}
 	})
 }

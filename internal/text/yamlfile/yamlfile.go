@@ -14,8 +14,8 @@ import (
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
-
-	"github.com/tidewire/tidewire/internal/text/plaintext"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Mistake says why a file is not YAML.
@@ -34,9 +34,9 @@ func (m *Mistake) Where(name string) string {
 	return name
 }
 
-// Text converts a file as package plaintext does, and checks that the result is UTF-8.
+// Text converts a file with a byte-order mark to UTF-8 without one, and checks that the result is UTF-8.
 func Text(b []byte) ([]byte, *Mistake) {
-	b, err := plaintext.Decode(b)
+	b, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), b)
 	if err != nil {
 		return nil, &Mistake{What: err.Error() + ": save it in UTF-8"}
 	}

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -20,7 +21,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/record/recordjson"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -107,14 +107,13 @@ var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: replica.MaxIDs, 
 
 // parse reads records as `tidewire pub --from-json` or `--events` does. The body has counted their memory.
 func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
-	in := bufio.NewReader(plaintext.NewUTF8Reader(from))
+	in := bufio.NewReader(transform.NewReader(from, unicode.BOMOverride(transform.Nop)))
 	added := objectBytes*(1+len(u.given.Headers)+len(u.trace)) + len(u.given.Id)
 	var chunk []byte
 	for number, size, ids := 1, 0, 0; err == nil; number++ {
 		var text []byte
-		if text, err = in.ReadBytes('\n'); errors.Is(err, plaintext.ErrUTF16) { // from limits the length
-			return malformed("the body cannot be read: %v", err)
-		} else if err != nil && err != io.EOF {
+		text, err = in.ReadBytes('\n') // from limits the length
+		if err != nil && err != io.EOF {
 			return err
 		}
 		if len(bytes.TrimSpace(text)) == 0 {

@@ -134,7 +134,7 @@ func testBadLines(t *testing.T, n *node.Node, u *user) {
 		good + `{"value":"v"}`:                           "subject",
 		strings.Repeat(strings.TrimSpace(good), 2):       "--data-binary",
 		inUTF16(good):                "byte-order mark",
-		inUTF16("\ufeff"+good) + "x": "half a character",
+		inUTF16("\ufeff"+good) + "x": `"line":2`,
 	} {
 		u.do(400, "POST /v1/publish", body).has(says)
 	}

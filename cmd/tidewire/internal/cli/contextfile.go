@@ -19,11 +19,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/config"
 	"github.com/tidewire/tidewire/internal/text/explain"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
@@ -94,7 +95,8 @@ func ReadText(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return plaintext.Decode(b)
+	b, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), b)
+	return b, err
 }
 
 func parseContexts(b []byte) (*Contexts, error) {

@@ -22,7 +22,6 @@ import (
 	"github.com/tidewire/tidewire/internal/network/link"
 	"github.com/tidewire/tidewire/internal/record/recordjson"
 	"github.com/tidewire/tidewire/internal/text/explain"
-	"github.com/tidewire/tidewire/internal/text/plaintext"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -430,7 +429,7 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	// Reading is on a goroutine of its own: a terminal or pipe that has nothing to say must not keep
 	// us from stopping.
 	read := make(chan error, 1)
-	input := &stoppable{r: plaintext.NewUTF8Reader(v.App.In)}
+	input := &stoppable{r: inUTF8(v.App.In)}
 	limit := recordjson.MaxLineBytes
 	if !v.fromJSON {
 		limit = wire.MaxRecord

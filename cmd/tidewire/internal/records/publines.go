@@ -1,10 +1,33 @@
 package records
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"sync"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
+
+// inUTF8 converts text with a byte-order mark to UTF-8 without one. It changes no other input.
+func inUTF8(r io.Reader) io.Reader {
+	return transform.NewReader(r, &undelayed{Transformer: unicode.BOMOverride(transform.Nop)})
+}
+
+// undelayed passes a first line of one or two bytes on at once. unicode.BOMOverride waits for three bytes, so the line
+// "1" of a slow pipe would wait for the next one.
+type undelayed struct {
+	transform.Transformer
+	begun bool
+}
+
+func (u *undelayed) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	shortLine := !u.begun && len(src) < 3 && bytes.IndexByte(src, '\n') >= 0
+	nDst, nSrc, err = u.Transformer.Transform(dst, src, atEOF || shortLine)
+	u.begun = u.begun || nSrc > 0
+	return nDst, nSrc, err
+}
 
 // stoppable is an input that can be told to end. It waits for nothing then: who may never write again keeps nobody.
 type stoppable struct {
