@@ -11,9 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/knadh/koanf/providers/confmap"
-	"github.com/knadh/koanf/v2"
-
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
@@ -60,21 +57,10 @@ func (l *Loaded) Origin(key string) string {
 // set.
 func Load(o Options) (*Loaded, error) {
 	var problems Problems
-	merged := koanf.New("\x00") // no key has this delimiter, so koanf does not split keys at their dots
-	layer := func(values map[string]value) {
-		m := make(map[string]any, len(values))
-		for k, v := range values {
-			m[k] = v
-		}
-		if err := merged.Load(confmap.Provider(m, ""), nil); err != nil {
-			problems.add(idUnreadable, "configuration", "%v", err)
-		}
-	}
-	own := make(map[string]value)
+	merged := make(map[string]value)
 	for k, text := range o.Defaults {
-		own[k] = value{text, "default"}
+		merged[k] = value{text, "default"}
 	}
-	layer(own)
 	var layers []map[string]value
 	if o.File != "" {
 		values, wrong := readFile(o.File)
@@ -104,12 +90,12 @@ func Load(o Options) (*Loaded, error) {
 		if n == 0 && o.File != "" {
 			slices.SortStableFunc(problems, byLine)
 		}
-		layer(values)
+		maps.Copy(merged, values)
 	}
 	l := &Loaded{Config: c, Warnings: ignored, origins: make(map[string]string)}
 	for i := range table {
 		s := &table[i]
-		if v, ok := merged.Get(s.Key).(value); ok {
+		if v, ok := merged[s.Key]; ok {
 			if p := s.set(&l.Config, v); p != nil {
 				problems = append(problems, p...) // from o.Defaults, which the loop above does not check
 			}
@@ -131,7 +117,7 @@ func Load(o Options) (*Loaded, error) {
 			problems.add(idType, where, "%s", why)
 		}
 	}
-	if v, ok := merged.Get("data").(value); ok && l.DataDir != "" && l.DataDir != v.Text && exists(v.Text) {
+	if v, ok := merged["data"]; ok && l.DataDir != "" && l.DataDir != v.Text && exists(v.Text) {
 		problems.add(idConflict, v.Origin, "data: an older version created the directory %q from this value: rename it to %q, or remove it if it is empty",
 			v.Text, l.DataDir)
 	}

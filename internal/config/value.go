@@ -14,7 +14,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/units"
 )
 
-// value is the text of a setting and the place that gave it. koanf copies values, so the fields are exported.
+// value is the text of a setting and the place that gave it.
 type value struct {
 	Text   string
 	Origin string
