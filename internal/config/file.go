@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/goccy/go-yaml/ast"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/tidewire/tidewire/internal/text/prose"
 	"github.com/tidewire/tidewire/internal/text/yamlfile"
@@ -61,7 +61,7 @@ func parse(name string, b []byte) (_ map[string]value, problems Problems) {
 		problems.add(idUnreadable, name, "it is larger than %s, the limit for a configuration: is it the right file?", BytesText(maxFile))
 		return nil, problems
 	}
-	var documents []ast.Node
+	var documents []*yaml.Node
 	b, bad := yamlfile.Text(b)
 	if bad == nil {
 		documents, bad = yamlfile.Parse(b)
@@ -88,23 +88,20 @@ type reader struct {
 	problems Problems
 }
 
-func (r *reader) at(n ast.Node) string {
-	if pairs, _ := pairsOf(n); len(pairs) > 0 && n.GetToken().Value == ":" { // a mapping without braces begins at its first key
-		n = pairs[0].Key
+func (r *reader) at(n *yaml.Node) string {
+	if r.inline {
+		return r.name
 	}
-	if t := n.GetToken(); t != nil && t.Position != nil && !r.inline {
-		return fmt.Sprintf("%s:%d:%d", r.name, t.Position.Line, t.Position.Column)
-	}
-	return r.name
+	return fmt.Sprintf("%s:%d:%d", r.name, n.Line, n.Column)
 }
 
 // mapping reads the settings below prefix, which is "" or ends with a dot.
-func (r *reader) mapping(prefix string, n ast.Node) {
-	pairs, ok := pairsOf(n)
+func (r *reader) mapping(prefix string, n *yaml.Node) {
+	pairs, ok := yamlfile.Pairs(n)
 	for _, pair := range pairs {
 		r.pair(prefix, pair)
 	}
-	if _, null := n.(*ast.NullNode); !ok && !null {
+	if !ok && !yamlfile.IsNull(n) {
 		what := "the file"
 		if prefix != "" {
 			what = strings.TrimSuffix(prefix, ".")
@@ -113,8 +110,8 @@ func (r *reader) mapping(prefix string, n ast.Node) {
 	}
 }
 
-func (r *reader) pair(prefix string, pair *ast.MappingValueNode) {
-	key, ok := yamlfile.Scalar(pair.Key)
+func (r *reader) pair(prefix string, pair yamlfile.Pair) {
+	key, ok := pair.Name()
 	if !ok {
 		r.problems.add(idType, r.at(pair.Key), "a key is %s: keys are plain words", yamlfile.Describe(pair.Key))
 		return
@@ -158,23 +155,12 @@ func (r *reader) pair(prefix string, pair *ast.MappingValueNode) {
 	r.values[key] = value{text, where}
 }
 
-// pairsOf returns the pairs of n, and whether it is a mapping.
-func pairsOf(n ast.Node) ([]*ast.MappingValueNode, bool) {
-	switch n := n.(type) {
-	case *ast.MappingNode:
-		return n.Values, true
-	case *ast.MappingValueNode:
-		return []*ast.MappingValueNode{n}, true
-	}
-	return nil, false
-}
-
 // scalar returns the text of n, and whether it is a single value. The text of null is empty, which means not set.
-func scalar(n ast.Node, path bool) (string, bool) {
-	if _, null := n.(*ast.NullNode); !null {
+func scalar(n *yaml.Node, path bool) (string, bool) {
+	if !yamlfile.IsNull(n) {
 		return yamlfile.Scalar(n)
 	}
-	if path && n.GetToken().Value == "~" {
+	if path && n.Value == "~" {
 		return "~", true // YAML's null, but for a path the user means the home directory
 	}
 	return "", true

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml/ast"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/auth/creds"
@@ -72,7 +72,7 @@ func (k *issuerKey) defaultText(label string) string {
 // parseIssuers reads auth.issuers from a text in YAML or JSON, such as that of a variable. All problems are at the origin of v.
 func parseIssuers(v value) ([]broker.Issuer, Problems) {
 	r := &reader{name: v.Origin, inline: true}
-	var documents []ast.Node
+	var documents []*yaml.Node
 	b, bad := yamlfile.Text([]byte(strings.TrimSpace(v.Text)))
 	if bad == nil {
 		documents, bad = yamlfile.Parse(b)
@@ -89,18 +89,18 @@ func parseIssuers(v value) ([]broker.Issuer, Problems) {
 }
 
 // issuers reads the list. After a mistake it continues, so the result is complete only if r has no new problem.
-func (r *reader) issuers(n ast.Node) (all []broker.Issuer) {
-	list, ok := n.(*ast.SequenceNode)
+func (r *reader) issuers(n *yaml.Node) (all []broker.Issuer) {
+	list, ok := yamlfile.Items(n)
 	if !ok {
 		todo := "write it like " + issuersExample
-		if _, one := pairsOf(n); one {
+		if _, one := yamlfile.Pairs(n); one {
 			todo = "put a - before the first key of the issuer, or [ ] around its { }"
 		}
 		r.problems.add(idType, r.at(n), "%s is %s, but must be a list of issuers: %s", issuersKey, yamlfile.Describe(n), todo)
 		return nil
 	}
-	read := make([]issuerPlaces, len(list.Values))
-	for i, item := range list.Values {
+	read := make([]issuerPlaces, len(list))
+	for i, item := range list {
 		var issuer broker.Issuer
 		issuer, read[i] = r.issuer(fmt.Sprintf("%s: issuer %d", issuersKey, i+1), item)
 		all = append(all, issuer)
@@ -121,8 +121,8 @@ type issuerPlaces struct {
 }
 
 // issuer reads one item of the list. Messages call it what.
-func (r *reader) issuer(what string, n ast.Node) (issuer broker.Issuer, places issuerPlaces) {
-	pairs, ok := pairsOf(n)
+func (r *reader) issuer(what string, n *yaml.Node) (issuer broker.Issuer, places issuerPlaces) {
+	pairs, ok := yamlfile.Pairs(n)
 	if !ok {
 		r.problems.add(idType, r.at(n), "%s is %s, but must have keys, as in %s", what, yamlfile.Describe(n), issuersExample)
 		return issuer, places
@@ -130,7 +130,7 @@ func (r *reader) issuer(what string, n ast.Node) (issuer broker.Issuer, places i
 	places = issuerPlaces{item: r.at(n), keys: map[string]string{}, wrong: map[string]bool{}}
 	for _, pair := range pairs {
 		where := r.at(pair.Key)
-		name, ok := yamlfile.Scalar(pair.Key)
+		name, ok := pair.Name()
 		at := slices.Index(issuerKeyNames(), name)
 		switch {
 		case !ok:
@@ -156,12 +156,12 @@ func (r *reader) issuer(what string, n ast.Node) (issuer broker.Issuer, places i
 }
 
 // issuerValue reads the value of k into issuer.
-func (r *reader) issuerValue(what string, k *issuerKey, issuer *broker.Issuer, n ast.Node) {
+func (r *reader) issuerValue(what string, k *issuerKey, issuer *broker.Issuer, n *yaml.Node) {
 	switch field := k.field(issuer).(type) {
 	case *string:
 		*field, _ = r.issuerText(what, k, n)
 	case *[]string:
-		list, ok := n.(*ast.SequenceNode)
+		list, ok := yamlfile.Items(n)
 		if !ok {
 			switch text, _ := r.issuerText(what, k, n); {
 			case k.words:
@@ -173,10 +173,10 @@ func (r *reader) issuerValue(what string, k *issuerKey, issuer *broker.Issuer, n
 			}
 			return
 		}
-		if len(list.Values) == 0 {
+		if len(list) == 0 {
 			r.problems.add(idType, r.at(n), "%s is an empty list: give at least one value", what)
 		}
-		for _, item := range list.Values {
+		for _, item := range list {
 			text, ok := r.issuerText(what+": an item", k, item)
 			if ok && text == "" {
 				r.problems.add(idType, r.at(item), "%s: an item is empty: remove it", what)
@@ -187,7 +187,7 @@ func (r *reader) issuerValue(what string, k *issuerKey, issuer *broker.Issuer, n
 }
 
 // issuerText reads a single value by the rules of other settings. It returns false after it has reported a problem.
-func (r *reader) issuerText(what string, k *issuerKey, n ast.Node) (string, bool) {
+func (r *reader) issuerText(what string, k *issuerKey, n *yaml.Node) (string, bool) {
 	text, ok := scalar(n, k.path)
 	if !ok {
 		r.problems.add(idType, r.at(n), "%s is %s, but must be a single value", what, yamlfile.Describe(n))

@@ -3,7 +3,7 @@ package yamlfile
 import (
 	"fmt"
 
-	"github.com/goccy/go-yaml/ast"
+	"go.yaml.in/yaml/v4"
 )
 
 const (
@@ -13,74 +13,60 @@ const (
 	nodeBytes = 8
 )
 
-// Resolve replaces each anchor and alias in the documents with its value, which they then share. An anchor is valid
-// from its end to the end of its document, so the result has no cycles. Merge keys stay: only the caller knows which
-// keys are equal.
-func Resolve(documents []ast.Node) *Mistake {
+// Resolve replaces each alias in the documents with its value, which they then share, and removes the anchors. An
+// anchor is valid from its end to the end of its document, so the result has no cycles. Keys stay as they are, also
+// merge keys: only the caller knows which keys are equal.
+func Resolve(documents []*yaml.Node) *Mistake {
 	var r resolver
 	for i := range documents {
-		r.anchors = map[string]anchored{}
+		r.sizes = map[*yaml.Node]int{}
 		r.resolve(&documents[i])
 	}
 	return r.mistake
 }
 
 type resolver struct {
-	anchors  map[string]anchored
-	expanded int      // bytes that the aliases so far stand for
-	mistake  *Mistake // the first one
-}
-
-type anchored struct {
-	value ast.Node
-	size  int
+	sizes    map[*yaml.Node]int // expanded size of each complete node that had an anchor
+	expanded int                // bytes that the aliases so far stand for
+	mistake  *Mistake           // the first one
 }
 
 // resolve resolves a node in place, and returns its expanded size.
-func (r *resolver) resolve(at *ast.Node) (size int) {
-	if *at == nil || r.mistake != nil {
+func (r *resolver) resolve(at **yaml.Node) int {
+	n := *at
+	if r.mistake != nil {
 		return 0
 	}
-	switch n := (*at).(type) {
-	case *ast.AnchorNode:
-		name := n.Name.GetToken().Value
-		delete(r.anchors, name)
-		size = r.resolve(&n.Value)
-		*at = n.Value
-		r.anchors[name] = anchored{n.Value, size}
-	case *ast.AliasNode:
-		name := n.Value.GetToken().Value
-		to, ok := r.anchors[name]
-		r.expanded += to.size
-		if !ok {
-			r.refuse(n, "the alias *%.80s has no complete anchor &%.80[1]s before it in the same document", name)
+	if n.Kind == yaml.AliasNode {
+		size, complete := r.sizes[n.Alias]
+		r.expanded += size
+		if !complete {
+			r.refuse(n, noAnchor(n.Value))
 		} else if r.expanded > maxExpansion {
-			r.refuse(n, "its aliases expand to more than %d MiB: nest fewer of them, or split the file", maxExpansion>>20)
+			r.refuse(n, fmt.Sprintf("its aliases expand to more than %d MiB: nest fewer of them, or split the file", maxExpansion>>20))
 		}
-		*at = to.value
-		size = to.size
-	case *ast.MappingNode:
-		for _, pair := range n.Values {
-			size += r.pair(pair)
-		}
-	case *ast.MappingValueNode:
-		size = r.pair(n)
-	case *ast.SequenceNode:
-		for i := range n.Values {
-			size += r.resolve(&n.Values[i])
-		}
-	default:
-		text, _ := Scalar(n)
-		size = len(text)
+		*at = n.Alias
+		return nodeBytes + size
 	}
-	return nodeBytes + size
+	size := nodeBytes + len(n.Value)
+	for i, child := range n.Content {
+		if isKey := n.Kind == yaml.MappingNode && i%2 == 0; isKey {
+			size += len(child.Value)
+		} else {
+			size += r.resolve(&n.Content[i])
+		}
+	}
+	if n.Anchor != "" {
+		n.Anchor = ""
+		r.sizes[n] = size
+	}
+	return size
 }
 
-func (r *resolver) pair(n *ast.MappingValueNode) int {
-	key, _ := Scalar(n.Key)
-	return len(key) + r.resolve(&n.Value)
+func (r *resolver) refuse(at *yaml.Node, what string) {
+	r.mistake = &Mistake{Line: at.Line, What: what}
 }
 
-func (r *resolver) refuse(at ast.Node, format string, args ...any) {
-	r.mistake = &Mistake{Line: at.GetToken().Position.Line, What: fmt.Sprintf(format, args...)}
+func noAnchor(alias string) string {
+	return fmt.Sprintf("the alias *%.80s has no complete anchor &%.80[1]s before it in the same document", alias)
 }

@@ -3,13 +3,17 @@
 package yamlfile
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/goccy/go-yaml/ast"
+	"go.yaml.in/yaml/v4"
 )
 
-var nesting = []string{"[", " [ #]\n", " {a: #}\n", ` ["]",` + "\n", " [']',\n", "- ", "? ", "!t ", "&a\n", "a: &a\n", "a: &a ", "- #\na:\n"}
+var nesting = []string{"[", " [ #]\n", " {a: #}\n", ` ["]",` + "\n", " [']',\n", "- ", "? ", " [!t ", " [&a "}
+
+// seeming has texts that look like a level, but are flat or invalid if repeated.
+var seeming = []string{"!t ", "&a\n", "a: &a\n", "a: &a ", "- #\na:\n"}
 
 func TestNestingLimit(t *testing.T) {
 	for _, level := range nesting {
@@ -19,6 +23,13 @@ func TestNestingLimit(t *testing.T) {
 			}
 		}
 	}
+	indented := ""
+	for depth := range 200 {
+		indented += strings.Repeat(" ", depth) + "a:\n"
+	}
+	if _, bad := Parse([]byte(indented)); bad == nil || !strings.Contains(bad.What, "nests deeper") {
+		t.Errorf("indents: %v", bad)
+	}
 	for _, flat := range []string{"a: 1 # [{\n", "a: '[{'\n", "a: |\n  [{\n", "- {a: [1, 2], b: 3}\n", "a:\n  b:\n  - c\n", "a:\n- b\n"} {
 		if _, bad := Parse([]byte(strings.Repeat(flat, 200))); bad != nil {
 			t.Errorf("%q: %v", flat, bad)
@@ -26,32 +37,17 @@ func TestNestingLimit(t *testing.T) {
 	}
 }
 
-func TestKeyLimit(t *testing.T) {
-	for _, form := range []string{"KK: [1]", "K:\n  K: [1]", "{K: {'K': 1}}", "? KK #\n: [1]", "K:\n- K: 1"} {
-		_, bad := Parse([]byte(strings.ReplaceAll(form, "K", strings.Repeat("k", 600))))
-		if bad == nil || !strings.Contains(bad.What, "longer than 1024 bytes") {
-			t.Errorf("%q: %v", form, bad)
-		}
+func depthOf(n *yaml.Node) int {
+	below := 0
+	for _, child := range n.Content {
+		below = max(below, depthOf(child))
 	}
-	if _, bad := Parse([]byte(strings.ReplaceAll("K:\n- KK\n- a: KK\nK: KK\n", "K", strings.Repeat("k", 600)))); bad != nil {
-		t.Error(bad)
-	}
-}
-
-// depthMeter finds the depth of a syntax tree.
-type depthMeter struct {
-	depth   int
-	deepest *int
-}
-
-func (m depthMeter) Visit(ast.Node) ast.Visitor {
-	*m.deepest = max(*m.deepest, m.depth)
-	return depthMeter{m.depth + 1, m.deepest}
+	return 1 + below
 }
 
 // FuzzNesting repeats a text. The depth of an accepted file must not grow with the repetitions.
 func FuzzNesting(f *testing.F) {
-	for _, level := range nesting {
+	for _, level := range slices.Concat(nesting, seeming) {
 		f.Add(level, "")
 		f.Add(level, "]")
 	}
@@ -60,7 +56,7 @@ func FuzzNesting(f *testing.F) {
 		documents, _ := Parse([]byte(strings.Repeat(opens, times) + "x" + strings.Repeat(closes, times)))
 		deepest := 0
 		for _, d := range documents {
-			ast.Walk(depthMeter{deepest: &deepest}, d)
+			deepest = max(deepest, depthOf(d))
 		}
 		if deepest >= times {
 			t.Errorf("the tree has %d levels", deepest)

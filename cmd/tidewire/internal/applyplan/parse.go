@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml/ast"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/auth/creds"
@@ -49,7 +49,7 @@ func ParseAll(sources ...Source) (*File, error) {
 }
 
 // documentsOf returns the documents of a file, with their aliases resolved.
-func documentsOf(b []byte) (documents []ast.Node, bad *yamlfile.Mistake) {
+func documentsOf(b []byte) (documents []*yaml.Node, bad *yamlfile.Mistake) {
 	if len(b) > MaxFileBytes {
 		return nil, &yamlfile.Mistake{What: fmt.Sprintf("it is larger than %s: is it the right file?", config.BytesText(MaxFileBytes))}
 	}
@@ -86,7 +86,7 @@ func (r *reader) source(s Source) {
 	before := len(r.mistakes)
 	empty := true
 	for _, d := range documents {
-		r.known(d, topLevel, sections, func(section string, n ast.Node) {
+		r.known(d, topLevel, sections, func(section string, n *yaml.Node) {
 			empty = false
 			r.section(section, n)
 		})
@@ -100,40 +100,22 @@ func (r *reader) report(m *yamlfile.Mistake) {
 	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(fmt.Sprintf("%.400s", creds.HideTokens(m.What))))
 }
 
-func (r *reader) wrong(at ast.Node, format string, args ...any) {
-	r.report(&yamlfile.Mistake{Line: lineOf(at), What: fmt.Sprintf(format, args...)})
-}
-
-func lineOf(n ast.Node) int {
-	if n == nil || n.GetToken() == nil || n.GetToken().Position == nil {
-		return 0
-	}
-	return n.GetToken().Position.Line
-}
-
-func isEmpty(n ast.Node) bool {
-	_, null := n.(*ast.NullNode)
-	return null || n == nil
+func (r *reader) wrong(at *yaml.Node, format string, args ...any) {
+	r.report(&yamlfile.Mistake{Line: at.Line, What: fmt.Sprintf(format, args...)})
 }
 
 // pairs calls visit for each key of a mapping. normal returns the key that a text stands for.
 // A merge key (<<) adds the keys that the mapping lacks; of several merged mappings, the first wins.
-func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string, visit func(key string, pair *ast.MappingValueNode)) {
-	var all []*ast.MappingValueNode
-	switch n := n.(type) {
-	case nil, *ast.NullNode:
-	case *ast.MappingNode:
-		all = n.Values
-	case *ast.MappingValueNode:
-		all = append(all, n)
-	default:
+func (r *reader) pairs(n *yaml.Node, what, form string, normal func(string) string, visit func(key string, pair yamlfile.Pair)) {
+	all, ok := yamlfile.Pairs(n)
+	if !ok && !yamlfile.IsNull(n) {
 		r.wrong(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), form)
 	}
 	lines := map[string]int{}
-	var merged []ast.Node
+	var merged []*yaml.Node
 	for _, pair := range all {
-		key, ok := yamlfile.Scalar(pair.Key)
-		_, merges := pair.Key.(*ast.MergeKeyNode)
+		key, ok := pair.Name()
+		merges := pair.Merges()
 		if merges {
 			key = "<<"
 			ok = true
@@ -145,20 +127,20 @@ func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string
 		case twice:
 			r.wrong(pair.Key, "%s already has %q in line %d: keep one of them", what, key, first)
 		default:
-			lines[key] = lineOf(pair.Key)
-			if list, ok := pair.Value.(*ast.SequenceNode); merges && ok {
-				merged = list.Values
+			lines[key] = pair.Key.Line
+			if list, ok := yamlfile.Items(pair.Value); merges && ok {
+				merged = list
 			} else if merges {
-				merged = []ast.Node{pair.Value}
+				merged = []*yaml.Node{pair.Value}
 			} else {
 				visit(key, pair)
 			}
 		}
 	}
 	for _, m := range merged {
-		r.pairs(m, "the value of <<", form, normal, func(key string, pair *ast.MappingValueNode) {
+		r.pairs(m, "the value of <<", form, normal, func(key string, pair yamlfile.Pair) {
 			if _, overridden := lines[key]; !overridden {
-				lines[key] = lineOf(pair.Key)
+				lines[key] = pair.Key.Line
 				visit(key, pair)
 			}
 		})
@@ -166,9 +148,9 @@ func (r *reader) pairs(n ast.Node, what, form string, normal func(string) string
 }
 
 // known calls visit for each key of a mapping that is one of keys, and reports the others. A key may be spelt like its flag, with a hyphen.
-func (r *reader) known(n ast.Node, what string, keys []string, visit func(key string, value ast.Node)) {
+func (r *reader) known(n *yaml.Node, what string, keys []string, visit func(key string, value *yaml.Node)) {
 	normal := func(key string) string { return strings.ReplaceAll(strings.ToLower(key), "-", "_") }
-	r.pairs(n, what, "`"+keys[0]+": …`", normal, func(key string, pair *ast.MappingValueNode) {
+	r.pairs(n, what, "`"+keys[0]+": …`", normal, func(key string, pair yamlfile.Pair) {
 		switch near := prose.Nearest(key[:min(len(key), 100)], keys); {
 		case slices.Contains(keys, key):
 			visit(key, pair.Value)
@@ -183,21 +165,21 @@ func (r *reader) known(n ast.Node, what string, keys []string, visit func(key st
 	})
 }
 
-func (r *reader) section(section string, n ast.Node) {
+func (r *reader) section(section string, n *yaml.Node) {
 	kind := Kind(strings.TrimSuffix(section, "s"))
 	r.file.Has[kind] = true
 	if kind == KindRule {
 		r.rules(n)
 		return
 	}
-	add := map[Kind]func(string, ast.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
-	r.pairs(n, section, "`NAME:`, each with its settings below it", strings.TrimSpace, func(name string, pair *ast.MappingValueNode) {
+	add := map[Kind]func(string, *yaml.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
+	r.pairs(n, section, "`NAME:`, each with its settings below it", strings.TrimSpace, func(name string, pair yamlfile.Pair) {
 		thing := Thing{Kind: kind, Name: name}
 		if first, twice := r.defined[thing]; twice {
 			r.wrong(pair.Key, "%s %s is already defined at %s: define each name in one place", kind, name, first)
 			return
 		}
-		r.defined[thing] = fmt.Sprintf("%s:%d", r.name, lineOf(pair.Key))
+		r.defined[thing] = fmt.Sprintf("%s:%d", r.name, pair.Key.Line)
 		before := len(r.mistakes)
 		if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
 			r.wrong(pair.Key, "%s %s: %v", kind, name, err)
@@ -206,18 +188,18 @@ func (r *reader) section(section string, n ast.Node) {
 }
 
 // settings reads a mapping into fields.
-func (r *reader) settings(n ast.Node, what string, fields []field) {
+func (r *reader) settings(n *yaml.Node, what string, fields []field) {
 	var keys []string
 	for _, f := range fields {
 		keys = append(keys, f.key)
 	}
-	r.known(n, what, keys, func(key string, value ast.Node) {
+	r.known(n, what, keys, func(key string, value *yaml.Node) {
 		f := fields[slices.Index(keys, key)]
-		values := []ast.Node{value}
-		if list, ok := value.(*ast.SequenceNode); ok && f.list {
-			values = list.Values
+		values := []*yaml.Node{value}
+		if list, ok := yamlfile.Items(value); ok && f.list {
+			values = list
 		}
-		if isEmpty(value) || len(values) == 0 {
+		if yamlfile.IsNull(value) || len(values) == 0 {
 			r.wrong(value, "%s: %s has no value: give one, or remove the line", what, key)
 			return
 		}
@@ -231,14 +213,14 @@ func (r *reader) settings(n ast.Node, what string, fields []field) {
 	})
 }
 
-func describe(n ast.Node) string {
-	if isEmpty(n) {
+func describe(n *yaml.Node) string {
+	if yamlfile.IsNull(n) {
 		return "nothing"
 	}
 	return yamlfile.Describe(n)
 }
 
-func (r *reader) stream(name string, n ast.Node) error {
+func (r *reader) stream(name string, n *yaml.Node) error {
 	s := Stream{&adminv1.Stream{Name: name}}
 	usual := s.Filters()
 	r.settings(n, "stream "+name, s.fields())
@@ -253,18 +235,18 @@ func (r *reader) stream(name string, n ast.Node) error {
 }
 
 // consumers reads one consumer, or a list of consumers with the same name.
-func (r *reader) consumers(name string, n ast.Node) (err error) {
-	list, ok := n.(*ast.SequenceNode)
-	if !ok || len(list.Values) == 0 {
+func (r *reader) consumers(name string, n *yaml.Node) (err error) {
+	list, ok := yamlfile.Items(n)
+	if !ok || len(list) == 0 {
 		return r.consumer(name, n)
 	}
-	for _, item := range list.Values {
+	for _, item := range list {
 		err = cmp.Or(err, r.consumer(name, item))
 	}
 	return err
 }
 
-func (r *reader) consumer(name string, n ast.Node) error {
+func (r *reader) consumer(name string, n *yaml.Node) error {
 	c := Consumer{Name: name}
 	r.settings(n, "consumer "+name, c.fields())
 	switch {
@@ -280,7 +262,7 @@ func (r *reader) consumer(name string, n ast.Node) error {
 	return wire.ValidConsumerName(name)
 }
 
-func (r *reader) quota(who string, n ast.Node) error {
+func (r *reader) quota(who string, n *yaml.Node) error {
 	q := auth.Quota{Who: who}
 	r.settings(n, "quota "+who, quotaFields(&q))
 	r.file.Quotas = append(r.file.Quotas, q)
@@ -289,15 +271,15 @@ func (r *reader) quota(who string, n ast.Node) error {
 
 const ruleForm = "write `- allow WHO RIGHTS SUBJECT`, `- deny WHO RIGHTS SUBJECT` or `- member WHO ROLE`"
 
-func (r *reader) rules(n ast.Node) {
-	list, ok := n.(*ast.SequenceNode)
+func (r *reader) rules(n *yaml.Node) {
+	list, ok := yamlfile.Items(n)
 	if !ok {
-		if !isEmpty(n) {
+		if !yamlfile.IsNull(n) {
 			r.wrong(n, "rules is %s, but must be a list: %s", yamlfile.Describe(n), ruleForm)
 		}
 		return
 	}
-	for _, item := range list.Values {
+	for _, item := range list {
 		text, ok := yamlfile.Scalar(item)
 		if !ok {
 			r.wrong(item, "a rule is %s, but must be one line: %s", yamlfile.Describe(item), ruleForm)
