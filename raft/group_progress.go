@@ -8,6 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -70,11 +71,12 @@ func (g *Group) waitApplied(ctx context.Context, index storage.Index, giveUp fun
 	if p.Load() >= uint64(index) { // the index grew before awaited did
 		return nil
 	}
-	for again := time.Millisecond; !g.nothingToApply(index); again = min(2*again, 50*time.Millisecond) {
+	pauses := backoff.Pauses{First: time.Millisecond, Limit: 50 * time.Millisecond}
+	for !g.nothingToApply(index) {
 		select {
 		case <-w.done:
 			return nil
-		case <-time.After(again):
+		case <-time.After(pauses.Next()):
 			if giveUp() {
 				return g.notLeader()
 			}

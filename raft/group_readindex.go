@@ -6,6 +6,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -114,7 +115,7 @@ func (r *run) confirms(f *follower, read uint64) bool {
 	s.calls.Go(func() {
 		ok := r.probe(ctx, f, &req)
 		if !ok {
-			sleep(ctx, leaderRetry)
+			backoff.Sleep(ctx, leaderRetry)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()

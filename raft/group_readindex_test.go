@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // read calls Confirm in the background, and waits until it blocks.
@@ -93,7 +95,7 @@ func TestReadsDoNotKeepALeaderWithAHungDisk(t *testing.T) {
 		t.Cleanup(release)
 		go leader.Group().Barrier(t.Context())
 		go func() {
-			for sleep(t.Context(), 100*time.Millisecond) {
+			for backoff.Sleep(t.Context(), 100*time.Millisecond) {
 				_ = leader.Group().Confirm(t.Context())
 			}
 		}()

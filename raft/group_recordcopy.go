@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -39,7 +40,7 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 		switch {
 		case time.Since(leased) > copyPatience:
 			return errCopyPaused
-		case err != nil && retry(err) && sleep(ctx, fetchPause):
+		case err != nil && retry(err) && backoff.Sleep(ctx, fetchPause):
 			continue
 		case err != nil:
 			return err

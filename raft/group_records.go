@@ -9,6 +9,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -99,7 +100,7 @@ func (g *Group) InstallRecords(
 		return nil, ErrClosed
 	}
 	for !g.importing.TryLock() {
-		if rpc.SenderOf(ctx) == "" || !sleep(ctx, fetchPause) {
+		if rpc.SenderOf(ctx) == "" || !backoff.Sleep(ctx, fetchPause) {
 			return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -101,9 +102,8 @@ func (g *Group) shrunk(damage *storage.CorruptError) bool {
 func (g *Group) retry(ctx context.Context, attempt func() bool) {
 	var told []ServerID
 	began := time.Now()
-	pause := 20 * time.Millisecond
-	for !attempt() && sleep(ctx, pause) {
-		pause = min(2*pause, time.Second)
+	pauses := backoff.Pauses{First: 20 * time.Millisecond, Limit: time.Second}
+	for !attempt() && pauses.Sleep(ctx) {
 		_, unheard := g.Doubt()
 		isNews := len(unheard) > 0 && !slices.Equal(unheard, told)
 		if isNews && time.Since(began) > surveyTime && g.Leader() == "" {

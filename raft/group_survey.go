@@ -9,6 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -140,7 +141,7 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 	ctx, cancel := context.WithCancel(s.ctx)
 	go func() {
 		defer cancel()
-		for sleep(ctx, surveyTime) {
+		for backoff.Sleep(ctx, surveyTime) {
 			if !s.group.cfg.Peers.Receiving(server) {
 				return
 			}

@@ -7,6 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
@@ -74,9 +75,7 @@ func (t *Throttle) Wait(ctx context.Context, bytes int64) error {
 		if wait == 0 {
 			return ctx.Err()
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, wait) {
 			return ctx.Err()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
@@ -41,7 +42,7 @@ func (g *Group) Transfer(ctx context.Context, to ServerID) error {
 		return err
 	}
 	for !g.transferring.CompareAndSwap(false, true) {
-		if !sleep(ctx, leaderRetry) {
+		if !backoff.Sleep(ctx, leaderRetry) {
 			return ctx.Err()
 		}
 	}
@@ -99,9 +100,7 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 		case !unheard || g.ledFor() > g.cfg.HeartbeatTimeout:
 			return "", rpc.NewPeerError(g.cfg.ID, to, ErrNoPeer)
 		}
-		select {
-		case <-time.After(leaderRetry):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, leaderRetry) {
 			return "", ctx.Err()
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
@@ -192,7 +193,7 @@ func (t *transport) sendEntries(
 		}
 		t.push()
 		resend := err != nil && len(req.Entries) > 0 && t.awaitsReturn(f, err)
-		if !resend || !sleep(ctx, resendAfter) {
+		if !resend || !backoff.Sleep(ctx, resendAfter) {
 			return err
 		}
 		t.followers.shortenAfterBreak(f, req)
@@ -206,16 +207,6 @@ const resendAfter = 100 * time.Millisecond
 // would send the entries again only with the next one, or after CommitTimeout. Reads on f would wait that long.
 func (t *transport) awaitsReturn(f *follower, err error) bool {
 	return t.group.cfg.Peers.Transient(err) && t.group.isMember(ServerID(f.id))
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // AppendEntriesPipeline returns an error, because the transport has its own pipeline. raft's would send only after the
@@ -277,7 +268,7 @@ func (t *transport) InstallSnapshot(
 	for { // a newer snapshot would not fit the records that the follower has fetched so far
 		err := t.call(ctx, id, request(), resp, bytes.NewReader(snapshot))
 		resend := rpc.ConnectionBroke(err) && t.awaitsReturn(f, err)
-		if !resend || !sleep(ctx, resendAfter) {
+		if !resend || !backoff.Sleep(ctx, resendAfter) {
 			return err
 		}
 	}

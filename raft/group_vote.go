@@ -8,6 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -163,7 +164,7 @@ func (t *transport) standNext(term uint64) {
 	g := t.group
 	for due := true; due; {
 		due = g.votes.asking.Load() > 0 && t.timers.votesDue(standAfter) // a voter with a slow disk may still decide the election
-		if !sleep(t.ctx, standAfter) {
+		if !backoff.Sleep(t.ctx, standAfter) {
 			return
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/entryfmt"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -182,12 +183,10 @@ func (p *Partition) trim() {
 		}
 		p.mu.Unlock()
 		if p.release(to, "") != nil {
-			select {
-			case <-time.After(releaseRetry):
-				continue
-			case <-p.group.ctx.Done():
+			if !backoff.Sleep(p.group.ctx, releaseRetry) {
 				return // the next start trims the log
 			}
+			continue
 		}
 		err := p.rollIfDeleted(to)
 		if err == nil {

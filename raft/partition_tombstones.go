@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // A replica that copies records by offset gets a value long before the tombstone that deletes it. If the source dropped
@@ -27,7 +29,7 @@ type tombstoneLease struct {
 func (l *tombstoneLease) renew(ctx context.Context) error {
 	l.renewed.Store(new(time.Now()))
 	for l.dropping.Load() {
-		if !sleep(ctx, fetchPause) {
+		if !backoff.Sleep(ctx, fetchPause) {
 			return ctx.Err()
 		}
 	}

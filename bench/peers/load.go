@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/bench"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // Kinds of load.
@@ -255,9 +256,7 @@ func load(ctx context.Context, system System, address string, spec Spec, records
 		return r, err
 	}
 	if spec.Kind == idle {
-		select {
-		case <-time.After(spec.Duration):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, spec.Duration) {
 			return nil, ctx.Err()
 		}
 		return &bench.Result{Workload: idle, Took: spec.Duration}, nil

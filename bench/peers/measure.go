@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/bench"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // Row is a Case with its results.
@@ -226,9 +227,7 @@ func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run,
 	}
 	if spec.Kind == idle && !in.quick {
 		in.showStatus("waiting until the server is idle after creating the streams")
-		select {
-		case <-time.After(idleSettle):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, idleSettle) {
 			return nil, ctx.Err()
 		}
 	}
@@ -249,10 +248,7 @@ func (in *runner) restDisk(ctx context.Context, c *Case) {
 	if in.quick || c.Metric.Name != median.Name && c.Metric.Name != p99.Name {
 		return
 	}
-	select {
-	case <-time.After(time.Until(in.heavyWrites.Add(diskRest))):
-	case <-ctx.Done():
-	}
+	backoff.Sleep(ctx, time.Until(in.heavyWrites.Add(diskRest)))
 }
 
 // removeData removes the directory of a server. If that fails, the next run removes it.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // jetStream is nats-server, or a cluster of it, with one stream in its file store.
@@ -108,9 +109,7 @@ func (j *jetStream) leader(ctx context.Context, nc *nats.Conn) (string, error) {
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			return "", err
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 10*time.Millisecond) {
 			return "", fmt.Errorf("the stream has no leader, or its replicas are not current: %w", ctx.Err())
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"runtime/pprof"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 const (
@@ -85,9 +87,7 @@ func sample(name string) string {
 
 // takeProfiles waits, and then downloads the profiles of a node one after the other.
 func takeProfiles(ctx context.Context, wait time.Duration, url, dir string) error {
-	select {
-	case <-time.After(wait):
-	case <-ctx.Done():
+	if !backoff.Sleep(ctx, wait) {
 		return ctx.Err()
 	}
 	for _, p := range []struct{ name, path string }{

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // readers are consumers that read a stream from its first record at a limited rate, while something else is measured.
@@ -90,10 +92,7 @@ func (p *rateLimit) wait(ctx context.Context, bytes int) {
 		return
 	}
 	if early := time.Duration(p.bytes/p.rate*1e9) - time.Since(p.began); early > time.Millisecond {
-		select {
-		case <-time.After(early):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, early)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/bench"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // subject is the subject of all records, and the name of the stream.
@@ -319,9 +320,7 @@ func (s *server) await(ctx context.Context, i int) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, time.Millisecond) {
 			return err
 		}
 	}
@@ -337,9 +336,7 @@ func retryWhileForming(ctx context.Context, spec Spec, create func() error) erro
 		if err == nil || spec.Replicas < 2 {
 			return err
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

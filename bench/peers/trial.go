@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/bench"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // trialCommand is the argument of a process that runs one round of one event. It starts the nodes and runs the probe.
@@ -235,10 +236,7 @@ func (t *trial) stopNode(ctx context.Context, node int, s os.Signal) error {
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
+	backoff.Sleep(ctx, d)
 	return context.Cause(ctx)
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // DefaultPort is the port that the client uses if an address has none.
@@ -274,9 +275,6 @@ func (c *Client) spawn(f func()) bool {
 
 // backoff returns a random wait before the next attempt: between half and all of backoffMin*2^attempt, and at most backoffMax.
 func (c *config) backoff(attempt int) time.Duration {
-	d := c.backoffMax
-	if attempt < 30 && c.backoffMin<<attempt < c.backoffMax && c.backoffMin<<attempt > 0 {
-		d = c.backoffMin << attempt
-	}
+	d := backoff.Doubled(c.backoffMin, c.backoffMax, attempt)
 	return d/2 + rand.N(d/2+1)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 const lockName = "lock"
@@ -107,9 +108,7 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 			told = true
 			waiting(seen)
 		}
-		select {
-		case <-time.After(lockTimes.interval / 10):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, lockTimes.interval/10) {
 			return context.Cause(ctx)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // gossipTransport is the network of memberlist. Packets use a UDP socket of their own. Streams use the node's one TCP port.
@@ -67,12 +69,10 @@ func (t *gossipTransport) read() {
 	for {
 		n, from, err := t.socket.ReadFrom(b)
 		if err != nil {
-			select {
-			case <-time.After(10 * time.Millisecond): // a passing error: the kernel may be short of memory
-				continue
-			case <-t.ctx.Done():
+			if !backoff.Sleep(t.ctx, 10*time.Millisecond) { // a passing error: the kernel may be short of memory
 				return
 			}
+			continue
 		}
 		select {
 		case t.packets <- &memberlist.Packet{Buf: append([]byte(nil), b[:n]...), From: from, Timestamp: time.Now()}:

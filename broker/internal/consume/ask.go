@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // answers is what the nodes have said to a consumersRequest.
@@ -97,10 +98,9 @@ func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest,
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	found, silent, err := cs.describe(ctx, request, streams)
-	for wait := 10 * time.Millisecond; err == nil && len(silent) > 0; wait = min(2*wait, peer.StatusTime/8) {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: peer.StatusTime / 8}
+	for err == nil && len(silent) > 0 {
+		if !pauses.Sleep(ctx) {
 			return found, silent
 		}
 		foundNow, silentNow, err := cs.describe(ctx, request, streams)

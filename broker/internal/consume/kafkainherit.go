@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/consumers"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // inheritance is how a partition that is added to a stream takes over the stream's Kafka groups. Partition.mu guards it.
@@ -59,7 +60,8 @@ const (
 
 // inherit takes over the consumers as soon as the leader of partition 0 answers.
 func (a *Partition) inherit() {
-	for pause := firstInheritPause; ; pause = min(2*pause, lastInheritPause) {
+	pauses := backoff.Pauses{First: firstInheritPause, Limit: lastInheritPause}
+	for {
 		err := a.inheritNow()
 		a.mu.Lock()
 		if err == nil || !a.inheriting || a.part.Gone.Load() { // another node may lead now
@@ -71,7 +73,7 @@ func (a *Partition) inherit() {
 		a.mu.Unlock()
 		a.consumers.Log.Debug("the consumers of a stream are not known in a new partition yet", zap.String("stream", a.part.Stream().Name),
 			zap.Uint32("partition", a.part.Number), zap.Error(err))
-		if !a.consumers.Pause(pause) {
+		if !a.consumers.Pause(pauses.Next()) {
 			return
 		}
 	}

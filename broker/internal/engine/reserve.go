@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // Meter returns what holds the client to its quotas.
@@ -47,7 +48,8 @@ func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made f
 // reserve does that for one quota, whose turn it has. If nodes race for the last room, each steps back for a moment.
 // The lowest name returns first, and the others leave it the time for a whole attempt.
 func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making) error {
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: time.Second}
+	for {
 		began := time.Now()
 		t.Making.Store(&wanted)
 		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
@@ -63,7 +65,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 		if uint64(len(names)) >= most {
 			return t.Refuse(wanted.Limit, uint64(len(names)))
 		}
-		wait := rand.N(pause)
+		wait := rand.N(pauses.Next())
 		for _, of := range reports {
 			if m := of[t.Who].Making; m != nil && m.Limit == wanted.Limit && !slices.Contains(names, m.Name) {
 				names = append(names, m.Name)
@@ -76,9 +78,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 			return nil
 		}
 		t.Making.Store(nil)
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, wait) {
 			return ctx.Err()
 		}
 	}

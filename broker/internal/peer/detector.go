@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -74,7 +75,7 @@ func (d *detector) linked(l raft.Link) {
 	}
 	d.gone[l.To] = l.Refused
 	d.checks.Go(func() {
-		if l.Refused || d.pause(time.Until(since.Add(downAfter))) {
+		if l.Refused || backoff.Sleep(d.ctx, time.Until(since.Add(downAfter))) {
 			d.check(l.To)
 		}
 	})
@@ -106,19 +107,9 @@ func (d *detector) failed(server raft.ServerID) {
 // node that notices the loss last, because the replicas there may have forgotten who led by then.
 func (d *detector) check(server raft.ServerID) {
 	for range agreeRounds {
-		if !d.suspects(server) || d.replaceLeader(server) || !d.pause(campaignEvery) {
+		if !d.suspects(server) || d.replaceLeader(server) || !backoff.Sleep(d.ctx, campaignEvery) {
 			return
 		}
-	}
-}
-
-// pause waits. It returns false if the node stops.
-func (d *detector) pause(wait time.Duration) bool {
-	select {
-	case <-time.After(wait):
-		return true
-	case <-d.ctx.Done():
-		return false
 	}
 }
 
@@ -134,7 +125,7 @@ func (d *detector) suspects(server raft.ServerID) bool {
 // little.
 func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool {
 	for until := time.Now().Add(agreeTime * 2 / 3); !d.suspects(server); {
-		if time.Now().After(until) || ctx.Err() != nil || !d.pause(5*time.Millisecond) {
+		if time.Now().After(until) || ctx.Err() != nil || !backoff.Sleep(d.ctx, 5*time.Millisecond) {
 			return false
 		}
 	}
@@ -177,7 +168,7 @@ func (d *detector) replaceLeader(server raft.ServerID) (all bool) {
 func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
 	var electing []*raft.Group
 	for i := 0; i < len(turns) || len(electing) > 0; i++ {
-		if i > 0 && (!d.pause(campaignEvery) || !d.suspects(server)) {
+		if i > 0 && (!backoff.Sleep(d.ctx, campaignEvery) || !d.suspects(server)) {
 			return
 		}
 		groups := electing

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -73,9 +74,7 @@ func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, add
 			told = time.Now()
 			ps.Log.Warn("no node of --join has taken this one in yet; trying again", zap.Error(errors.Join(errs...)))
 		}
-		select {
-		case <-time.After(500 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 500*time.Millisecond) {
 			return fmt.Errorf("joining the cluster: %w: %w", ctx.Err(), errors.Join(errs...))
 		}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -500,10 +501,8 @@ func (ps *Peers) meetAt(address string) (again bool, err error) {
 }
 
 func (ps *Peers) meetLater(address string) {
-	for pause := meetAfter; ; pause = min(2*pause, meetLimit) {
-		if !ps.Pause(pause) {
-			return
-		}
+	pauses := backoff.Pauses{First: meetAfter, Limit: meetLimit}
+	for ps.Pause(pauses.Next()) {
 		if again, _ := ps.meetAt(address); !again {
 			return
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica/erase"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -58,9 +59,7 @@ func (p *Partition) RemindFollowers() {
 	p.inBackground(func(ctx context.Context) {
 		g := p.Raft.Group()
 		applied := g.Applied()
-		select {
-		case <-ctx.Done():
-		case <-time.After(lateAfter):
+		if backoff.Sleep(ctx, lateAfter) {
 			if slices.ContainsFunc(g.Members(), func(m raft.Member) bool { return m.Matched < applied && time.Since(m.Contact) < ConfirmTime }) {
 				p.replicas.AwaitFollowers(ctx, []*Partition{p})
 			}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -111,17 +112,14 @@ func detail[T any](err error) (found T, ok bool) {
 
 // repeat calls do until it succeeds, fails with an error for which again returns false, or ctx ends.
 func repeat(ctx context.Context, again func(error) bool, do func() error) error {
-	for most := firstPause; ; most = min(2*most, longestPause) {
+	pauses := backoff.Pauses{First: firstPause, Limit: longestPause}
+	for {
 		err := do()
 		if !again(err) {
 			return err
 		}
 		retry, _ := detail[*errdetails.RetryInfo](err)
-		wait := time.NewTimer(mathrand.N(most) + retry.GetRetryDelay().AsDuration())
-		select {
-		case <-wait.C:
-		case <-ctx.Done():
-			wait.Stop()
+		if !backoff.Sleep(ctx, mathrand.N(pauses.Next())+retry.GetRetryDelay().AsDuration()) {
 			return err
 		}
 	}

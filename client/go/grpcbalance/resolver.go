@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -93,20 +94,18 @@ const (
 
 // watch follows the node at an address until ctx ends.
 func (r *discovery) watch(ctx context.Context, address string, w *watched) {
-	for pause := firstRetry; ctx.Err() == nil; pause = min(2*pause, lastRetry) {
+	pauses := backoff.Pauses{First: firstRetry, Limit: lastRetry}
+	for ctx.Err() == nil {
 		accepted := false
 		err := r.follow(ctx, address, func(said *logv1.WatchNodeResponse) {
-			pause = firstRetry
+			pauses.Reset()
 			accepted = true
 			r.heard(w, said, nil)
 		})
 		if !accepted || status.Code(err) != codes.Unauthenticated { // otherwise the token has expired, and the node is still there
 			r.heard(w, nil, err)
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		pauses.Sleep(ctx)
 	}
 }
 

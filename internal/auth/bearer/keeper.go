@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 const (
@@ -134,7 +136,7 @@ func (k *Keeper) Refused(t Token) error {
 	defer k.mu.Unlock()
 	if t.Text == k.token.Text && !k.refused {
 		k.refused = true
-		if early := k.asked.Add(backoff(k.refusals)); early.Before(k.due) {
+		if early := k.asked.Add(retryPause(k.refusals)); early.Before(k.due) {
 			k.due = early
 			k.signalLocked()
 		}
@@ -182,7 +184,7 @@ func (k *Keeper) ask() {
 	k.err = err
 	switch {
 	case err != nil:
-		k.due = now.Add(min(backoff(k.failures+1), max(k.lifetime/30, k.pollLocked())))
+		k.due = now.Add(min(retryPause(k.failures+1), max(k.lifetime/30, k.pollLocked())))
 		k.failures++
 	case t.Text == k.token.Text:
 		k.due = now.Add(k.pollLocked())
@@ -276,12 +278,12 @@ func (k *Keeper) call() (Token, error) {
 	}
 }
 
-// backoff returns the wait after n failures in a row.
-func backoff(n int) time.Duration {
+// retryPause returns the wait after n failures in a row.
+func retryPause(n int) time.Duration {
 	if n == 0 {
 		return 0
 	}
-	return min(firstRetry<<min(n-1, 16), lastRetry)
+	return backoff.Doubled(firstRetry, lastRetry, n-1)
 }
 
 // reached reports whether t has come by the monotonic clock or by the wall clock. The first stops while a laptop sleeps.

@@ -22,6 +22,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 const (
@@ -193,20 +195,20 @@ func (s *s3) String() string { return s.url }
 // call runs attempt until it succeeds, fails for good, or the patience ends. verb and name are for the message.
 func (s *s3) call(ctx context.Context, verb, name string, attempt func() error) error {
 	begin := time.Now()
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+	pauses := backoff.Pauses{First: firstPause, Limit: lastPause}
+	for {
 		err := attempt()
 		if err == nil {
 			return nil
 		}
 		e := s.explain(ctx, verb, name, err)
+		pause := pauses.Next()
 		wait := time.Duration(mathrand.Int64N(int64(pause))) + pause/4
 		if !errors.Is(e, ErrUnavailable) || ctx.Err() != nil || time.Since(begin)+wait > s.patience {
 			return e
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, wait) {
 			return e
-		case <-time.After(wait):
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // The errors that decide whether a request may be sent again. Package raft exports and explains them.
@@ -41,7 +43,7 @@ func Retry(ctx context.Context, attempt func() (again bool, err error)) error {
 		if !again {
 			return err
 		}
-		if !sleep(ctx, pause(began)) {
+		if !backoff.Sleep(ctx, pause(began)) {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}
@@ -58,13 +60,13 @@ func Await[S ~string](ctx context.Context, leader S, again func(error) bool, cur
 	watch := time.AfterFunc(firstLook, func() {
 		defer close(watched)
 		defer cancel()
-		for began := time.Now(); asking.Err() == nil; sleep(asking, max(pause(began), firstLook)) {
+		for began := time.Now(); asking.Err() == nil; backoff.Sleep(asking, max(pause(began), firstLook)) {
 			if now := current(asking); now != "" && now != leader {
 				break
 			}
 		}
 		if !again(ErrUnknownOutcome) {
-			sleep(asking, lastAnswer)
+			backoff.Sleep(asking, lastAnswer)
 		}
 	})
 	defer func() {
@@ -90,14 +92,4 @@ func Successor[K comparable, S ~string](asked S, leaders map[K]S) (next S) {
 		}
 	}
 	return next
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 func TestAwait(t *testing.T) {
@@ -27,7 +29,7 @@ func TestAwait(t *testing.T) {
 			defer cancel()
 			began := time.Now()
 			err := Await(ctx, "a", NotTaken, func(context.Context) string { return c.current }, func(ctx context.Context) error {
-				if !sleep(ctx, c.answers) {
+				if !backoff.Sleep(ctx, c.answers) {
 					return ctx.Err()
 				}
 				return c.answer

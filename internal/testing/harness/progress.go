@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // Progress checks that clients go on while a fault lasts. Each client repeats one operation until the test ends.
@@ -59,10 +61,7 @@ func (p *Progress) Repeat(name string, operation func(context.Context) error) {
 			case p.moved <- struct{}{}:
 			default:
 			}
-			select {
-			case <-time.After(operationPause):
-			case <-p.ctx.Done():
-			}
+			backoff.Sleep(p.ctx, operationPause)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	netlink "github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
@@ -50,7 +51,7 @@ func newLink(m *Mux, to rpc.ServerID) *link {
 // run connects and serves connections until the link is forgotten.
 func (l *link) run() {
 	logger := l.mux.cfg.Logger.With(zap.String("server", string(l.to)))
-	pause := redialAfter
+	pauses := backoff.Pauses{First: redialAfter, Limit: RedialLimit}
 	logged := false // the reason for the missing connection was logged
 	for l.ctx.Err() == nil {
 		conn, err := l.dial(l.ctx, dialTime)
@@ -64,7 +65,7 @@ func (l *link) run() {
 			l.set(nil, false)
 			s.end()
 			if time.Since(began) > RedialLimit {
-				pause = redialAfter
+				pauses.Reset()
 			}
 			if l.ctx.Err() == nil {
 				logger.Warn("the connection was lost", zap.Error(err))
@@ -77,11 +78,10 @@ func (l *link) run() {
 			}
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(pauses.Next()):
 		case <-l.now:
 		case <-l.ctx.Done():
 		}
-		pause = min(2*pause, RedialLimit)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
@@ -226,9 +227,7 @@ func (m *Mux) group(ctx context.Context, id uint64) (rpc.Replica, error) {
 		if wait > groupWait {
 			return nil, rpc.NewPeerError(id, m.cfg.Self, rpc.ErrNoPeer)
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, wait) {
 			return nil, ctx.Err()
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
 // Tasks are goroutines that the end of the node waits for. The zero value is ready. With a bare sync.WaitGroup, Go must not be called while
@@ -64,16 +65,7 @@ func (env *Env) Guarded(work func() error) (err error) {
 }
 
 // Pause waits. It returns false if the node stops before that.
-func (env *Env) Pause(wait time.Duration) bool {
-	t := time.NewTimer(wait)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-env.Ctx.Done():
-		return false
-	}
-}
+func (env *Env) Pause(wait time.Duration) bool { return backoff.Sleep(env.Ctx, wait) }
 
 // Every yields each time the interval has passed, until the node stops.
 func (env *Env) Every(interval time.Duration) func(yield func() bool) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -65,14 +66,13 @@ func (a *Account) TakeSpare(bytes int64) bool { return a.change(bytes, spare) ==
 
 // AwaitShare is TakeShare, but waits for room until ctx ends. Error: *FullError.
 func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
-	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	pauses := backoff.Pauses{First: time.Millisecond, Limit: 100 * time.Millisecond}
+	for {
 		err := a.TakeShare(bytes)
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !pauses.Sleep(ctx) {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/internal/auth"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -128,9 +129,7 @@ func (m *Meter) retry(ctx context.Context, f Flow, waiting func(), try func() ti
 		if waiting != nil {
 			waiting()
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, delay) {
 			return ctx.Err()
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -131,7 +132,8 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 	if len(streams) == 0 && !q.Idle {
 		return s
 	}
-	for wait := 5 * time.Millisecond; ctx.Err() == nil; wait = min(2*wait, peer.StatusTime/8) {
+	pauses := backoff.Pauses{First: 5 * time.Millisecond, Limit: peer.StatusTime / 8}
+	for ctx.Err() == nil {
 		q.Streams = nil
 		for _, st := range streams {
 			q.Streams = append(q.Streams, st.ID)
@@ -150,7 +152,7 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 			}
 		}
 		streams = where(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) })
-		if len(streams) == 0 || !d.Pause(wait) {
+		if len(streams) == 0 || !d.Pause(pauses.Next()) {
 			break
 		}
 	}

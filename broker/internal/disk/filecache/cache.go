@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/sys"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -115,9 +116,7 @@ func (c *Cache) withRoom(op func() error) error {
 			waited = true
 			c.starved(err)
 		}
-		select {
-		case <-time.After(retryAfter):
-		case <-c.ctx.Done():
+		if !backoff.Sleep(c.ctx, retryAfter) {
 			return err
 		}
 	}

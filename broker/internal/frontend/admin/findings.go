@@ -6,12 +6,12 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -82,9 +82,7 @@ func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*admin
 		if v.OK || final {
 			return &adminv1.CanStopResponse{Ok: v.OK, Lasting: v.Lasting, Findings: v.Findings.Proto()}, nil
 		}
-		select {
-		case <-time.After(diagnose.CatchUpTime):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, diagnose.CatchUpTime) {
 			return nil, ctx.Err()
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -36,10 +37,7 @@ func (q *call) next() (any, error) {
 
 // askAgain ends a request for records of a stream without a leader. Clients repeat the request at once, so the answer waits for a second.
 func (q *call) askAgain() {
-	select {
-	case <-time.After(time.Second):
-	case <-q.server.ctx.Done():
-	}
+	backoff.Sleep(q.server.ctx, time.Second)
 	q.send(q.reply, protocol.Status(leaderChanged), nil)
 }
 

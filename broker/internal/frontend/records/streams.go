@@ -7,12 +7,12 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"time"
 	"weak"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/catalog"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -83,12 +83,10 @@ func (s *streams) told(err error) {
 // watch looks at each turn until ctx ends. The catalog forgets a stream that is created and purged between two looks.
 func (s *streams) watch(ctx context.Context) {
 	for {
-		select {
-		case <-time.After(turn):
-			s.look()
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, turn) {
 			return
 		}
+		s.look()
 	}
 }
 

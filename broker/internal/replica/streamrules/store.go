@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -184,9 +185,7 @@ func (s *Stream) Tend(ctx context.Context, publish Publish) error {
 		if next == 0 || wait > TendEvery {
 			break
 		}
-		select {
-		case <-time.After(max(wait, tendPause)):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, max(wait, tendPause)) {
 			return nil
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
@@ -28,9 +29,7 @@ func (cn *Connection) whileTransient(ctx context.Context, ask func() error) erro
 		return e.Transient || e.Detail == wire.DetailDiskFull && time.Since(first) < link.DiskRecheck
 	}
 	for told := refusalIn(err); told != nil && mayPass(told) || cn.Proof.awaitsToken(err); told = refusalIn(err) {
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, retryPause) {
 			return err
 		}
 		next := ask()

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/moves"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -135,9 +136,7 @@ func awaitStable(ctx context.Context, cn *cli.Connection, wait time.Duration) (c
 		if err == nil && got.stable() || left <= 0 {
 			return got, err
 		}
-		select {
-		case <-time.After(min(left, cli.HealthAgain)):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, min(left, cli.HealthAgain)) {
 			return got, err
 		}
 	}

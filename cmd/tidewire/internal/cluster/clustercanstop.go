@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -153,9 +154,7 @@ func awaitYes(ctx context.Context, cn *cli.Connection, wait time.Duration, ask f
 			told = reason
 			fmt.Fprintln(cn.App.Err, "waiting:", reason)
 		}
-		select {
-		case <-time.After(min(time.Until(deadline), canStopAgain)):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, min(time.Until(deadline), canStopAgain)) {
 			return v, err
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
 	"github.com/tidewire/tidewire/internal/backup"
 	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -324,9 +325,7 @@ func marks(ctx context.Context, cn *cli.Connection, cl *client.Client, want *adm
 		if time.Since(began) > max(cn.Timeout, 10*time.Second) {
 			return nil, err
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 200*time.Millisecond) {
 			return nil, ctx.Err()
 		}
 	}

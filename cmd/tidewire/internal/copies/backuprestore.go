@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/internal/backup"
 	"github.com/tidewire/tidewire/internal/backup/saved"
 	"github.com/tidewire/tidewire/internal/network/link"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
@@ -500,10 +501,7 @@ func (t *restoreTarget) patiently(ctx context.Context, ask func(context.Context,
 		if c := status.Code(err); c == codes.Unavailable || c == codes.DeadlineExceeded {
 			t.next(conn)
 		}
-		select {
-		case <-time.After(min(time.Duration(attempt+1)*50*time.Millisecond, time.Second)):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, min(time.Duration(attempt+1)*50*time.Millisecond, time.Second))
 	}
 }
 

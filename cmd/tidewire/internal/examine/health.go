@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
@@ -83,9 +84,7 @@ func waitReady(ctx context.Context, p *cli.Proof, addresses []string, timeout, w
 		if first == nil || left <= 0 {
 			return nodes, first
 		}
-		select {
-		case <-time.After(min(left, cli.HealthAgain)):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, min(left, cli.HealthAgain)) {
 			return nodes, first
 		}
 	}

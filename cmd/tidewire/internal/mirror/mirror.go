@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/internal/backup/objects"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/record/offsets"
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -226,10 +227,7 @@ func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) err
 		case failures == 0:
 			after()
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, pause)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -107,7 +108,7 @@ func (s *Standby) remind(ctx context.Context, step func(string)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reminding sync.WaitGroup
 	reminding.Go(func() {
-		for sleep(ctx, remindEvery); ctx.Err() == nil; sleep(ctx, remindEvery) {
+		for backoff.Sleep(ctx, remindEvery) && ctx.Err() == nil {
 			if since := s.refusing.Load(); since != nil {
 				step("the move has not ended after " + prose.Span(time.Since(*since)) + ", and the source refuses writes; " +
 					"to call it off, press Ctrl-C and add --cancel, and --target-lost if the standby is down")
@@ -177,7 +178,7 @@ const drainPoll = 200 * time.Millisecond
 
 // drain waits until no consumer of the streams holds a record, and otherwise returns those that do.
 func (s *Standby) drain(ctx context.Context, streams []string, patience time.Duration) (busy []string) {
-	for end := time.Now().Add(patience); ; sleep(ctx, drainPoll) {
+	for end := time.Now().Add(patience); ; backoff.Sleep(ctx, drainPoll) {
 		var err error
 		if busy, err = s.Source.busyConsumers(ctx, streams); err == nil && len(busy) == 0 {
 			return nil

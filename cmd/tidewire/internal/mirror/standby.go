@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/internal/catalog/streamsettings"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -124,11 +125,11 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) er
 		}
 		after()
 		if err != nil {
-			sleep(ctx, failedPause)
+			backoff.Sleep(ctx, failedPause)
 		} else {
 			startAccess()
 		}
-		sleep(ctx, pause-time.Since(began))
+		backoff.Sleep(ctx, pause-time.Since(began))
 	}
 	return ctx.Err()
 }
@@ -138,14 +139,7 @@ func repeat(ctx context.Context, pause time.Duration, do func()) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		do()
-		sleep(ctx, min(max(pause, time.Since(began)), reportEvery))
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+		backoff.Sleep(ctx, min(max(pause, time.Since(began)), reportEvery))
 	}
 }
 
@@ -176,7 +170,7 @@ func patiently(ctx context.Context, do func() error) error {
 		if err == nil || final(err) || lastRound {
 			return err
 		}
-		sleep(ctx, oncePause)
+		backoff.Sleep(ctx, oncePause)
 	}
 }
 
@@ -432,7 +426,7 @@ func (s *Standby) lacksConsumers(since time.Time) error {
 // awaitRecords waits until lacksRecords returns nil. If that takes long, the reports say why.
 func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Duration) error {
 	for err := s.lacksRecords(at); err != nil && ctx.Err() == nil; err = s.lacksRecords(at) {
-		sleep(ctx, poll/2)
+		backoff.Sleep(ctx, poll/2)
 		if time.Since(at) > reportEvery {
 			s.update(func() {
 				for _, f := range s.followers {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -69,9 +70,7 @@ func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluste
 			addresses = cli.Union(addresses, cn.Answering(ctx, advertised))
 			addresses = append(addresses[1:], addresses[0]) // the first node may hang
 		}
-		select {
-		case <-time.After(followAgain):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, followAgain) {
 			bar.Stop()
 			bar = nil
 			fmt.Fprintln(cn.App.Err, f.GoesOn())

@@ -11,6 +11,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
@@ -52,12 +53,10 @@ func (x *runner) put(ctx context.Context, r *client.Record) error {
 	if err == nil {
 		return nil
 	}
-	select {
-	case <-ctx.Done():
+	if !backoff.Sleep(ctx, signalGrace) {
 		return errInterrupted
-	case <-time.After(signalGrace):
-		return &problem.Error{ID: explain.CommandFailed, What: "the record at " + placeOf(r) + " was not processed", Err: err}
 	}
+	return &problem.Error{ID: explain.CommandFailed, What: "the record at " + placeOf(r) + " was not processed", Err: err}
 }
 
 func (x *runner) run(r *client.Record) error {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/streamops"
+	"github.com/tidewire/tidewire/internal/pacing/backoff"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -219,10 +220,7 @@ func awaitErasure(ctx context.Context, cn *cli.Connection, stream, id string) er
 			now = next
 			mu.Unlock()
 		}
-		select {
-		case <-time.After(erasurePause):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, erasurePause)
 	}
 }
 
