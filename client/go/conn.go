@@ -114,7 +114,7 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		c.stats.receivedBytes.Add(uint64(n))
 	}
 	if secure, ok := nc.(*secureConn); ok { // on a narrow link, one TLS record takes seconds
-		secure.below.got = got
+		secure.below.Arrived = func(b []byte) { got(len(b)) }
 	} else {
 		cn.reader.got = got
 	}

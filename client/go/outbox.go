@@ -203,9 +203,9 @@ func (o *outbox) run(done <-chan struct{}) error {
 // write sends the frames in taken. It copies small ones together, and sends large ones from where they are.
 func (o *outbox) write() (err error) {
 	if o.secure != nil {
-		o.secure.hold()
+		o.secure.below.Hold()
 		defer func() {
-			if flushed := o.secure.flush(); err == nil {
+			if flushed := o.secure.below.Flush(); err == nil {
 				err = flushed
 			}
 		}()

@@ -9,12 +9,12 @@ import (
 	"io"
 	"net"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/auth/bearer"
 	"github.com/tidewire/tidewire/internal/auth/creds"
+	"github.com/tidewire/tidewire/internal/network/gather"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -111,12 +111,14 @@ func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol str
 	if err != nil {
 		host = address // a custom dialer may have addresses of its own
 	}
-	below := &recordConn{Conn: nc, greeting: make([]byte, 0, greetingBytes)}
+	var greeting []byte
+	below := &gather.Conn{Conn: nc, Limit: heldBytes}
+	below.Arrived = func(b []byte) { greeting = append(greeting, b[:min(len(b), greetingBytes-len(greeting))]...) }
 	t := tls.Client(below, p.configFor(host, protocol, token))
 	if err := t.HandshakeContext(ctx); err != nil {
-		return nil, p.explain(err, below.greeting)
+		return nil, p.explain(err, greeting)
 	}
-	below.greeting = nil
+	below.Arrived = nil
 	return &secureConn{t, below}, nil
 }
 
@@ -207,80 +209,16 @@ func isTLS(b []byte) bool {
 	return b[0] == alert || b[0] == handshake
 }
 
-// secureConn is a connection with TLS. TLS writes each record, of at most 16 KiB, on its own. Between hold and flush, secureConn gathers
-// the records, so that a batch needs few system calls.
+// secureConn is a connection with TLS.
 type secureConn struct {
 	*tls.Conn
-	below *recordConn
-}
-
-// Close does not send close_notify, because that can block. Frames have a length, so the node notices a frame that was cut off.
-func (s *secureConn) Close() error { return s.below.Conn.Close() }
-
-func (s *secureConn) hold()        { s.below.hold() }
-func (s *secureConn) flush() error { return s.below.flush() }
-
-// recordConn is the connection below TLS.
-type recordConn struct {
-	net.Conn
-	greeting []byte      // what the node sent first, up to its capacity; nil after the handshake
-	got      func(n int) // counts the bytes that arrive; may be nil
-
-	mu      sync.Mutex
-	holding bool
-	held    []byte
+	below *gather.Conn
 }
 
 const (
-	heldBytes     = 128 << 10
-	greetingBytes = 1 << 10
+	heldBytes     = 128 << 10 // the most bytes of TLS records in one system call
+	greetingBytes = 1 << 10   // how much of the node's first answer the client keeps, to explain a failed handshake
 )
 
-func (r *recordConn) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b)
-	if r.got != nil {
-		r.got(n)
-	}
-	if room := cap(r.greeting) - len(r.greeting); room > 0 {
-		r.greeting = append(r.greeting, b[:min(n, room)]...)
-	}
-	return n, err
-}
-
-// Write takes a record. The reader goroutine also writes some, for example when the keys change.
-func (r *recordConn) Write(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.holding {
-		return r.Conn.Write(b)
-	}
-	if len(r.held)+len(b) > heldBytes {
-		if err := r.flushLocked(); err != nil {
-			return 0, err
-		}
-	}
-	r.held = append(r.held, b...)
-	return len(b), nil
-}
-
-func (r *recordConn) hold() {
-	r.mu.Lock()
-	r.holding = true
-	r.mu.Unlock()
-}
-
-func (r *recordConn) flush() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.holding = false
-	return r.flushLocked()
-}
-
-func (r *recordConn) flushLocked() error {
-	if len(r.held) == 0 {
-		return nil
-	}
-	_, err := r.Conn.Write(r.held)
-	r.held = r.held[:0]
-	return err
-}
+// Close does not send close_notify, because that can block. Frames have a length, so the node notices a frame that was cut off.
+func (s *secureConn) Close() error { return s.below.Conn.Close() }
