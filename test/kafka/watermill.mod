@@ -2,6 +2,7 @@ module github.com/tidewire/tidewire/test/kafka
 
 go 1.27.0
 
+// Watermill stays at this version: v1.5.1 is not an approved release, and no later one is known to be.
 require github.com/ThreeDotsLabs/watermill v1.4.7
 
 require (

@@ -2,7 +2,8 @@ module github.com/tidewire/tidewire/test/nats
 
 go 1.27.0
 
-require github.com/nats-io/nats.go v1.55.0
+// Watermill stays at the version below: v1.5.1 is not an approved release, and no later one is known to be.
+require github.com/nats-io/nats.go v1.56.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.3.7 // indirect
