@@ -22,7 +22,6 @@ type NodeStatus struct {
 	Now       int64           `json:"now"` // its clock, Unix ms
 	DiskTotal uint64          `json:"disk_total"`
 	DiskFree  uint64          `json:"disk_free"`
-	CertEnds  int64           `json:"cert_ends,omitempty"` // when the first certificate that the node needs expires, Unix ms; 0: it has none
 	Replicas  []replica.State `json:"replicas"`
 
 	Damaged     []replica.DamagedRecords `json:"damaged,omitempty"`
