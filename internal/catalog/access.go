@@ -27,9 +27,9 @@ type Access struct {
 	Rules    []auth.Rule `json:"rules"` // sorted by id
 	Tokens   []Token     `json:"tokens,omitempty"`
 
-	Quotas []auth.Quota `json:"quotas,omitempty"` // sorted by Who. Since format 11
+	Quotas []auth.Quota `json:"quotas,omitempty"` // sorted by Who
 
-	Revoked []Revocation `json:"revoked,omitempty"` // sorted by Key. Since format 11
+	Revoked []Revocation `json:"revoked,omitempty"` // sorted by Key
 }
 
 // Token is what the catalog knows of a token (creds.Token). It does not know the secret.
@@ -228,8 +228,7 @@ func ByIssuer(principal string) Option {
 // AddRules adds rules, whose ids are ignored, and returns them with their new ids. A rule that already exists keeps its id, so the call
 // can be repeated. Either all rules are added or none.
 //
-// Errors: auth.ErrRule; *AccessError with ErrLimit or ErrLockout; *NodeError with ErrUnsupported if an older node could not read the
-// change; errors of package raft.
+// Errors: auth.ErrRule; *AccessError with ErrLimit or ErrLockout; errors of package raft.
 func (c *Catalog) AddRules(ctx context.Context, rules []auth.Rule, options ...Option) ([]auth.Rule, error) {
 	cmd := command{Op: opAddRules}
 	for _, rule := range rules {

@@ -32,7 +32,6 @@ type Autopilot struct {
 	Actions []Action        `json:"actions,omitempty"` // the last ones, oldest first
 	Marks   map[uint64]Mark `json:"marks,omitempty"`   // by node
 
-	// Since format 21.
 	Throttling bool                `json:"throttling,omitempty"` // in ModeOn it also gives streams rate limits
 	Throttles  map[uint64]Throttle `json:"throttles,omitempty"`  // these limits, by the id of the stream
 }
@@ -74,7 +73,7 @@ type Action struct {
 	Change string  `json:"change"` // sentences that say what the autopilot does, or why it does nothing
 	Shifts []Shift `json:"shifts,omitempty"`
 
-	// Only for KindFlood and KindFloodOver, since format 21.
+	// Only for KindFlood and KindFloodOver.
 	Stream   uint64   `json:"stream,omitempty"`  // its id
 	Throttle Throttle `json:"throttle,omitzero"` // the limit that it gets
 }
@@ -110,7 +109,7 @@ func (s *State) MayLead(node uint64) bool {
 
 // SetAutopilot sets the mode of the autopilot. Each mode but ModeOn removes its marks and lifts its rate limits. ModeOff also cancels its moves.
 //
-// Errors: *NodeError with ErrUnsupported if an older node could not read the change; errors of package raft.
+// Errors: *NodeError with ErrUnsupported for an unknown mode; errors of package raft.
 func (c *Catalog) SetAutopilot(ctx context.Context, mode Mode, options ...Option) error {
 	if !slices.Contains(Modes, mode) {
 		return fmt.Errorf("%w: the autopilot has no mode %q", ErrUnsupported, mode)

@@ -17,8 +17,8 @@ import (
 // DrainNode makes a node lead nothing, for example before maintenance. The node keeps its replicas, and gets no new ones. With on false, the
 // node leads and gets replicas again.
 //
-// Errors: *NodeError with ErrUnknownNode or ErrNodeRemoved, with ErrUnsafe if no node would be left to lead, or with ErrUnsupported if an
-// older node could not read the change; *StreamError with ErrUnsafe, which names a stream that no other node could lead; errors of package raft.
+// Errors: *NodeError with ErrUnknownNode or ErrNodeRemoved, or with ErrUnsafe if no node would be left to lead;
+// *StreamError with ErrUnsafe, which names a stream that no other node could lead; errors of package raft.
 func (c *Catalog) DrainNode(ctx context.Context, id uint64, on bool, options ...Option) (*Node, error) {
 	if on {
 		if err := c.Confirm(ctx); err != nil {

@@ -20,7 +20,6 @@ type Mirror struct {
 	Origin   string `json:"origin"`   // changes if that stream is made anew
 	Settings string `json:"settings"` // a digest of its settings when the mirror began
 
-	// Since format 21.
 	Standby    bool   `json:"standby,omitempty"`    // its consumers are copies of the source's, which no client may use
 	Generation uint64 `json:"generation,omitempty"` // see Fork
 }

@@ -23,18 +23,15 @@ type Partition struct {
 	// Servers are the first voters of the Raft group, as entry 1 of its log names them, in the order that Nodes had then.
 	Servers []raft.ServerID `json:"servers,omitempty"`
 
-	// Since format 7.
 	Target  []uint64 `json:"target,omitempty"`  // the nodes that shall hold the replicas, the preferred leader first; nil if nothing moves
 	Since   uint64   `json:"since,omitempty"`   // the map version in which Target was set; it tells two moves to the same nodes apart
 	Joining []uint64 `json:"joining,omitempty"` // those of Nodes whose replicas are new: until Target is reached, they may lack records
 	Leaving []uint64 `json:"leaving,omitempty"` // nodes that have left the Raft group and must remove their data
 	Moved   bool     `json:"moved,omitempty"`   // the members have changed since entry 1: a replica without a log must join the group, not begin it
 
-	// Since format 12.
 	ByAutopilot bool  `json:"by_autopilot,omitempty"` // the autopilot has set Target
 	Piloted     int64 `json:"piloted,omitempty"`      // when it last did, Unix ms; 0 if that move was cancelled
 
-	// Since format 16.
 	Generation uint16    `json:"generation,omitempty"` // counts recoveries; replicas of different generations refuse each other
 	Recovery   *Recovery `json:"recovery,omitempty"`   // nil unless one is under way
 	Losses     []Loss    `json:"losses,omitempty"`     // ordered by offset

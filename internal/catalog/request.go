@@ -20,7 +20,7 @@ type request struct {
 	At     int64   `json:"at,omitempty"`
 	Stream *Stream `json:"stream,omitempty"`
 
-	Erased *erased `json:"erased,omitempty"` // instead of Stream; since format 21
+	Erased *erased `json:"erased,omitempty"` // instead of Stream
 }
 
 // reusedError says that a request id belongs to another request. It does not describe that request: all callers share the ids, and

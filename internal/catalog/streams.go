@@ -59,22 +59,21 @@ type Stream struct {
 	// Restoring means that the stream gets its records from a backup. Until that is done, nobody else publishes to it, and retention deletes
 	// nothing.
 	Restoring bool  `json:"restoring,omitempty"`
-	Notes     Notes `json:"notes,omitempty"` // since format 8
+	Notes     Notes `json:"notes,omitempty"`
 
-	// Since format 10.
 	Former []string `json:"former,omitempty"` // filters that the stream has captured before; see AllSubjects
 	// Sealed means that the stream takes no more records, and that its subjects and limits stay as they are. It cannot be undone.
 	Sealed bool `json:"sealed,omitempty"`
 	// Mirror is set, together with Restoring, while the stream gets its records from another one. Retention runs meanwhile.
 	Mirror *Mirror `json:"mirror,omitempty"`
 
-	// IDWindow is how long the partitions remember the id of a record at least; 0: two minutes. Since format 13.
+	// IDWindow is how long the partitions remember the id of a record at least; 0: two minutes.
 	IDWindow time.Duration `json:"id_window,omitempty"`
 
-	RecordLimit wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
-	RateLimit   uint64           `json:"max_publish_rate,omitempty"` // bytes a second; see State.RateLimit. Since format 21
-	ReadOnly    *ReadOnly        `json:"read_only,omitempty"`        // since format 21
-	Fork        *Fork            `json:"fork,omitempty"`             // since format 21
+	RecordLimit wire.RecordLimit `json:"max_record_bytes,omitempty"`
+	RateLimit   uint64           `json:"max_publish_rate,omitempty"` // bytes a second; see State.RateLimit
+	ReadOnly    *ReadOnly        `json:"read_only,omitempty"`
+	Fork        *Fork            `json:"fork,omitempty"`
 }
 
 // ETag returns a value that differs between streams and changes with every change of the stream.
@@ -198,31 +197,28 @@ type StreamUpdate struct {
 	Subjects  []string        `json:"subjects,omitempty"` // all that the stream is to capture; leaving one out needs format 10
 	Retention *wire.Retention `json:"retention,omitempty"`
 
-	// Since format 7.
 	Replicas   *uint8  `json:"replicas,omitempty"`
 	Partitions *uint32 `json:"partitions,omitempty"`  // only more than now. Most keys then go to another partition than before.
 	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream is compacted already, or with Compact
 
-	// Since format 8.
 	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring and Stream.Mirror
 	Notes    Notes    `json:"notes,omitempty"`    // to add or replace; empty ones are removed
 	Tiering  *Tiering `json:"tiering,omitempty"`
 
-	// Since format 10.
 	RemoveSubjects bool     `json:"remove_subjects,omitempty"` // Subjects may lack some of the stream's
 	Seal           bool     `json:"seal,omitempty"`            // sets Stream.Sealed, after the other changes
 	Former         []string `json:"former,omitempty"`          // to add to Stream.Former; only for a mirror
 
-	IDWindow    *time.Duration    `json:"id_window,omitempty"`        // since format 13
-	RecordLimit *wire.RecordLimit `json:"max_record_bytes,omitempty"` // since format 21
-	RateLimit   *uint64           `json:"max_publish_rate,omitempty"` // since format 21
+	IDWindow    *time.Duration    `json:"id_window,omitempty"`
+	RecordLimit *wire.RecordLimit `json:"max_record_bytes,omitempty"`
+	RateLimit   *uint64           `json:"max_publish_rate,omitempty"`
 
-	// Compact lets KeepLatest turn on compaction. The caller has checked the records of the stream. Since format 21.
+	// Compact lets KeepLatest turn on compaction. The caller has checked the records of the stream.
 	Compact bool `json:"compact,omitempty"`
-	// Uncompact turns off compaction. The caller has removed all replaced records, which replicas may still have. Since format 21.
+	// Uncompact turns off compaction. The caller has removed all replaced records, which replicas may still have.
 	Uncompact bool `json:"uncompact,omitempty"`
 
-	// Since format 21. An update sets at most one of ReadOnly, Writable, Standby and Restored.
+	// An update sets at most one of ReadOnly, Writable, Standby and Restored.
 	ReadOnly *ReadOnly `json:"read_only,omitempty"`
 	Writable bool      `json:"writable,omitempty"` // ends Stream.ReadOnly
 	Standby  *Mirror   `json:"standby,omitempty"`  // for a mirror, or a stream that is Frozen

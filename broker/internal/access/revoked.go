@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// revoked returns an error if the certificate that a client or node has shown is revoked. Every door and the connections between nodes end here.
+// revoked returns an error if the certificate that a client or node has shown is revoked. Every front end and the connections between nodes end here.
 func revoked(a *catalog.Access, id *auth.Identity) error {
 	r := a.Revocation(id.Key)
 	if r == nil {
@@ -51,7 +51,7 @@ func (gd *Guard) Known(id *auth.Identity) error {
 	return gd.Revoked(id)
 }
 
-// watched are the connections that no door checks regularly: those of HTTP, of gRPC and between nodes.
+// watched are the connections that no front end checks regularly: those of HTTP, of gRPC and between nodes.
 type watched struct {
 	mu  sync.Mutex                // guards end
 	end map[*auth.Identity]func() // ends the connection with that identity

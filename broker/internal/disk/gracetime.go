@@ -26,7 +26,7 @@ type GraceTime struct {
 
 // graceWait is the count of one deleted stream.
 type graceWait struct {
-	Deleted int64         `json:"deleted"` // as in cluster.Stream; a stream that is deleted again begins anew
+	Deleted int64         `json:"deleted"` // as in catalog.Stream; a stream that is deleted again begins anew
 	Ran     time.Duration `json:"ran_ns"`
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/issuers"
 )
 
-// keysFile is followed by the prefix of an issuer. The file holds an issuers.Known (seal). Older builds ignore it.
+// keysFile is followed by the prefix of an issuer. The file holds an issuers.Known (seal).
 const keysFile = "keys."
 
 // ReadKeys implements issuers.Store.

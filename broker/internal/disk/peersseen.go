@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// peersFile holds the newest Stamp that each other node has shown to this one (seal). Older builds ignore it.
+// peersFile holds the newest Stamp that each other node has shown to this one (seal).
 const peersFile = "peers.seen"
 
 // ReadPeers returns what WritePeers has stored; nil if there is nothing.

@@ -16,7 +16,7 @@ import (
 
 const (
 	// StartsFile holds the count of Starts in a line of 20 digits, and then the first Stamp of each recent run (seal).
-	// Older builds read only the count, and drop the rest.
+	// In the file of an old release, the Stamps are missing.
 	StartsFile = "starts"
 	// refusedFile is StartsFile after the cluster has refused the directory for good. A rename needs no free space, and
 	// the directory works again if its newest files are copied over it.

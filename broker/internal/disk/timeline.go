@@ -5,7 +5,7 @@ import (
 	"io/fs"
 )
 
-// timelineFile holds a timeline.File. Older versions ignore it, and a node that cannot read or write it only reports less.
+// timelineFile holds a timeline.File. A node that cannot read or write it only reports less.
 const timelineFile = "timeline"
 
 // ReadTimeline returns the stored timeline; nothing if there is none.

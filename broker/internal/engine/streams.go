@@ -184,7 +184,7 @@ func detailsOf(u *catalog.StreamUpdate) string {
 	return strings.Join(append(all, streamnotes.DescribeKafka(u.Notes)...), ", ")
 }
 
-// Note stores what a door has to remember with a stream, such as the settings of its consumers. The door has authorized that.
+// Note stores what a front end has to remember with a stream, such as the settings of its consumers. The front end has authorized that.
 func (en *Engine) Note(ctx context.Context, name string, notes catalog.Notes) (*catalog.Stream, error) {
 	return en.update(ctx, name, catalog.StreamUpdate{Notes: notes}, false, nil)
 }

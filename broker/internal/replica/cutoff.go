@@ -120,7 +120,7 @@ func (rs *Replicas) WatchContact() {
 	}
 }
 
-// tellCutOff tells the log and the doors that the node is cut off, or is not any more.
+// tellCutOff tells the log and the front ends that the node is cut off, or is not any more.
 func (rs *Replicas) tellCutOff(is bool) {
 	if !is {
 		rs.Log.Info("this node reaches the cluster again")

@@ -1,5 +1,5 @@
 // Package definitions is the part of the catalog that defines consumer groups and queues. It uses no goroutine, disk,
-// network or clock. The catalog stores its types as JSON, since format 21.
+// network or clock. The catalog stores its types as JSON.
 //
 // One counter numbers all changes. A consumer's ID is the number of the change that created it, and its Revision that of
 // its last change. A partition stores both with the consumer's progress. So its leader can always tell what it has missed,

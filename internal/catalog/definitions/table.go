@@ -30,7 +30,7 @@ type History struct {
 
 	Removals []Removal `json:"removals,omitempty"` // the last ones, at most one for each name
 
-	// Before format 21, and in backups, each partition has its own copy of a consumer.
+	// In the data of old releases, and in backups, each partition has its own copy of a consumer.
 	Imports    uint64          `json:"imports,omitempty"`    // how many changes have imported copies
 	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"` // streams that may have copies, and have not told
 	// Imported says which consumer the copies have become, by stream and name, until all partitions have stored that.

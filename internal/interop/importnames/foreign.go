@@ -1,5 +1,5 @@
-// Package importnames says what the names and headers of other systems become in Tidewire. The doors and the mirror both use it, so that
-// a copy behaves as if its clients had come through a door.
+// Package importnames says what the names and headers of other systems become in Tidewire. The front ends and the mirror both use it, so that
+// a copy behaves as if its clients had come through a front end.
 package importnames
 
 import (

@@ -74,7 +74,7 @@ func (s Settings) duration(name string) time.Duration {
 	return time.Duration(min(max(number(s[name]), 0), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
 }
 
-// Enforced returns the names of the settings that make nodes treat the stream differently. They need cluster.FormatKafka.
+// Enforced returns the names of the settings that make nodes treat the stream differently.
 func (s Settings) Enforced() (names []string) {
 	if s[TimestampType] == LogAppendTime {
 		names = append(names, TimestampType)

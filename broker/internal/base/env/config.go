@@ -42,8 +42,8 @@ type Config struct {
 	// names no others: use that if clients come through a load balancer. Default: NATSAddress; for a host such as 0.0.0.0, the host that
 	// the other nodes use.
 	NATSAdvertise string
-	// NATSMaxPayload is how many bytes a message of a NATS client may have, with its headers. A value above the default
-	// holds from format 21 on. Default and least value: 1 MiB less 1 KiB; at most 16 MiB.
+	// NATSMaxPayload is how many bytes a message of a NATS client may have, with its headers.
+	// Default and least value: 1 MiB less 1 KiB; at most 16 MiB.
 	NATSMaxPayload int64
 	// KafkaEnabled makes the node serve programs that speak Kafka's protocol, at Address. All nodes of a cluster need the same value.
 	KafkaEnabled bool
@@ -54,7 +54,7 @@ type Config struct {
 	// quotas allow that. Dev implies it.
 	KafkaAutoCreate bool
 	// KafkaPartitions is the number of partitions of a new topic whose client names none. Default 1; at most
-	// cluster.MaxPartitions.
+	// catalog.MaxPartitions.
 	KafkaPartitions int
 	// KafkaRackReads makes a leader send a Kafka consumer to a replica in the zone that its client.rack names. If that
 	// replica crashes, some clients stall for minutes.

@@ -1,6 +1,6 @@
 // Package quota holds the clients of one node to their quotas. It does no I/O and never waits for a disk, so event loops may call it.
 //
-// A door gets the Meter of its client from the Book of the node, and asks it before the client publishes, reads, or opens something. A Meter charges
+// A front end gets the Meter of its client from the Book of the node, and asks it before the client publishes, reads, or opens something. A Meter charges
 // the Tab of each quota that holds for the client.
 //
 // Rates and stored bytes count for the whole cluster. A few times a second the engine collects a Report from each node, and gives them to

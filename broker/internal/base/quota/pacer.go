@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// Pacer slows a connection down to the rates at which its client may read. It is for a door that cannot hold back the sources of messages. The door
+// Pacer slows a connection down to the rates at which its client may read. It is for a front end that cannot hold back the sources of messages. The front end
 // tells it of each record that it queues for the client. The zero value with Ctx is ready.
 type Pacer struct {
 	Ctx   context.Context
@@ -16,7 +16,7 @@ type Pacer struct {
 	records, bytes int        // queued, and not charged yet
 }
 
-// Queued notes a record that the door is going to write.
+// Queued notes a record that the front end is going to write.
 func (p *Pacer) Queued(bytes int) {
 	if len(p.Meter.Load().Tabs()) > 0 {
 		p.mu.Lock()
@@ -36,7 +36,7 @@ func (p *Pacer) Full() bool {
 	return m.Part(p.records, p.bytes) < 1
 }
 
-// Next returns how many of the next bytes the door may write: at least one, and up to most. all is how many wait, with the records and what the protocol
+// Next returns how many of the next bytes the front end may write: at least one, and up to most. all is how many wait, with the records and what the protocol
 // puts around them. It waits only while records are queued; see Meter.Await for waiting.
 func (p *Pacer) Next(most, all int, waiting func()) int {
 	m := p.Meter.Load()

@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// The doors through which a client can come.
+// The protocols in which a client can come.
 const (
 	Native = "native"
 	NATS   = "nats"
@@ -20,18 +20,18 @@ const (
 	Kafka  = "kafka"
 )
 
-// Doors lists all doors.
-var Doors = []string{Native, NATS, GRPC, HTTP, Kafka}
+// Protocols lists them all.
+var Protocols = []string{Native, NATS, GRPC, HTTP, Kafka}
 
 // Client is one connection of a client. Its methods are safe for concurrent use.
 type Client struct {
 	// These never change.
-	roster     *Roster
-	key        string // the id without the number of the node
-	door, name string
-	identity   auth.Identity
-	since      time.Time
-	disconnect func()
+	roster         *Roster
+	key            string // the id without the number of the node
+	protocol, name string
+	identity       auth.Identity
+	since          time.Time
+	disconnect     func()
 
 	published counter
 	_         [64]byte // other goroutines may count what the client reads, so the counters do not share a cache line
@@ -91,7 +91,7 @@ const (
 	mostName     = 256 // bytes
 )
 
-// Note remembers a use that the node has allowed. It copies the texts. It takes a lock, so a door calls it for a request, not for each record.
+// Note remembers a use that the node has allowed. It copies the texts. It takes a lock, so a front end calls it for a request, not for each record.
 func (c *Client) Note(u Use) {
 	if c == nil {
 		return
@@ -121,9 +121,9 @@ func (c *Client) Remove() bool {
 	_, there := r.clients[c.key]
 	delete(r.clients, c.key)
 	r.mu.Unlock()
-	if host := c.identity.Remote.Addr(); there && time.Since(c.since) < diagnose.FailureStep && c.door != HTTP {
+	if host := c.identity.Remote.Addr(); there && time.Since(c.since) < diagnose.FailureStep && c.protocol != HTTP {
 		r.ShortLived.Add(diagnose.Failure{Words: c.name,
-			Kind: diagnose.ShortLived, Protocol: c.door, User: c.identity.Name, Client: host.String()})
+			Kind: diagnose.ShortLived, Protocol: c.protocol, User: c.identity.Name, Client: host.String()})
 	}
 	return there
 }
@@ -198,7 +198,7 @@ func (c *Client) describe(node uint64, now time.Time, withUses bool) Info {
 	traffic := func(is, was amount) Traffic {
 		return Traffic{is.records, is.bytes, float64(is.records-was.records) / seconds, float64(is.bytes-was.bytes) / seconds}
 	}
-	info := Info{ID: idPrefix(node) + c.key, Node: node, Door: c.door, Name: c.name, Identity: c.identity, Since: c.since,
+	info := Info{ID: idPrefix(node) + c.key, Node: node, Door: c.protocol, Name: c.name, Identity: c.identity, Since: c.since,
 		Published: traffic(s.published, oldest.published), Read: traffic(s.read, oldest.read)}
 	if !changed {
 		info.Idle = max(now.Sub(c.active), 0)

@@ -42,7 +42,7 @@ func (r *Roster) Hosts(most int) []netip.Addr {
 
 // sender names the application of a client. It leaves out a number at the end of a name, which libraries add for each instance.
 func (c *Client) sender() diagnose.Sender {
-	return diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.door,
+	return diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.protocol,
 		Name: strings.TrimRight(c.name, "0123456789")}
 }
 

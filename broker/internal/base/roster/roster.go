@@ -42,10 +42,10 @@ func NodeOf(id string) (node uint64, ok bool) {
 
 // Add adds a client. name is what the client says about itself. disconnect ends the connection: the roster calls it at most once, from
 // any goroutine, and it must not block.
-func (r *Roster) Add(door string, id auth.Identity, name string, disconnect func()) *Client {
+func (r *Roster) Add(protocol string, id auth.Identity, name string, disconnect func()) *Client {
 	now := time.Now()
 	id.WithGroups = "" // lists do not show them, and they can have 32 KiB
-	c := &Client{roster: r, key: strings.ToLower(rand.Text()[:keyLength]), door: door, identity: id, since: now, active: now, disconnect: disconnect,
+	c := &Client{roster: r, key: strings.ToLower(rand.Text()[:keyLength]), protocol: protocol, identity: id, since: now, active: now, disconnect: disconnect,
 		name: shortened(name, mostName)}
 	for i := range c.samples {
 		c.samples[i].at = now
@@ -97,7 +97,7 @@ func (q *Query) Concerns(node uint64) bool {
 
 // selects reports whether the query selects a client with this id.
 func (q *Query) selects(c *Client, id string) bool {
-	if id <= q.After || len(q.IDs) > 0 && !slices.Contains(q.IDs, id) || q.User != "" && q.User != c.identity.Name || q.Door != "" && q.Door != c.door {
+	if id <= q.After || len(q.IDs) > 0 && !slices.Contains(q.IDs, id) || q.User != "" && q.User != c.identity.Name || q.Door != "" && q.Door != c.protocol {
 		return false
 	}
 	c.mu.Lock()

@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-func add(r *Roster, door, user string) *Client {
-	return r.Add(door, auth.Identity{Name: user}, user, func() {})
+func add(r *Roster, protocol, user string) *Client {
+	return r.Add(protocol, auth.Identity{Name: user}, user, func() {})
 }
 
 func TestRatesAndIdleTime(t *testing.T) {

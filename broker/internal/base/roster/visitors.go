@@ -97,5 +97,5 @@ func (vs *Visitors) News() (news []Visit) {
 }
 
 func (c *Client) visitor() timeline.Client {
-	return timeline.Client{Door: c.door, Name: c.name, User: c.identity.Name, Host: c.identity.Remote.Addr().String()}
+	return timeline.Client{Door: c.protocol, Name: c.name, User: c.identity.Name, Host: c.identity.Remote.Addr().String()}
 }

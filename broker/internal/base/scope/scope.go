@@ -1,4 +1,4 @@
-// Package scope decides who may use a consumer. Every door calls Authorize, with the consumer as the leader of its partition has it.
+// Package scope decides who may use a consumer. Every front end calls Authorize, with the consumer as the leader of its partition has it.
 package scope
 
 import (

@@ -28,8 +28,8 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 		return nil, badField("page_size", "%d is below 0", r.PageSize)
 	case r.PageToken != "" && !validToken:
 		return nil, badField("page_token", "did not come from ListClients: begin without one")
-	case r.Door != "" && !slices.Contains(roster.Doors, r.Door):
-		return nil, badField("door", "must be one of %s", strings.Join(roster.Doors, ", "))
+	case r.Door != "" && !slices.Contains(roster.Protocols, r.Door):
+		return nil, badField("door", "must be one of %s", strings.Join(roster.Protocols, ", "))
 	case r.Node != 0 && state.Nodes[r.Node] == nil && r.Node != s.env.Identity.Node:
 		return nil, badField("node", "the cluster has no node %d", r.Node)
 	}

@@ -1,4 +1,4 @@
-// Package conformance has only tests. They run one table of behaviours through every door of a node: the native protocol, gRPC, NATS, Kafka, HTTP and the console.
+// Package conformance has only tests. They run one table of behaviours through every front end of a node: the native protocol, gRPC, NATS, Kafka, HTTP and the console.
 //
 //	table_test.go     the behaviours, and what each operation has to do in them
 //	door_test.go      the operations, and the check that no door and no operation is left out

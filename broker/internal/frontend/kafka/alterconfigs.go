@@ -104,8 +104,8 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
 	err = f.update(st, update, a.check, catalog.WithETag(st.ETag()))
-	if err != nil && update.KeepLatest != nil && codes[f.door.CodeOf(err)] == kerr.PolicyViolation && !errors.Is(err, catalog.ErrChanged) {
-		return refused(kerr.InvalidConfig, "%s cannot be %s: %s", cleanupPolicy, s.policy(), f.door.WireError(err).Message)
+	if err != nil && update.KeepLatest != nil && codes[f.server.CodeOf(err)] == kerr.PolicyViolation && !errors.Is(err, catalog.ErrChanged) {
+		return refused(kerr.InvalidConfig, "%s cannot be %s: %s", cleanupPolicy, s.policy(), f.server.WireError(err).Message)
 	}
 	return err
 }

@@ -14,7 +14,7 @@ func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsRes
 	}
 }
 
-// olderAPIVersions answers a version of ApiVersions that the door does not know. Every client reads version 0, and then asks again.
+// olderAPIVersions answers a version of ApiVersions that the front end does not know. Every client reads version 0, and then asks again.
 func (c *conn) olderAPIVersions(correlation int32) answer {
 	return answer{early: true, done: make(chan struct{}), finish: func() ([]byte, bool) {
 		resp := &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}

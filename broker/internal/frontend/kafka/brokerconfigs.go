@@ -23,7 +23,7 @@ func (c *conn) brokerConfigs(id string) (all []describedConfig) {
 		all = append(all, describedConfig{Name: name, Value: &text, ConfigType: kind, ReadOnly: true, Source: source,
 			IsDefault: source == builtIn, ConfigSynonyms: []configSynonym{{Name: name, Value: &text, Source: source}}})
 	}
-	d := c.door
+	d := c.server
 	if id == strconv.FormatUint(d.Identity.Node, 10) {
 		add("broker.id", id, kmsg.ConfigTypeInt, static)
 		add("node.id", id, kmsg.ConfigTypeInt, static)

@@ -38,10 +38,10 @@ const (
 
 // conn is one connection. Its reader waits while its writer serves a request, so only one of them at a time uses caller and the fields after it.
 type conn struct {
-	door    *Door
+	server  *Server
 	socket  *port.Detached
 	in      *bufio.Reader
-	ctx     context.Context // ends when the client has gone, or the door takes no more requests
+	ctx     context.Context // ends when the client has gone, or the front end takes no more requests
 	account *memory.Account
 	answers chan answer
 	waiting atomic.Int32 // answers that are not written yet
@@ -74,28 +74,28 @@ type answer struct {
 	early  bool          // it answers ApiVersions, after which an orderly close is still fatal for franz-go
 }
 
-func (d *Door) serve(socket *port.Detached) {
-	ctx, cancel := context.WithCancel(d.reading)
-	c := &conn{door: d, socket: socket, in: bufio.NewReaderSize(socket, 4<<10), ctx: ctx, account: d.Memory.Transit.Open(),
+func (srv *Server) serve(socket *port.Detached) {
+	ctx, cancel := context.WithCancel(srv.reading)
+	c := &conn{server: srv, socket: socket, in: bufio.NewReaderSize(socket, 4<<10), ctx: ctx, account: srv.Memory.Transit.Open(),
 		answers: make(chan answer, readAhead-1), id: socket.Identity(), leave: func() {}}
-	c.caller = d.engine.As(c.id)
+	c.caller = srv.engine.As(c.id)
 	c.hangUp = func() {
 		cancel()
 		_ = socket.Close()
 	}
-	d.connected.Store(c, nil)
-	defer d.connected.Delete(c)
-	d.port.Counts().Kafka.Add(1)
-	defer d.port.Counts().Kafka.Add(-1)
+	srv.connected.Store(c, nil)
+	defer srv.connected.Delete(c)
+	srv.port.Counts().Kafka.Add(1)
+	defer srv.port.Counts().Kafka.Add(-1)
 	defer c.account.Close()
 	defer func() { c.leave() }()
 	defer c.hangUp()
-	defer context.AfterFunc(d.open, c.hangUp)()
-	defer context.AfterFunc(d.reading, func() { _ = socket.SetReadDeadline(time.Now()) })()
+	defer context.AfterFunc(srv.open, c.hangUp)()
+	defer context.AfterFunc(srv.reading, func() { _ = socket.SetReadDeadline(time.Now()) })()
 
 	var writer sync.WaitGroup
 	writer.Go(c.write)
-	err := d.Guarded(c.read)
+	err := srv.Guarded(c.read)
 	cancel()
 	close(c.answers)
 	writer.Wait()
@@ -136,10 +136,10 @@ func (c *conn) read() error {
 func (c *conn) awaitRequest() error {
 	for {
 		known := c.known.Load()
-		wait := c.door.Config().HandshakeTimeout
+		wait := c.server.Config().HandshakeTimeout
 		why := env.ClosedHandshake
 		if known {
-			wait = max(c.door.Config().IdleTimeout, idleTime)
+			wait = max(c.server.Config().IdleTimeout, idleTime)
 			why = env.ClosedIdle
 		}
 		if err := c.readWithin(wait); err != nil {
@@ -150,7 +150,7 @@ func (c *conn) awaitRequest() error {
 			return err
 		}
 		if c.waiting.Load() == 0 && known == c.known.Load() {
-			c.door.Closures[why].Add(1)
+			c.server.Closures[why].Add(1)
 			return io.EOF
 		}
 	}
@@ -170,7 +170,7 @@ func (c *conn) take(bytes int) error {
 		if err == nil {
 			return nil
 		}
-		if waited > c.door.Config().FrameTimeout || !c.door.Pause(pause) || c.door.reading.Err() != nil {
+		if waited > c.server.Config().FrameTimeout || !c.server.Pause(pause) || c.server.reading.Err() != nil {
 			return refused(kerr.RequestTimedOut, "%v", err)
 		}
 	}
@@ -181,7 +181,7 @@ func (c *conn) write() {
 	for a := range c.answers {
 		var frame []byte
 		goOn := false
-		err := c.door.Guarded(func() error {
+		err := c.server.Guarded(func() error {
 			frame, goOn = a.finish()
 			a.held.Set(int64(len(frame)))
 			if len(frame) > 0 && !a.early {
@@ -202,7 +202,7 @@ func (c *conn) write() {
 }
 
 func (c *conn) send(frame []byte, held *memory.Account) error {
-	allowed := link.Allow(min(len(frame), writePiece), c.door.Config().SlowConsumerTimeout)
+	allowed := link.Allow(min(len(frame), writePiece), c.server.Config().SlowConsumerTimeout)
 	for len(frame) > 0 {
 		now := time.Now()
 		_ = c.socket.SetWriteDeadline(now.Add(allowed))
@@ -210,7 +210,7 @@ func (c *conn) send(frame []byte, held *memory.Account) error {
 		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
 		stop()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			c.door.Closures[env.ClosedConsumer].Add(1)
+			c.server.Closures[env.ClosedConsumer].Add(1)
 		}
 		if err != nil {
 			return err
@@ -248,8 +248,8 @@ func (c *conn) refuse(code *kerr.Error, words string, cause error) int16 {
 }
 
 func (c *conn) report(f diagnose.Failure) {
-	if c.door.Failures.Add(f) {
-		c.door.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)), zap.Stringer("client", c.id.Remote),
+	if c.server.Failures.Add(f) {
+		c.server.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)), zap.Stringer("client", c.id.Remote),
 			zap.String("code", f.Code), zap.String("why", creds.HideTokens(f.Words)))
 	}
 }

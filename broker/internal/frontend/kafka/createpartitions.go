@@ -32,7 +32,7 @@ func (c *conn) update(st *catalog.Stream, update catalog.StreamUpdate, check boo
 	defer cancel()
 	_, err := c.caller.UpdateStream(ctx, st.Name, update, check, options...)
 	if err == nil && !check {
-		c.door.engine.Spread(ctx)
+		c.server.engine.Spread(ctx)
 	}
 	return err
 }

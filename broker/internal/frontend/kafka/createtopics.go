@@ -39,7 +39,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 }
 
 func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catalog.Stream, error) {
-	nodes := max(len(c.door.Catalog.State().Nodes), 1)
+	nodes := max(len(c.server.Catalog.State().Nodes), 1)
 	switch {
 	case wire.ValidStreamName(t.Topic) != nil:
 		return nil, errTopicName
@@ -74,7 +74,7 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catal
 
 // specOf returns the stream for a new topic. It captures only its name: with NAME.> too, the topics a and a.b would overlap.
 func (c *conn) specOf(topic string) catalog.StreamSpec {
-	return catalog.StreamSpec{Name: topic, Subjects: []string{topic}, Partitions: uint32(c.door.Config().KafkaPartitions)}
+	return catalog.StreamSpec{Name: topic, Subjects: []string{topic}, Partitions: uint32(c.server.Config().KafkaPartitions)}
 }
 
 // create creates a stream, and returns when all nodes know it: some clients fail if their next Metadata lacks it.
@@ -83,19 +83,19 @@ func (c *conn) create(spec catalog.StreamSpec, check bool) (*catalog.Stream, err
 	defer cancel()
 	st, err := c.caller.CreateStream(ctx, spec, check)
 	if err == nil && !check || errors.Is(err, catalog.ErrStreamExists) {
-		c.door.engine.Spread(ctx)
+		c.server.engine.Spread(ctx)
 	}
 	return st, err
 }
 
 // changing returns the context for a change of a stream.
 func (c *conn) changing() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(c.door.open, env.RequestTimeout)
+	return context.WithTimeout(c.server.open, env.RequestTimeout)
 }
 
 // changeFailure is failure for a change of a stream. partly says that a part of the change was made.
 func (c *conn) changeFailure(partly bool, err error) (int16, *string) {
-	code, words := c.failure(c.door.Undecided(partly, err))
+	code, words := c.failure(c.server.Undecided(partly, err))
 	if code == kerr.NotLeaderForPartition.Code {
 		code = kerr.NotController.Code
 	}

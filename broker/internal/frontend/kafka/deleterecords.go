@@ -23,7 +23,7 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRe
 			if err == nil {
 				err = c.purge(p, asked.Offset)
 			}
-			one.ErrorCode = c.code(c.door.Undecided(false, inTopic(t.Topic, err)))
+			one.ErrorCode = c.code(c.server.Undecided(false, inTopic(t.Topic, err)))
 			if err == nil {
 				one.LowWatermark = int64(p.Start())
 			}
@@ -40,7 +40,7 @@ func (c *conn) purge(p *replica.Partition, below int64) error {
 	if err := p.CheckLeads(); err != nil {
 		return err
 	}
-	st := c.door.engine.LatestOf(p)
+	st := c.server.engine.LatestOf(p)
 	if settingsIn(st).keeps {
 		return cmp.Or(c.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...), refused(kerr.PolicyViolation,
 			"Topic %s is only compacted, so DeleteRecords would remove live keys. Set %s=compact,delete first.", st.Name, cleanupPolicy))

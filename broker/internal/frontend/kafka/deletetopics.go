@@ -26,7 +26,7 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopi
 		}
 		resp.Topics = append(resp.Topics, told)
 	}
-	c.door.engine.Spread(ctx)
+	c.server.engine.Spread(ctx)
 }
 
 func (f *finder) deleteTopic(ctx context.Context, t kmsg.DeleteTopicsRequestTopic) (*catalog.Stream, error) {

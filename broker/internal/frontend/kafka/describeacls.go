@@ -60,15 +60,15 @@ func (c *conn) describeACLs(req *kmsg.DescribeACLsRequest, resp *kmsg.DescribeAC
 
 // findACLs returns the ACLs that a request asks for, sorted by their resources.
 func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
-	if err := c.caller.May(auth.DescribeAccess, ""); codes[c.door.CodeOf(err)] == kerr.TopicAuthorizationFailed {
+	if err := c.caller.May(auth.DescribeAccess, ""); codes[c.server.CodeOf(err)] == kerr.TopicAuthorizationFailed {
 		return nil, refused(kerr.ClusterAuthorizationFailed, "%v", err)
 	} else if err != nil {
 		return nil, err
 	}
-	if !c.door.guard.ByRules() {
+	if !c.server.guard.ByRules() {
 		return nil, refused(kerr.SecurityDisabled, "This node does not decide by ACLs: it has no certificates, or its program authorizes clients.")
 	}
-	state := c.door.Catalog.State()
+	state := c.server.Catalog.State()
 	found := make(map[acl]bool)
 	for a := range aclsOf(state) {
 		if !found[a] && a.matches(req) {

@@ -4,7 +4,7 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 
 // describeCluster is metadata without topics.
 func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.DescribeClusterResponse) {
-	d := c.door
+	d := c.server
 	resp.ClusterID = d.Identity.ClusterHex
 	resp.ControllerID = int32(d.Identity.Node)
 	if req.IncludeClusterAuthorizedOperations {

@@ -19,10 +19,10 @@ const replicaCost = 128
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
 	total, free, err := c.caller.DiskSpace()
 	if err != nil {
-		resp.ErrorCode = c.refuse(kerr.ClusterAuthorizationFailed, c.door.WireError(err).Message, err)
+		resp.ErrorCode = c.refuse(kerr.ClusterAuthorizationFailed, c.server.WireError(err).Message, err)
 		return
 	}
-	local := c.door.replicas.Partitions.All()
+	local := c.server.replicas.Partitions.All()
 	dir := kmsg.DescribeLogDirsResponseDir{Dir: c.logDir(), TotalBytes: total, UsableBytes: free}
 	dir.ErrorCode = c.code(c.held.Take(int64(len(local)) * replicaCost))
 	if dir.ErrorCode != 0 {
@@ -33,8 +33,8 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 	for _, t := range req.Topics {
 		asked[t.Topic] = append(asked[t.Topic], t.Partitions...)
 	}
-	sees := c.door.guard.Sees(&c.id)
-	for _, st := range c.door.Catalog.State().Living() {
+	sees := c.server.guard.Sees(&c.id)
+	for _, st := range c.server.Catalog.State().Living() {
 		told := kmsg.DescribeLogDirsResponseDirTopic{Topic: st.Name}
 		for number := range int32(len(st.Partitions)) {
 			p := local[replica.Key{Stream: st.ID, Number: uint32(number)}]
@@ -51,7 +51,7 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 
 // logDir returns the data directory, or a placeholder for a client that may not read the node's configuration.
 func (c *conn) logDir() string {
-	dir, err := filepath.Abs(c.door.Config().DataDir)
+	dir, err := filepath.Abs(c.server.Config().DataDir)
 	if err != nil || !c.caller.Could(auth.DescribeConfig, "") {
 		return "/tidewire"
 	}

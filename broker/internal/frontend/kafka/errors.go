@@ -94,9 +94,9 @@ func (c *conn) failure(err error) (code int16, words *string) {
 	var lost bool // Kafka has one code for a loss and an overload
 	r, is := errors.AsType[*refusal](err)
 	if !is {
-		told := c.door.WireError(err)
+		told := c.server.WireError(err)
 		lost = told.Code == wire.CodeDataLoss
-		c.door.port.Counts().RefusedRequests.Add(told.Code, 1)
+		c.server.port.Counts().RefusedRequests.Add(told.Code, 1)
 		r = (&refusal{codes[told.Code], told.Message})
 		if r.code == nil {
 			r.code = kerr.UnknownServerError

@@ -31,7 +31,7 @@ const (
 	readCommitted = 1
 )
 
-// fetching is a Fetch request. It is answered as soon as there is a record, whatever MinBytes says: records that waited in the door could be
+// fetching is a Fetch request. It is answered as soon as there is a record, whatever MinBytes says: records that waited in the front end could be
 // erased meanwhile. There are no fetch sessions.
 type fetching struct {
 	finder
@@ -64,9 +64,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	f := &fetching{conn: c, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
 		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, mostWait))}
-	f.zone = c.door.zoneOf(req.Rack)
+	f.zone = c.server.zoneOf(req.Rack)
 	if f.zone != "" {
-		c.door.heardRack.Store(new(time.Now()))
+		c.server.heardRack.Store(new(time.Now()))
 	}
 	woken := make(chan struct{}, 1)
 	wake := func() { env.Signal(woken) }
@@ -172,7 +172,7 @@ func (f *fetching) round() {
 	for i, first := 0, f.turn; i < len(f.sources); i++ {
 		at := (first + i) % len(f.sources)
 		s := &f.sources[at]
-		if s.err == nil && s.preferred == 0 && f.door.Draining.Load() { // the node may have begun to stop during the wait
+		if s.err == nil && s.preferred == 0 && f.server.Draining.Load() { // the node may have begun to stop during the wait
 			s.preferred = f.preferredFor(s.part)
 		}
 		if s.err == nil && s.preferred == 0 {
@@ -194,7 +194,7 @@ func (f *fetching) look(s *source, allowed bool) error {
 	p := s.part
 	high := p.High() // before the rights are checked: later records may have a new subject
 	if p.Gone.Load() {
-		return f.door.replicas.GoneError(p)
+		return f.server.replicas.GoneError(p)
 	}
 	if err := f.mayRead(p); err != nil {
 		return err
@@ -328,7 +328,7 @@ func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
 	told.LastStableOffset = told.HighWatermark
 	told.RecordBatches = s.batch.finish(s.start, s.next)
 	if records, size := s.batch.count, len(told.RecordBatches); records > 0 {
-		f.door.port.Counts().Fetched.Add(1, uint64(records), uint64(size))
+		f.server.port.Counts().Fetched.Add(1, uint64(records), uint64(size))
 		s.part.Count.Delivered.Add(1, uint64(records), uint64(size))
 		f.client.Read(records, size)
 		f.meter.Charge(quota.Read, records, size)

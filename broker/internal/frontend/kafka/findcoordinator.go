@@ -13,7 +13,7 @@ const (
 
 // findCoordinator names the leader of the catalog, for every group.
 func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
-	d := c.door
+	d := c.server
 	resp.NodeID, resp.Port = -1, -1
 	switch req.CoordinatorType {
 	case forGroup:

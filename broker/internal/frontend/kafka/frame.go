@@ -41,14 +41,14 @@ func (f *frame) arrived(n int, err error) {
 	f.left -= n
 	f.err = err
 	if errors.Is(err, os.ErrDeadlineExceeded) && f.conn.ctx.Err() == nil {
-		f.conn.door.Closures[env.ClosedFrame].Add(1)
+		f.conn.server.Closures[env.ClosedFrame].Add(1)
 	}
 }
 
 // renew gives the client FrameTimeout for the next bytes.
 func (f *frame) renew() {
 	if f.err == nil {
-		f.err = f.conn.readWithin(f.conn.door.Config().FrameTimeout)
+		f.err = f.conn.readWithin(f.conn.server.Config().FrameTimeout)
 	}
 }
 
@@ -71,7 +71,7 @@ func (f *frame) fill(b []byte) []byte {
 // readPiece reads at least a link.Piece of b, or all of it. large says that the request may have memory for large records.
 func (f *frame) readPiece(b []byte, large bool) (int, error) {
 	if c := f.conn; large {
-		defer c.held.Hurry(time.Now(), c.door.Config().FrameTimeout, c.socket.SetReadDeadline)()
+		defer c.held.Hurry(time.Now(), c.server.Config().FrameTimeout, c.socket.SetReadDeadline)()
 	}
 	return io.ReadAtLeast(f.conn.in, b, min(len(b), link.Piece))
 }
@@ -112,7 +112,7 @@ func (f *frame) length() int {
 	return int(f.int32())
 }
 
-// mostText is how many bytes of a name the door keeps. Valid names are shorter.
+// mostText is how many bytes of a name the front end keeps. Valid names are shorter.
 const mostText = 255
 
 // text reads a string, and returns its first mostText bytes. ok is false for null.

@@ -31,7 +31,7 @@ func (c *conn) groupCode(group string, err error, again *kerr.Error) int16 {
 		}
 		return code.Code
 	}
-	switch told := c.door.WireError(err); {
+	switch told := c.server.WireError(err); {
 	case told.Code == wire.CodeConsumerExists:
 		return c.refuse(kerr.GroupAuthorizationFailed, told.Message, err)
 	case told.Code == wire.CodeTooLarge:

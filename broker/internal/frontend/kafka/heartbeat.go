@@ -12,6 +12,6 @@ func (c *conn) heartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatRespons
 	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
 	resp.ErrorCode = c.memberCode(req.Group, c.caller.Groups().Heartbeat(r))
 	if resp.ErrorCode == 0 {
-		c.door.heardMember.Store(new(time.Now()))
+		c.server.heardMember.Store(new(time.Now()))
 	}
 }

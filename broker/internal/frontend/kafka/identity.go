@@ -17,7 +17,7 @@ func (c *conn) admit(key kmsg.Key) error {
 	switch {
 	case c.sasl == saslBegun && key != kmsg.SASLAuthenticate:
 		return refused(kerr.IllegalSaslState, "The client began SASL, and sent %s before its password.", key.Name())
-	case opens && c.door.Certs != nil && (c.id.Name == "" || c.renews()):
+	case opens && c.server.Certs != nil && (c.id.Name == "" || c.renews()):
 		return nil
 	}
 	err := c.valid()
@@ -33,7 +33,7 @@ func (c *conn) loginError(err error) error {
 	if err == nil {
 		return nil
 	}
-	told := c.door.WireError(err)
+	told := c.server.WireError(err)
 	if told.Retriable() {
 		c.hangUp()
 		return env.Concerning(refused(kerr.BrokerNotAvailable, "%s", told.Message), told.About)
@@ -43,8 +43,8 @@ func (c *conn) loginError(err error) error {
 
 // valid returns an error if the client has not shown who it is, or if its token or certificate is revoked or has expired.
 func (c *conn) valid() error {
-	guard := c.door.guard
-	if c.door.Certs == nil {
+	guard := c.server.guard
+	if c.server.Certs == nil {
 		return nil
 	}
 	err := guard.Known(&c.id)
@@ -57,14 +57,14 @@ func (c *conn) valid() error {
 // enter puts the client on the roster, and counts its connection for its quotas.
 func (c *conn) enter() error {
 	c.leave()
-	c.caller = c.door.engine.As(c.id)
+	c.caller = c.server.engine.As(c.id)
 	c.meter = c.caller.Meter()
 	c.account.For(c.id.Name)
 	end, err := c.meter.Open(auth.Connections)
 	if err != nil {
 		return err
 	}
-	client := c.door.Clients.Add(roster.Kafka, c.id, c.clientID, func() { go c.hangUp() })
+	client := c.server.Clients.Add(roster.Kafka, c.id, c.clientID, func() { go c.hangUp() })
 	c.client, c.leave = client, func() {
 		client.Remove()
 		end()

@@ -17,7 +17,7 @@ const (
 	mostUnpacked = 32 << 20
 	// recordFraming is more than a record has in a batch besides what max_record_bytes counts, unless it has hundreds of headers.
 	recordFraming = 1 << 10
-	// batchCopies is how often the door holds the records of a batch at once: in Kafka's format, and in native batches.
+	// batchCopies is how often the front end holds the records of a batch at once: in Kafka's format, and in native batches.
 	batchCopies = 2
 	// fetchCopies is the same for a large record of a response: as it was read, in its batch, and in the frame.
 	fetchCopies = 3
@@ -84,7 +84,7 @@ func (p *producing) awaitLog(st *catalog.Stream, batch *produced) (*memory.Reser
 	if size <= wire.MaxBatch || st.RecordLimit <= wire.MaxBatch {
 		return nil, nil
 	}
-	turn, err := p.door.Memory.LargeIn.Await(p.ctx, size)
+	turn, err := p.server.Memory.LargeIn.Await(p.ctx, size)
 	return turn, waitedInVain(err)
 }
 

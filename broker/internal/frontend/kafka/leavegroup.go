@@ -15,7 +15,7 @@ func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResp
 		resp.ErrorCode = leave(req.MemberID, nil)
 		return
 	}
-	resp.ErrorCode = c.memberCode(req.Group, c.door.engine.Groups.Coordinates())
+	resp.ErrorCode = c.memberCode(req.Group, c.server.engine.Groups.Coordinates())
 	if resp.ErrorCode != 0 {
 		return
 	}

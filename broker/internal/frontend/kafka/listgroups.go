@@ -12,8 +12,8 @@ import (
 
 // listGroups lists the groups with members, and the consumers with positions. Clients ask all nodes, so only the coordinator names any.
 func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
-	if !c.door.Catalog.Leads() {
-		if leader := c.door.Catalog.Group().Leader(); leader == "" || leader == c.door.Self {
+	if !c.server.Catalog.Leads() {
+		if leader := c.server.Catalog.Group().Leader(); leader == "" || leader == c.server.Self {
 			resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}
 		return

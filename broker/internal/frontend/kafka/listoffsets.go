@@ -85,7 +85,7 @@ func (c *conn) offsetAt(ctx context.Context, p *replica.Partition, ms int64, tol
 		return refused(kerr.UnsupportedVersion, "Tidewire finds offsets by a time, and those of the ends of a partition. It does not know the time %d.", ms)
 	}
 	if limit := p.Stream().RecordLimit.Bytes(); limit > memory.LargeBytes { // the search reads whole entries
-		turn, err := c.door.Memory.LargeOut.Await(ctx, limit)
+		turn, err := c.server.Memory.LargeOut.Await(ctx, limit)
 		if err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
-	d := c.door
+	d := c.server
 	streams := c.askedTopics(req, resp)
 	ctx, cancel := context.WithTimeout(c.ctx, peer.StatusTime)
 	defer cancel()
@@ -49,10 +49,10 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 const clusterOperations = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationIdempotentWrite
 
 // reachable returns the nodes that this one reaches.
-func (d *Door) reachable() map[uint64]bool {
+func (srv *Server) reachable() map[uint64]bool {
 	up := make(map[uint64]bool)
-	for _, server := range d.peers.ConnectedServers() {
-		up[d.replicas.NodeOf(server)] = true
+	for _, server := range srv.peers.ConnectedServers() {
+		up[srv.replicas.NodeOf(server)] = true
 	}
 	return up
 }
@@ -75,8 +75,8 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		if c.code(c.caller.May(auth.Describe, "")) != 0 {
 			return nil
 		}
-		sees := c.door.guard.Sees(&c.id)
-		for _, st := range c.door.Catalog.State().Living() {
+		sees := c.server.guard.Sees(&c.id)
+		for _, st := range c.server.Catalog.State().Living() {
 			if sees(st) {
 				add(&st.Name, st, nil)
 			}
@@ -94,7 +94,7 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		if errors.Is(err, catalog.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
 			st, err = find.createOnDemand(*name, err)
 		} else if errors.Is(err, catalog.ErrUnknownStream) {
-			c.door.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error(), err))
+			c.server.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error(), err))
 		}
 		add(name, st, err)
 	}
@@ -103,8 +103,8 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 
 // brokers returns this node, and those that are up.
 func (c *conn) brokers(up map[uint64]bool) (all []kmsg.MetadataResponseBroker) {
-	state := c.door.Catalog.State()
-	for _, n := range c.door.Nodes(c.door.SideOf(c.socket.LocalAddr()), state) {
+	state := c.server.Catalog.State()
+	for _, n := range c.server.Nodes(c.server.SideOf(c.socket.LocalAddr()), state) {
 		if n.Bits&wire.NodeSelf != 0 || up[n.ID] {
 			host, port := c.hostAndPort(n.Address)
 			all = append(all, kmsg.MetadataResponseBroker{NodeID: int32(n.ID), Host: host, Port: port})
@@ -129,9 +129,9 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 
 // describePartitions adds the leaders to up.
 func (c *conn) describePartitions(st *catalog.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
-	for i, info := range c.door.replicas.Describe(st, looked).Partitions {
+	for i, info := range c.server.replicas.Describe(st, looked).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
-		hung := info.Leader == c.door.Identity.Node && c.door.Stalled.Load()
+		hung := info.Leader == c.server.Identity.Node && c.server.Stalled.Load()
 		if guessed := info.Epoch == 0; info.Leader == 0 || hung || guessed && !up[info.Leader] {
 			p.Leader = -1
 			p.ErrorCode = kerr.LeaderNotAvailable.Code

@@ -12,7 +12,7 @@ import (
 // offsetCommit answers when the leaders have stored the offsets. A negative offset says that the client has none, and changes nothing.
 func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
 	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
-	refusal := c.door.engine.Groups.Coordinates()
+	refusal := c.server.engine.Groups.Coordinates()
 	named := c.namedOffsets()
 	if refusal == nil {
 		given := make(map[*consume.Offset]bool)
@@ -26,7 +26,7 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			}
 		}
 		// Not c.ctx: a client may commit, and close its connection without waiting for the answer.
-		refusal = c.caller.Groups().CommitOffsets(c.door.open, r, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
+		refusal = c.caller.Groups().CommitOffsets(c.server.open, r, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
 	}
 	for _, t := range req.Topics {
 		told := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}

@@ -12,7 +12,7 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 			named.of(t.Topic, p.Partition)
 		}
 	}
-	resp.ErrorCode = c.offsetCode(req.Group, c.caller.Groups().DeleteOffsets(c.door.open, req.Group, named.open()))
+	resp.ErrorCode = c.offsetCode(req.Group, c.caller.Groups().DeleteOffsets(c.server.open, req.Group, named.open()))
 	if resp.ErrorCode != 0 {
 		return
 	}

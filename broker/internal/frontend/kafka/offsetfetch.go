@@ -11,7 +11,7 @@ import (
 
 // offsetFetch says that a partition has no offset only if its leader confirms that. The client may then skip to the end of the partition.
 func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
-	refusal := c.door.engine.Groups.Coordinates()
+	refusal := c.server.engine.Groups.Coordinates()
 	if req.Topics == nil && req.Version >= 2 {
 		c.fetchAllOffsets(req.Group, refusal, resp)
 		return

@@ -10,12 +10,12 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-func (d *Door) createsOnDemand() bool { return d.Config().Dev || d.Config().KafkaAutoCreate }
+func (srv *Server) createsOnDemand() bool { return srv.Config().Dev || srv.Config().KafkaAutoCreate }
 
 // createOnDemand creates a topic that a client expects the broker to create. If that is off, it tells the operator and
 // returns missing, the caller's error for an unknown topic.
 func (f *finder) createOnDemand(topic string, missing error) (*catalog.Stream, error) {
-	if !f.door.createsOnDemand() {
+	if !f.server.createsOnDemand() {
 		f.reportMissing(topic)
 		return nil, missing
 	}
@@ -23,7 +23,7 @@ func (f *finder) createOnDemand(topic string, missing error) (*catalog.Stream, e
 	switch {
 	case errors.Is(err, catalog.ErrStreamExists): // another client was faster
 		return f.stream(topic)
-	case err != nil && codes[f.door.CodeOf(f.door.Undecided(st != nil, err))] == kerr.RequestTimedOut:
+	case err != nil && codes[f.server.CodeOf(f.server.Undecided(st != nil, err))] == kerr.RequestTimedOut:
 		return nil, refused(kerr.LeaderNotAvailable, "Topic %s is not ready: %v", topic, err) // clients then ask again
 	}
 	return st, err
@@ -34,8 +34,8 @@ func (c *conn) reportMissing(topic string) {
 	why := "Topic " + topic + " does not exist, and the node creates topics on demand only with kafka.auto-create."
 	f := c.refusal(kerr.UnknownTopicOrPartition, why, nil)
 	f.Topic = topic
-	if c.door.Failures.Add(f) {
-		c.door.Log.Warn("a Kafka client asks for a missing topic: create it, or set kafka.auto-create",
+	if c.server.Failures.Add(f) {
+		c.server.Log.Warn("a Kafka client asks for a missing topic: create it, or set kafka.auto-create",
 			zap.String("topic", topic), zap.String("client_id", name), zap.Stringer("client", c.id.Remote))
 	}
 }

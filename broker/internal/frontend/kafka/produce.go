@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// itemCost is about what the door keeps for each topic and each partition of a Produce request, until it has answered.
+	// itemCost is about what the front end keeps for each topic and each partition of a Produce request, until it has answered.
 	itemCost = 512
-	// leastProduceTime is how long the door waits for the log, if the client asks for less. Some send 0.
+	// leastProduceTime is how long the front end waits for the log, if the client asks for less. Some send 0.
 	leastProduceTime = 5 * time.Second
 	// commitTime is the part of a request's time that congested partitions leave for the other ones.
 	commitTime = leastProduceTime / 2
@@ -34,7 +34,7 @@ const (
 	slowBatch = 10 * time.Millisecond
 )
 
-// producing is a Produce request. The door reads it field by field, and hands each batch to the log before it reads the next one. So a large
+// producing is a Produce request. The front end reads it field by field, and hands each batch to the log before it reads the next one. So a large
 // request needs no more memory than its largest batch.
 //
 //	TransactionalID string (since version 3) | Acks i16 | Timeout i32 | topics: Name string, partitions: Number i32, Batch bytes
@@ -95,7 +95,7 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 }
 
 // allow has the request end after d.
-func (p *producing) allow(d time.Duration) { p.ctx, p.cancel = context.WithTimeout(p.door.open, d) }
+func (p *producing) allow(d time.Duration) { p.ctx, p.cancel = context.WithTimeout(p.server.open, d) }
 
 // receive reads a batch. If that takes long, the time does not count for the request: the link is narrow.
 func (p *producing) receive(into []byte) []byte {
@@ -169,7 +169,7 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 	s.err = p.store(&s, topic, number, packed, room)
 	if s.err != nil {
 		if _, own := errors.AsType[*refusal](s.err); !own {
-			p.door.port.Counts().RefusedBatch(p.door.CodeOf(s.err), int64(size))
+			p.server.port.Counts().RefusedBatch(p.server.CodeOf(s.err), int64(size))
 		}
 	}
 	f.renew()
@@ -190,7 +190,7 @@ func (p *producing) prepay(records, bytes int) (refund func(), err error) {
 
 // store hands a batch to the log.
 func (p *producing) store(s *storing, topic string, number int32, packed []byte, room int) error {
-	if p.door.Stalled.Load() { // the node cannot learn that it was deposed
+	if p.server.Stalled.Load() { // the node cannot learn that it was deposed
 		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
 	}
 	st, err := p.stream(topic)
@@ -211,7 +211,7 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 	}
 	defer func() { p.client.Published(batch.count, len(packed)) }() // convert counts the records of a message set
 	err = p.surely(func() (err error) {
-		st = cmp.Or(p.door.Catalog.State().Streams[st.ID], st)
+		st = cmp.Or(p.server.Catalog.State().Streams[st.ID], st)
 		s.producer, err = p.caller.Open(&wire.Open{Stream: st.ID, Partition: uint32(number), MapVersion: st.MapVersion, Producer: batch.producer, Epoch: batch.epoch})
 		return err
 	})
@@ -224,7 +224,7 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 	}
 	s.producer.Kafka = true
 	batch.room = room
-	now := p.door.Config().Clock().UnixMilli()
+	now := p.server.Config().Clock().UnixMilli()
 	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
 		if errors.Is(err, engine.ErrNotScattered) { // outside publish, so that the wait holds no converter
 			if err := s.producer.Scatter(p.ctx); err != nil {
@@ -246,7 +246,7 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 			return p.explain(err, s.producer, st)
 		}
 		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
-		if deadline, _ := p.ctx.Deadline(); time.Until(deadline) < wait+commitTime || !p.door.Pause(wait) || p.ctx.Err() != nil {
+		if deadline, _ := p.ctx.Deadline(); time.Until(deadline) < wait+commitTime || !p.server.Pause(wait) || p.ctx.Err() != nil {
 			p.noteTimeout(group, &batch)
 			return refused(kerr.RequestTimedOut, "%v", err)
 		}
@@ -265,10 +265,10 @@ func (p *producing) publish(s *storing, st *catalog.Stream, batch *produced, now
 		return err
 	}
 	defer turn.Release()
-	v := <-p.door.converters
+	v := <-p.server.converters
 	defer func() {
 		v.release()
-		p.door.converters <- v
+		p.server.converters <- v
 	}()
 	parts, err := v.convert(batch, st, now, p.leftOver(st))
 	if err != nil {
@@ -310,7 +310,7 @@ func (c *conn) leftOver(st *catalog.Stream) func(wire.Header) bool {
 		if searches > mostOrigins {
 			return false
 		}
-		other := c.door.Catalog.State().StreamOf(subject)
+		other := c.server.Catalog.State().StreamOf(subject)
 		if other == nil || other.ID == st.ID || !c.caller.Could(auth.Read, "", other.AllSubjects()...) {
 			return false
 		}
@@ -324,7 +324,7 @@ func (p *producing) explain(err error, producer *engine.Producer, st *catalog.St
 	if uncaptured, is := errors.AsType[*engine.SubjectError](err); is {
 		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, prose.QuoteArg(uncaptured.Subject))
 	}
-	if codes[p.door.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
+	if codes[p.server.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
 		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the earlier batches.
 		part := producer.Partition()
 		return cmp.Or(part.Confirm(p.ctx), part.CheckLeads(), err)
@@ -372,7 +372,7 @@ func (p *producing) outcome(s *storing, meter *quota.Meter) (offset int64, err e
 		apart = apart || err == nil && int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
 		records += int(pub.Count)
 	}
-	count := p.door.port.Counts()
+	count := p.server.port.Counts()
 	if err != nil {
 		meter.Charge(quota.Store, -records, -s.bytes)
 		count.RefusedBatch(wire.CodeUnknownOutcome, int64(s.bytes))

@@ -31,8 +31,8 @@ const (
 
 // AwaitRackReaders gives clients with a rack the time to be sent away from a node that stops. franz-go does not leave a
 // follower that it cannot reach.
-func (d *Door) AwaitRackReaders(ctx context.Context) {
-	if heard := d.heardRack.Load(); heard != nil && time.Since(*heard) < mostWait {
+func (srv *Server) AwaitRackReaders(ctx context.Context) {
+	if heard := srv.heardRack.Load(); heard != nil && time.Since(*heard) < mostWait {
 		ctx, cancel := context.WithTimeout(ctx, 2*lookEvery)
 		defer cancel()
 		<-ctx.Done()
@@ -40,11 +40,11 @@ func (d *Door) AwaitRackReaders(ctx context.Context) {
 }
 
 // zoneOf returns the rack of a client if it may read there and a node has that zone, and otherwise "".
-func (d *Door) zoneOf(rack string) string {
-	if !d.Config().KafkaRackReads {
+func (srv *Server) zoneOf(rack string) string {
+	if !srv.Config().KafkaRackReads {
 		return ""
 	}
-	for _, n := range d.Catalog.State().Nodes {
+	for _, n := range srv.Catalog.State().Nodes {
 		if n.Zone == rack {
 			return rack
 		}
@@ -57,17 +57,17 @@ func (f *fetching) preferredFor(p *replica.Partition) uint64 {
 	if f.zone == "" {
 		return 0
 	}
-	state := f.door.Catalog.State()
+	state := f.server.Catalog.State()
 	inZone := func(node uint64) bool { return state.Nodes[node] != nil && state.Nodes[node].Zone == f.zone }
 	at := p.PlaceIn(state)
 	switch {
-	case at == nil || inZone(f.door.Identity.Node) && !p.Stale() && !f.door.Draining.Load():
+	case at == nil || inZone(f.server.Identity.Node) && !p.Stale() && !f.server.Draining.Load():
 		return 0
 	case !p.Leads():
-		return f.door.leaderElsewhere(p)
+		return f.server.leaderElsewhere(p)
 	}
 	for _, node := range at.Nodes {
-		if inZone(node) && f.door.keepsUp(state, p, at, node) {
+		if inZone(node) && f.server.keepsUp(state, p, at, node) {
 			return f.redirect(at, node)
 		}
 	}
@@ -75,19 +75,19 @@ func (f *fetching) preferredFor(p *replica.Partition) uint64 {
 }
 
 // keepsUp reports whether a follower of a partition that this node leads can take a reader.
-func (d *Door) keepsUp(state *catalog.State, p *replica.Partition, at *catalog.Partition, node uint64) bool {
+func (srv *Server) keepsUp(state *catalog.State, p *replica.Partition, at *catalog.Partition, node uint64) bool {
 	server := state.Nodes[node].Server()
 	stays := !slices.Contains(at.Joining, node) && (at.Target == nil || slices.Contains(at.Target, node))
-	return stays && d.peers.Monitor.Fitness(state, node) == health.Fit && slices.Contains(d.peers.WorkingServers(), server) && p.LagOf(server) <= mostLag
+	return stays && srv.peers.Monitor.Fitness(state, node) == health.Fit && slices.Contains(srv.peers.WorkingServers(), server) && p.LagOf(server) <= mostLag
 }
 
 // leaderElsewhere returns the node that leads a partition, or 0 unless this node reaches it. p may be nil.
-func (d *Door) leaderElsewhere(p *replica.Partition) uint64 {
+func (srv *Server) leaderElsewhere(p *replica.Partition) uint64 {
 	if p == nil || p.Gone.Load() {
 		return 0
 	}
-	if leader := p.Leader(); slices.Contains(d.peers.WorkingServers(), leader) {
-		return d.replicas.NodeOf(leader)
+	if leader := p.Leader(); slices.Contains(srv.peers.WorkingServers(), leader) {
+		return srv.replicas.NodeOf(leader)
 	}
 	return 0
 }
@@ -98,16 +98,16 @@ func (f *fetching) fallbackFor(s *source, code int16) uint64 {
 	if f.zone == "" || !ofThisReplica || s.part != nil && s.part.Leads() && !s.part.CutOff() {
 		return 0
 	}
-	if leader := f.door.leaderElsewhere(s.part); leader != 0 {
+	if leader := f.server.leaderElsewhere(s.part); leader != 0 {
 		return leader
 	}
-	st := f.door.Catalog.State().Stream(s.topic)
+	st := f.server.Catalog.State().Stream(s.topic)
 	if st == nil || uint32(s.told.Partition) >= uint32(len(st.Partitions)) {
 		return 0
 	}
 	at := &st.Partitions[s.told.Partition]
-	up := f.door.reachable()
-	others := lacking([]int32{int32(f.door.Identity.Node)}, completeReplicas(at))
+	up := f.server.reachable()
+	others := lacking([]int32{int32(f.server.Identity.Node)}, completeReplicas(at))
 	if i := slices.IndexFunc(others, func(id int32) bool { return up[uint64(id)] }); i >= 0 {
 		return f.redirect(at, uint64(others[i])) // it knows the leader
 	}

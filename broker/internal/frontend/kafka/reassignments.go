@@ -22,8 +22,8 @@ func (c *conn) listReassignments(req *kmsg.ListPartitionReassignmentsRequest, re
 	for _, t := range req.Topics {
 		asked[t.Topic] = append(asked[t.Topic], t.Partitions...)
 	}
-	state := c.door.Catalog.State()
-	sees := c.door.guard.Sees(&c.id)
+	state := c.server.Catalog.State()
+	sees := c.server.guard.Sees(&c.id)
 	var targets map[uint64][]uint64 // by group
 	for _, st := range state.Living() {
 		told := kmsg.ListPartitionReassignmentsResponseTopic{Topic: st.Name}
@@ -72,7 +72,7 @@ func (f *finder) reassign(t *kmsg.AlterPartitionAssignmentsRequestTopic) error {
 		return err
 	}
 	factor, err := factorIn(t, st, func(id int32) bool {
-		return f.door.Catalog.State().Nodes[uint64(id)] != nil || uint64(id) == f.door.Identity.Node
+		return f.server.Catalog.State().Nodes[uint64(id)] != nil || uint64(id) == f.server.Identity.Node
 	})
 	if err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 const (
 	// produceRecordErrors is the first version of Produce whose response can name records.
 	produceRecordErrors = 8
-	// recordErrorCost is about what the door keeps for such a record, without its message.
+	// recordErrorCost is about what the front end keeps for such a record, without its message.
 	recordErrorCost = 48
 )
 

@@ -7,13 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// request is a kind of request that the door offers.
+// request is a kind of request that the front end offers.
 type request struct {
 	newest int16 // it serves all versions up to this one, because some clients send old ones without asking
 	serve  func(*conn, kmsg.Request, kmsg.Response)
 }
 
-// requests has what the door offers. init sets it, because ApiVersions refers to it.
+// requests has what the front end offers. init sets it, because ApiVersions refers to it.
 var requests map[kmsg.Key]request
 
 func init() {
@@ -62,7 +62,7 @@ func serves[Q kmsg.Request, A kmsg.Response](newest int16, serve func(*conn, Q, 
 }
 
 const (
-	// mostProduce is the size of the largest Produce request, as in Kafka. The door holds only one of its batches at a time.
+	// mostProduce is the size of the largest Produce request, as in Kafka. The front end holds only one of its batches at a time.
 	mostProduce = 100 << 20
 	// mostRequest is the size of any other request at most. Except for SyncGroup, it is less with little memory.
 	mostRequest = 1 << 20
@@ -141,7 +141,7 @@ func (c *conn) decode(f *frame, req kmsg.Request) error {
 	if _, is := req.(*kmsg.SASLAuthenticateRequest); is {
 		most, factor = mostSASL, growth/8 // it has no lists, only tags
 	} else if c.client != nil {
-		most = int(min(mostRequest, c.door.Memory.Transit.Limit()/2/int64(factor)))
+		most = int(min(mostRequest, c.server.Memory.Transit.Limit()/2/int64(factor)))
 	}
 	size := f.left
 	switch {
@@ -161,7 +161,7 @@ func (c *conn) decode(f *frame, req kmsg.Request) error {
 		f.malformed("it is no " + kmsg.NameForKey(req.Key()))
 	}
 	if f.err == nil {
-		c.held.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem()))) // the door and the response have an item for each in the request
+		c.held.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem()))) // the front end and the response have an item for each in the request
 	}
 	return f.err
 }

@@ -38,11 +38,11 @@ func (c *conn) renews() bool { return c.id.Method == auth.MethodOIDC }
 
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
 	resp.SupportedMechanisms = []string{saslPlain}
-	if c.door.guard.Issuers.Any() {
+	if c.server.guard.Issuers.Any() {
 		resp.SupportedMechanisms = append(resp.SupportedMechanisms, saslBearer)
 	}
 	switch {
-	case c.door.Certs == nil: // before the client sends its password
+	case c.server.Certs == nil: // before the client sends its password
 		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This node has no TLS, so others could read a password. Connect without SASL, or give the node certificates.", nil)
 	case c.sasl != saslNone && !c.renews():
 		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This connection has used SASL before. Open a new one.", nil)
@@ -102,10 +102,10 @@ func (c *conn) bareToken(f *frame) (answer, error) {
 // login makes the client the holder of the token in a message of its mechanism.
 func (c *conn) login(message string) error {
 	c.sasl = saslDone
-	ctx, cancel := context.WithTimeout(c.ctx, c.door.Config().HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.Config().HandshakeTimeout)
 	defer cancel()
 	before, id := c.id, c.id
-	if err := c.door.guard.Bearer(ctx, &id, "Bearer "+tokenIn(message, c.bearer)); err != nil {
+	if err := c.server.guard.Bearer(ctx, &id, "Bearer "+tokenIn(message, c.bearer)); err != nil {
 		return c.loginError(err)
 	}
 	if c.renews() && id.Name != before.Name {

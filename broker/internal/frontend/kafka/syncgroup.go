@@ -20,7 +20,7 @@ func (c *conn) syncGroup(req *kmsg.SyncGroupRequest, resp *kmsg.SyncGroupRespons
 	synced, err := c.caller.Groups().Sync(c.ctx, r)
 	resp.ErrorCode = c.memberCode(req.Group, err)
 	if err == nil {
-		c.door.heardMember.Store(new(time.Now()))
+		c.server.heardMember.Store(new(time.Now()))
 		resp.ProtocolType = &synced.ProtocolType
 		resp.Protocol = &synced.Protocol
 		resp.MemberAssignment = synced.Assignment

@@ -25,14 +25,14 @@ type finder struct {
 // surely calls find. If its error may be out of date, it calls it again with the newest catalog.
 func (f *finder) surely(find func() error) error {
 	err := find()
-	if err == nil || !f.door.Clustered || !env.CatalogMayLag(f.door.CodeOf(err)) {
+	if err == nil || !f.server.Clustered || !env.CatalogMayLag(f.server.CodeOf(err)) {
 		return err
 	}
 	if !f.confirmed {
-		ctx, cancel := context.WithTimeout(f.door.reading, replica.ConfirmTime)
+		ctx, cancel := context.WithTimeout(f.server.reading, replica.ConfirmTime)
 		defer cancel()
 		f.confirmed = true
-		f.doubt = f.door.Catalog.Confirm(ctx)
+		f.doubt = f.server.Catalog.Confirm(ctx)
 		err = find()
 	}
 	if err != nil && f.doubt != nil {
@@ -46,7 +46,7 @@ var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 // stream returns the stream of a topic.
 func (f *finder) stream(topic string) (st *catalog.Stream, err error) {
 	err = f.surely(func() error {
-		st, err = f.caller.Stream(f.door.Catalog.State(), topic)
+		st, err = f.caller.Stream(f.server.Catalog.State(), topic)
 		return err
 	})
 	if errors.Is(err, wire.ErrName) {
@@ -62,7 +62,7 @@ func (f *finder) partition(topic string, number int32) (p *replica.Partition, er
 		return nil, err
 	}
 	err = f.surely(func() error {
-		p, err = f.door.replicas.Find(st.ID, uint32(number))
+		p, err = f.server.replicas.Find(st.ID, uint32(number))
 		return err
 	})
 	return p, err
@@ -70,5 +70,5 @@ func (f *finder) partition(topic string, number int32) (p *replica.Partition, er
 
 // mayRead returns an error unless the client may read all records that a partition has at present.
 func (c *conn) mayRead(p *replica.Partition) error {
-	return c.caller.May(auth.Read, "", c.door.engine.LatestOf(p).AllSubjects()...)
+	return c.caller.May(auth.Read, "", c.server.engine.LatestOf(p).AllSubjects()...)
 }

@@ -26,7 +26,7 @@ const (
 	codecZstd
 )
 
-// mostWindow is the largest window of zstd that the door accepts. Levels up to 19 need no larger one.
+// mostWindow is the largest window of zstd that the front end accepts. Levels up to 19 need no larger one.
 const mostWindow = 8 << 20
 
 // unpacker unpacks one batch at a time. The zero value is ready.

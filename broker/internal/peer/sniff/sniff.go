@@ -15,7 +15,7 @@ const (
 	Undecided Protocol = iota // more bytes are needed
 	Foreign                   // none that this port serves
 	Wire                      // Tidewire's own
-	HTTP1                     // the HTTP door, the console, metrics and health
+	HTTP1                     // the HTTP front end, the console, metrics and health
 	HTTP2                     // with prior knowledge: gRPC
 	Kafka                     // its first request begins with a length below 16 MiB, or is a larger Produce
 )

@@ -37,7 +37,7 @@ func RulesOf(st *catalog.Stream) *Rules {
 	r := &Rules{stream: st, limits: st.Retention}
 	r.set = streamnotes.NATS.In(st.Notes) != ""
 	if r.set {
-		_ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), r) // the door has checked it
+		_ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), r) // the front end has checked it
 	} else {
 		r.limits.MaxBytes = 0 // it counts bytes on disk
 	}
@@ -142,7 +142,7 @@ func Raises(st *catalog.Stream, u *catalog.StreamUpdate) bool {
 	}
 	if note := streamnotes.NATS.In(u.Notes); note != "" {
 		var was, next Rules
-		_, _ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
+		_, _ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), &was), json.Unmarshal([]byte(note), &next) // the front end has checked them
 		more := above(uint64(max(next.MaxPer, 0)), uint64(max(was.MaxPer, 0)))
 		was.MaxPer = next.MaxPer
 		if more || was != next {

@@ -113,14 +113,14 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	if temp {
 		fate = "removed at the end"
 	}
-	doors := ""
+	others := ""
 	if a := n.NATSAddr(); a != nil {
-		doors = fmt.Sprintf("  nats     %s, for NATS clients\n", a)
+		others = fmt.Sprintf("  nats     %s, for NATS clients\n", a)
 	} else if v.nats != "" {
-		doors = fmt.Sprintf("  nats     not served: %s is in use\n", v.nats)
+		others = fmt.Sprintf("  nats     not served: %s is in use\n", v.nats)
 	}
 	if a := n.KafkaAddr(); a != nil {
-		doors += fmt.Sprintf("  kafka    %s, for Kafka clients\n", a)
+		others += fmt.Sprintf("  kafka    %s, for Kafka clients\n", a)
 	}
 	at := prose.QuoteArg(v.app.Self)
 	if addr := n.Addr().String(); addr != cli.DefaultServer {
@@ -140,7 +140,7 @@ Try these commands in another terminal:
   %[4]s bench pub                    measure how fast the node is
 
 Ctrl-C stops the node.
-`, n.Addr(), dir, fate, at, v.certsAdvice(), doors, v.consoleLine(n.AdminAddr().String()))
+`, n.Addr(), dir, fate, at, v.certsAdvice(), others, v.consoleLine(n.AdminAddr().String()))
 }
 
 // consoleLine is the line of the welcome that says where the console of the node at address is. It is empty if the console is off.

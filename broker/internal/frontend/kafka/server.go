@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// Door serves the Kafka clients of a node.
-type Door struct {
+// Server serves the Kafka clients of a node.
+type Server struct {
 	*env.Env
 	guard    *access.Guard
 	peers    *peer.Peers
@@ -36,26 +36,26 @@ type Door struct {
 	connected   sync.Map // the keys are all *conn
 }
 
-// New returns the Door of a node. It starts nothing.
-func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port) *Door {
-	d := &Door{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, converters: make(chan *converter, port.Cores)}
+// New returns the Server of a node. It starts nothing.
+func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port) *Server {
+	srv := &Server{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, converters: make(chan *converter, port.Cores)}
 	for range port.Cores {
-		d.converters <- new(converter)
+		srv.converters <- new(converter)
 	}
-	d.open, d.closeAll = context.WithCancel(nodeEnv.Ctx)
-	d.reading, d.stopReading = context.WithCancel(d.open)
-	return d
+	srv.open, srv.closeAll = context.WithCancel(nodeEnv.Ctx)
+	srv.reading, srv.stopReading = context.WithCancel(srv.open)
+	return srv
 }
 
 // Start serves the connections that the port hands over, until Drain or Disconnect.
-func (d *Door) Start() {
-	d.accepting.Go(func() {
+func (srv *Server) Start() {
+	srv.accepting.Go(func() {
 		for {
-			c, err := d.port.Kafka.Accept()
+			c, err := srv.port.Kafka.Accept()
 			if err != nil {
 				return
 			}
-			if !d.conns.Go(func() { d.serve(c.(*port.Detached)) }) {
+			if !srv.conns.Go(func() { srv.serve(c.(*port.Detached)) }) {
 				_ = c.Close()
 			}
 		}
@@ -63,10 +63,10 @@ func (d *Door) Start() {
 }
 
 // DropWaiting closes the connections that wait for a response. While the disk hangs, it may never come.
-func (d *Door) DropWaiting() {
-	for key := range d.connected.Range {
+func (srv *Server) DropWaiting() {
+	for key := range srv.connected.Range {
 		if c := key.(*conn); c.waiting.Load() > 0 {
-			d.Requests.Go(c.hangUp) // closing a TLS connection can block
+			srv.Requests.Go(c.hangUp) // closing a TLS connection can block
 		}
 	}
 }
@@ -76,8 +76,8 @@ const heartbeatTime = 5 * time.Second
 
 // AwaitMembers waits for the next heartbeats, if another node has just become the coordinator. sarama looks for that node
 // only after a response tells it to, and rebalances if it cannot connect.
-func (d *Door) AwaitMembers(ctx context.Context) {
-	if heard := d.heardMember.Load(); heard != nil && !d.Catalog.Leads() {
+func (srv *Server) AwaitMembers(ctx context.Context) {
+	if heard := srv.heardMember.Load(); heard != nil && !srv.Catalog.Leads() {
 		ctx, cancel := context.WithDeadline(ctx, heard.Add(heartbeatTime))
 		defer cancel()
 		<-ctx.Done()
@@ -85,16 +85,16 @@ func (d *Door) AwaitMembers(ctx context.Context) {
 }
 
 // Drain answers the requests that have arrived, and closes the connections. When ctx ends, it closes them at once.
-func (d *Door) Drain(ctx context.Context) {
-	defer context.AfterFunc(ctx, d.closeAll)()
-	_ = d.port.Kafka.Close()
-	d.stopReading()
-	d.accepting.Wait()
-	d.conns.End()
+func (srv *Server) Drain(ctx context.Context) {
+	defer context.AfterFunc(ctx, srv.closeAll)()
+	_ = srv.port.Kafka.Close()
+	srv.stopReading()
+	srv.accepting.Wait()
+	srv.conns.End()
 }
 
 // Disconnect closes all connections, and tells the clients nothing. Drain must follow.
-func (d *Door) Disconnect() {
-	_ = d.port.Kafka.Close()
-	d.closeAll()
+func (srv *Server) Disconnect() {
+	_ = srv.port.Kafka.Close()
+	srv.closeAll()
 }
