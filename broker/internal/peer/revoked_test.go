@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package peer_test
 
 import (

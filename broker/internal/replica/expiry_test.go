@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package replica_test
 
 import (
