@@ -27,9 +27,6 @@ func (s *Snapshot) examineShared(found *Findings) {
 			because("It begins the format by itself when that is possible. For now, %s.", s.FormatWaits).
 			do("See the versions of the nodes, and whether a rollback is possible:", "cluster", "status")
 	}
-	for _, text := range s.Others {
-		found.add(levelWarning, "other", "cluster", "%s", text).unsettling()
-	}
 }
 
 // clocks returns the nodes with the earliest and the latest clock, and whether they differ too much.

@@ -29,10 +29,9 @@ type Snapshot struct {
 	Named     map[string]*Stream
 	Autopilot *adminv1.GetAutopilotResponse // may be nil
 
-	Joined, Listed int      // how many nodes have joined so far, and how many cluster.nodes lists
-	FormatWaits    string   // what keeps the newest data format from beginning; "" if nothing does
-	Others         []string // troubles of no known kind, with their remedies
-	Unanswered     bool     // some partitions did not answer, so consumers may be missing
+	Joined, Listed int    // how many nodes have joined so far, and how many cluster.nodes lists
+	FormatWaits    string // what keeps the newest data format from beginning; "" if nothing does
+	Unanswered     bool   // some partitions did not answer, so consumers may be missing
 	Seen           Seen
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
