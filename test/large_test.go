@@ -251,22 +251,3 @@ func TestLargeRecordsOfManyClientsFitInMemory(t *testing.T) {
 		}
 	}
 }
-
-func TestPreviousReleaseStopsAtALargeRecord(t *testing.T) {
-	old, node := harness.Release(t, previousRelease), harness.NewServer(t, harness.Config{})
-	run := func(binary, stdin string, args ...string) harness.Command {
-		return harness.Command{Stdin: stdin, Args: slices.Concat([]string{binary}, args, []string{"--server", node.Address()})}
-	}
-	today := harness.Binary(t, harness.Plain)
-	run(today, "", "stream", "create", "files", "--max-record-bytes", "4MiB").Run(t)
-	run(today, "before\n"+strings.Repeat("x", 3<<20)+"\nafter\n", "pub", "files").Run(t)
-	for _, as := range [][]string{nil, {"--as", "group"}, {"--queue", "jobs"}} {
-		sub := append([]string{"sub", "files", "--format", "%o"}, as...)
-		if said := run(old, "", append(sub, "--count", "3")...).Fail(t); !strings.Contains(said, "offset 1 is larger than 1 MiB") {
-			t.Errorf("sub %v of 0.2.0 says: %s", as, said)
-		}
-		if got := run(today, "", append(sub, "--count", "1")...).Run(t); got != "0" && got != "1" {
-			t.Errorf("sub %v continues at offset %s, after the large record", as, got)
-		}
-	}
-}

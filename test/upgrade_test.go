@@ -4,166 +4,243 @@ package test
 
 import (
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
-	"hash/crc32"
-	"io/fs"
-	"maps"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/testing/harness"
 )
 
-// previousRelease is the commit of version 0.2.0.
-const previousRelease = "d28cc50"
-
-func testUpgrade(t *testing.T, commit, name string) {
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 30))
-	old, today := harness.Release(t, commit), harness.Binary(t, harness.Plain)
-	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Place: func(_ int, cfg *harness.Config) { cfg.Binary = old }}), rng, nil).startLoad()
-	ctx := harness.Context(t)
-	c := harness.Connect(t, r.Addresses())
-	if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "fresh", Replicas: 3}); err != nil {
-		t.Fatal(err)
-	}
-	publishAndConsume(ctx, t, c, "before")
-	replace := func(s *harness.Server, binary string) {
-		r.await(1000)
-		s.Stop()
-		s.Use(binary)
-		r.await(1000)
-		s.Start()
-	}
-	replace(r.Nodes[0], today)
-	replace(r.Nodes[0], old)
-	for i, s := range r.Nodes {
-		replace(s, today)
-		publishAndConsume(ctx, t, c, fmt.Sprint("after upgrade ", i+1))
-	}
-	v := r.finish()
-	report(t, "upgrade from "+name, r.journal, "%d records acknowledged, 0 lost", v.Acked)
-}
+const (
+	// previousRelease is the commit of version 0.3.0. No test builds an older one: test/compat has their data.
+	previousRelease = "4c4a65d2"
+	// previousFormat is the newest data format of that release.
+	previousFormat = 21
+)
 
 // TestUpgradeFromPrevious upgrades the nodes of the previous release one at a time, under load and with default settings.
-func TestUpgradeFromPrevious(t *testing.T) { testUpgrade(t, previousRelease, "the previous release") }
+func TestUpgradeFromPrevious(t *testing.T) {
+	u := startUpgrade(t, newPreviousCluster(t))
+	u.wantFormat(previousFormat)
+	u.upgradeAll()
+	u.finish("upgrade from the previous release")
+}
 
-// TestRollback upgrades all nodes under load and with default settings, and returns them to the previous release. Then it
-// upgrades them again, and ends the rollback.
+// TestUpgradeFromFormat20 does the same with a cluster whose upgrade from 0.2.0 is not finished. The first new node
+// finishes it.
+func TestUpgradeFromFormat20(t *testing.T) {
+	u := startUpgrade(t, previousClusterAtFormat20(t))
+	u.wantFormat(20)
+	u.upgradeAll()
+	u.finish("upgrade from format 20")
+}
+
+// TestUpgradeWhileFormat20IsKept: a new node ends while another one keeps the rollback to 0.2.0, and names that node.
+// The previous release then continues on its directory.
+func TestUpgradeWhileFormat20IsKept(t *testing.T) {
+	u := startUpgrade(t, previousClusterAtFormat20(t))
+	first, holder := u.Nodes[0], u.Nodes[2]
+	holder.UseEnv([]string{storedSecret, "TIDEWIRE_CLUSTER_MAX_FORMAT=20"})
+	u.restart(holder, u.old)
+
+	first.Stop()
+	first.Use(u.today)
+	var holderID uint64
+	for _, n := range u.nodes() {
+		if n.Address == holder.Address() {
+			holderID = n.ID
+		}
+	}
+	u.says(fmt.Sprint(first.TryStart()), fmt.Sprint("cluster.max-format of node ", holderID))
+	first.Use(u.old)
+	first.Start()
+	u.wantFormat(20)
+
+	holder.UseEnv([]string{storedSecret})
+	u.restart(holder, u.old)
+	u.restart(first, u.today)
+	u.wantFormat(previousFormat)
+	u.finish("upgrade after a refusal")
+}
+
+// TestRollback upgrades all nodes under load with cluster.max-format, and returns them to the previous release. Then it
+// upgrades them again without the setting.
 func TestRollback(t *testing.T) {
-	rng := rand.New(rand.NewPCG(harness.Seed(t), 33))
-	old, today := harness.Release(t, previousRelease), harness.Binary(t, harness.Plain)
-	r := newTestCluster(t, harness.NewCluster(t, harness.ClusterConfig{Place: func(_ int, cfg *harness.Config) { cfg.Binary = old }}), rng, nil).startLoad()
-	ctx, c, backups := harness.Context(t), harness.Connect(t, r.Addresses()), t.TempDir()
-	says := func(got any, want string) {
-		t.Helper()
-		if !strings.Contains(fmt.Sprint(got), want) {
-			t.Errorf("want %q in: %v", want, got)
-		}
-	}
-	refusal, _ := exec.CommandContext(ctx, today, "cluster", "upgrade", "--yes", "--server", r.Addresses()).CombinedOutput()
-	says(string(refusal), "runs an older version")
-	r.Tidewire("stream", "create", "fresh", "--replicas", "3")
+	u := startUpgrade(t, newPreviousCluster(t))
+	backups := t.TempDir()
 
-	r.restartWith(today)
-	publishAndConsume(ctx, t, c, "after the upgrade")
-	r.Tidewire("consumer", "pause", "readers")
-	r.Tidewire("consumer", "resume", "readers")
-	r.Tidewire("backup", "create", backups, "--stream", "fresh")
-	r.Tidewire("stream", "edit", "fresh", "--replicas", "2", "--yes")
-	r.Tidewire("stream", "edit", "fresh", "--replicas", "3", "--yes")
-	r.Nodes[0].Kill()
-	r.Nodes[0].Start()
-	says(r.Tidewire("cluster", "status", "--wait", "1m"), "rollback: possible to 0.2.0")
+	u.restartAll(u.today, fmt.Sprint("TIDEWIRE_CLUSTER_MAX_FORMAT=", previousFormat))
+	u.publishAndConsume("after the upgrade")
+	u.Tidewire("consumer", "pause", "readers")
+	u.Tidewire("consumer", "resume", "readers")
+	u.Tidewire("backup", "create", backups, "--stream", "fresh")
+	u.Tidewire("stream", "edit", "fresh", "--replicas", "2", "--yes")
+	u.Tidewire("stream", "edit", "fresh", "--replicas", "3", "--yes")
+	u.Nodes[0].Kill()
+	u.Nodes[0].Start()
+	u.says(u.Tidewire("cluster", "status", "--wait", "1m"), "rollback: possible to 0.3.0")
+	u.wantFormat(previousFormat)
 
-	r.restartWith(old)
-	publishAndConsume(ctx, t, c, "after the rollback")
-	target := harness.NewServer(t, harness.Config{Binary: old}).Address()
-	harness.Command{Args: []string{old, "backup", "restore", backups, "--replicas", "1", "--server", target}}.Run(t)
-	says(harness.Command{Args: []string{old, "sub", "fresh", "--from", "first", "--no-follow", "--server", target}}.Run(t), "after the upgrade")
+	u.restartAll(u.old)
+	u.publishAndConsume("after the rollback")
+	target := harness.NewServer(t, harness.Config{Binary: u.old}).Address()
+	u.runOld(target, "backup", "restore", backups, "--replicas", "1")
+	u.says(u.runOld(target, "sub", "fresh", "--from", "first", "--no-follow"), "after the upgrade")
 
-	r.restartWith(today)
-	r.Tidewire("cluster", "status", "--wait", "1m")
-	says(r.Tidewire("cluster", "upgrade", "--yes"), "uses data format 21 now")
-	for i, end := range []func(){r.Nodes[0].Kill, r.Nodes[1].Stop} {
-		end()
-		s := r.Nodes[i]
-		before := checksums(t, s.Dir())
-		s.Use(old)
-		says(s.TryStart(), "TW-3003")
-		if !maps.Equal(before, checksums(t, s.Dir())) {
-			t.Errorf("the previous release has changed the files of node %d", i+1)
-		}
-		flags := []string{"--join", r.Addresses(), "--replace", fmt.Sprint(i + 1)}
-		says(harness.NewServer(t, harness.Config{Binary: old, Env: harness.ClusterEnv(), Flags: flags, Manual: true}).TryStart(), "uses data format 21")
-		s.Use(today)
-		s.Start() // nothing has replaced it
-		r.await(1000)
-	}
-	report(t, "rollback to the previous release", r.journal, "%d records acknowledged, 0 lost", r.finish().Acked)
+	u.restartAll(u.today)
+	u.awaitNewestFormat()
+	u.publishAndConsume("after the second upgrade")
+	u.finish("rollback to the previous release")
 }
 
-// restartWith restarts one node after the other with a binary and more variables.
-func (r *testCluster) restartWith(binary string, env ...string) {
-	for _, s := range r.Nodes {
-		r.await(1000)
-		s.Stop()
-		s.Use(binary)
-		s.UseEnv(append(env, harness.ClusterEnv()...))
-		s.Start()
-	}
+func newPreviousCluster(t *testing.T) *harness.Cluster {
+	old := harness.Release(t, previousRelease)
+	return harness.NewCluster(t, harness.ClusterConfig{Place: func(_ int, cfg *harness.Config) { cfg.Binary = old }})
 }
 
-// checksums returns those of the files in a data directory, except the lock, which has a process id.
-func checksums(t *testing.T, dir string) map[string]uint32 {
-	t.Helper()
-	sums := make(map[string]uint32)
-	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || d.Name() == "lock" {
-			return err
+// storedSecret is the secret of the clusters in compat/testdata.
+const storedSecret = "TIDEWIRE_CLUSTER_SECRET=only-for-these-test-fixtures"
+
+// previousClusterAtFormat20 starts the previous release on the files of a cluster of 0.2.0.
+func previousClusterAtFormat20(t *testing.T) *harness.Cluster {
+	old := harness.Release(t, previousRelease)
+	dir := harness.Dir(t)
+	harness.Command{Args: []string{"tar", "-xzf", "test/compat/testdata/d28cc50-three-stopped.tgz", "-C", dir}}.Run(t)
+	addresses := []string{harness.FreeAddress(t), harness.FreeAddress(t), harness.FreeAddress(t)}
+	c := harness.NewCluster(t, harness.ClusterConfig{Place: func(node int, cfg *harness.Config) {
+		*cfg = harness.Config{
+			Binary:  old,
+			Dir:     filepath.Join(dir, fmt.Sprint("node", node+1)),
+			Address: addresses[node],
+			Flags:   []string{"--cluster-nodes", strings.Join(addresses, ","), "--tiering-store", filepath.Join(dir, "store")},
+			Env:     []string{storedSecret},
+			Manual:  true,
 		}
-		contents, err := os.ReadFile(path)
-		sums[path] = crc32.ChecksumIEEE(contents)
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-	return sums
+	}})
+	c.Start(c.Nodes...)
+	c.Tidewire("cluster", "status", "--wait", "1m")
+	return c
 }
 
-// publishAndConsume publishes a value, which must be the next one that a durable consumer gets.
-//
-// An old node does not say whether another member has had the partition. If the leader changes before the commit, the member therefore loses
-// its place, and the value may come again. Then publishAndConsume does the same with a further value.
-func publishAndConsume(ctx context.Context, t *testing.T, c *client.Client, value string) {
-	t.Helper()
-	in, err := c.Consumer(ctx, "readers", "fresh")
+// upgrade is a cluster under load whose nodes change between the previous release and this build.
+type upgrade struct {
+	*testCluster
+	old, today string // the binaries
+	ctx        context.Context
+	client     *client.Client
+}
+
+// startUpgrade starts the load, and has the previous release create a consumer group.
+func startUpgrade(t *testing.T, c *harness.Cluster) *upgrade {
+	rng := rand.New(rand.NewPCG(harness.Seed(t), 30))
+	u := &upgrade{
+		old:         harness.Release(t, previousRelease),
+		today:       harness.Binary(t, harness.Plain),
+		testCluster: newTestCluster(t, c, rng, nil).startLoad(),
+		ctx:         harness.Context(t),
+		client:      harness.Connect(t, c.Addresses()),
+	}
+	u.Tidewire("stream", "create", "fresh", "--replicas", "3")
+	u.publishAndConsume("before")
+	return u
+}
+
+// upgradeAll replaces the binary of one node after the other. The first node goes back once on the way.
+func (u *upgrade) upgradeAll() {
+	u.restart(u.Nodes[0], u.today)
+	u.wantFormat(previousFormat)
+	u.restart(u.Nodes[0], u.old)
+	for i, s := range u.Nodes {
+		u.restart(s, u.today)
+		u.publishAndConsume(fmt.Sprint("after upgrade ", i+1))
+	}
+	u.awaitNewestFormat()
+
+	u.runOld(u.Addresses(), "pub", "fresh", "from an old client")
+	u.says(u.runOld(u.Addresses(), "sub", "fresh", "--as", "readers", "--count", "1"), "from an old client")
+}
+
+// restart stops a node, and starts it with a binary. Clients publish before it and meanwhile.
+func (u *upgrade) restart(s *harness.Server, binary string) {
+	u.t.Helper()
+	u.await(1000)
+	s.Stop()
+	s.Use(binary)
+	u.await(1000)
+	s.Start()
+}
+
+// restartAll restarts one node after the other with a binary and more variables.
+func (u *upgrade) restartAll(binary string, env ...string) {
+	u.t.Helper()
+	for _, s := range u.Nodes {
+		s.UseEnv(append(harness.ClusterEnv(), env...))
+		u.restart(s, binary)
+	}
+}
+
+// awaitNewestFormat waits until the cluster has begun the format of this build by itself.
+func (u *upgrade) awaitNewestFormat() {
+	u.t.Helper()
+	u.Tidewire("cluster", "upgrade", "--yes")
+	u.wantFormat(catalog.NewestFormat)
+}
+
+func (u *upgrade) wantFormat(want int) {
+	u.t.Helper()
+	var status struct {
+		Format struct{ Used int } `json:"data_format"`
+	}
+	if err := json.Unmarshal([]byte(u.Tidewire("cluster", "status", "--wait", "1m", "--json")), &status); err != nil {
+		u.t.Fatal(err)
+	}
+	if status.Format.Used != want {
+		u.t.Fatalf("the cluster uses format %d, want %d", status.Format.Used, want)
+	}
+}
+
+// runOld runs a command of the previous release.
+func (u *upgrade) runOld(server string, args ...string) string {
+	u.t.Helper()
+	return harness.Command{Args: append([]string{u.old}, args...), Env: []string{"TIDEWIRE_SERVER=" + server}}.Run(u.t)
+}
+
+func (u *upgrade) says(got, want string) {
+	u.t.Helper()
+	if !strings.Contains(got, want) {
+		u.t.Fatalf("want %q in: %s", want, got)
+	}
+}
+
+// publishAndConsume publishes a value, which must be the next one that the consumer group gets.
+func (u *upgrade) publishAndConsume(value string) {
+	u.t.Helper()
+	in, err := u.client.Consumer(u.ctx, "readers", "fresh")
 	if err != nil {
-		t.Fatal(err)
+		u.t.Fatal(err)
 	}
 	defer in.Close()
-	for uncommitted := []string(nil); ; uncommitted, value = append(uncommitted, value), value+", again" {
-		if _, err := c.Publish(ctx, client.Message{Subject: "fresh", ID: value, Value: []byte(value)}); err != nil {
-			t.Fatal(err)
-		}
-		for rec, err := range in.All(ctx) {
-			if err == nil && string(rec.Value) == value {
-				break
-			}
-			if err != nil || !slices.Contains(uncommitted, string(rec.Value)) {
-				t.Fatalf("got %q, %v; want %q", rec.Value, err, value)
-			}
-		}
-		if err := in.CommitAll(ctx); err == nil {
-			return
-		} else if !errors.Is(err, client.ErrNotHeld) {
-			t.Fatal(err)
-		}
+	if _, err := u.client.Publish(u.ctx, client.Message{Subject: "fresh", ID: value, Value: []byte(value)}); err != nil {
+		u.t.Fatal(err)
 	}
+	for rec, err := range in.All(u.ctx) {
+		if err != nil || string(rec.Value) != value {
+			u.t.Fatalf("got %q, %v; want %q", rec.Value, err, value)
+		}
+		break
+	}
+	if err := in.CommitAll(u.ctx); err != nil {
+		u.t.Fatal(err)
+	}
+}
+
+// finish stops the load, and checks that no publish has failed and no record is lost.
+func (u *upgrade) finish(name string) {
+	u.t.Helper()
+	report(u.t, name, u.journal, "%d records acknowledged, 0 lost", u.testCluster.finish().Acked)
 }

@@ -120,7 +120,6 @@ func tests(o options) []step {
 		test("troubles, their findings and their remedies", "^TestTroubles$", "TIDEWIRE_TROUBLES=all"),
 		test("no findings under bursts", "^TestHealthyBursts$"),
 		test("kills and cut networks under TLS", "^(TestClusterKill|TestClusterPartition|TestClusterDeposed)$", "TIDEWIRE_TLS=1"),
-		test("upgrades from earlier versions", "^(TestUpgrade|TestUpgradeOverRelease|TestUpgradeOneNode|TestRollbackWithMaxFormat)$"),
 		test(fmt.Sprintf("%d power cuts", o.cuts), "^TestPowerCut", fmt.Sprintf("TIDEWIRE_POWER_CUTS=%d", o.cuts)),
 		test(fmt.Sprintf("%d kills", o.kills), "^TestKill$", fmt.Sprintf("TIDEWIRE_KILLS=%d", o.kills)),
 		test("disk faults", "^(TestFailedWrite|TestFailedSyncUnderLoad|TestDiskFull|TestDamage)"),
