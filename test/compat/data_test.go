@@ -5,9 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,17 +13,21 @@ import (
 
 // checkNumbers checks the data of a single node of 9d583a4.
 func (f *fixture) checkNumbers(count int) {
-	var want []string
-	for i := range count {
-		want = append(want, strconv.Itoa(i+1))
-	}
-	f.same("numbers", strings.Fields(f.run("sub", "numbers", "--from", "first", "--no-follow")), want)
+	f.same("numbers", strings.Fields(f.run("sub", "numbers", "--from", "first", "--no-follow")), countTo(count))
 	var streams []string
 	for _, s := range f.streams() {
 		streams = append(streams, s.Name)
 	}
 	f.same("streams", streams, []string{"events", "numbers", "orders"})
 	f.same("the offset of a new record", decode[ack](f, "pub", "numbers", "next"), ack{Offset: count})
+}
+
+// countTo returns the numbers from 1 to last.
+func countTo(last int) (all []string) {
+	for i := range last {
+		all = append(all, strconv.Itoa(i+1))
+	}
+	return all
 }
 
 // checkUsual checks the data that each release with clusters has written, and continues all that was under way.
@@ -252,14 +253,9 @@ func (c consumer) definition() string {
 
 // checkErased looks for the erased records in the files of a node.
 func (f *fixture) checkErased(dir string) {
-	f.must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		contents, err := os.ReadFile(path)
+	f.eachFile(dir, func(path string, contents []byte) {
 		if bytes.Contains(contents, []byte("must-be-erased")) {
 			f.t.Errorf("%s has erased records", path)
 		}
-		return err
-	}))
+	})
 }

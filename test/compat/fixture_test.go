@@ -37,13 +37,19 @@ type fixture struct {
 	survivor bool
 }
 
-// archives returns the names of the archives that match a pattern.
-func archives(pattern string) (names []string) {
-	paths, _ := filepath.Glob(filepath.Join("testdata", pattern+".tgz")) // only a bad pattern is an error
-	for _, path := range paths {
-		names = append(names, strings.TrimSuffix(filepath.Base(path), ".tgz"))
+// archives returns the names of the archives that match the patterns.
+func archives(patterns ...string) (names []string) {
+	for _, pattern := range patterns {
+		paths, _ := filepath.Glob(filepath.Join("testdata", pattern+".tgz")) // only a bad pattern is an error
+		for _, path := range paths {
+			names = append(names, strings.TrimSuffix(filepath.Base(path), ".tgz"))
+		}
 	}
 	return names
+}
+
+func without(all, some []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return slices.Contains(some, name) })
 }
 
 // forEach runs a subtest on each of the named archives.
@@ -129,6 +135,21 @@ func (f *fixture) dataDirs() []string {
 func (f *fixture) has(name string) bool {
 	_, err := os.Stat(filepath.Join(f.dir, name))
 	return err == nil
+}
+
+// eachFile calls visit for each file below a directory.
+func (f *fixture) eachFile(dir string, visit func(path string, contents []byte)) {
+	f.must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		contents, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		visit(path, contents)
+		return nil
+	}))
 }
 
 // prepare makes a node for each data directory, and starts none. The nodes get other addresses than they remember.

@@ -11,20 +11,18 @@ import (
 // floor is the oldest data format that a node writes.
 const floor = 21
 
-// quickToOpen are the archives of TestStoredData. TestOtherStoredData has the rest.
-var quickToOpen = slices.Concat(
-	archives("9d583a4-*"), archives("eb67400-*"), archives("c5d472e-*"), archives("d28cc50-*"),
-	[]string{"4c4a65d2-three-killed", "4c4a65d2-features"},
+// quickWithAll are the archives of TestStoredData. TestStoredMajority opens the killed clusters of these releases.
+var quickWithAll = slices.Concat(
+	without(archives("9d583a4-*", "eb67400-*", "c5d472e-*", "d28cc50-*"), killedClusters),
+	[]string{"4c4a65d2-features"},
 )
 
-// TestStoredData starts all nodes on the files of a release, and checks all that they hold.
-func TestStoredData(t *testing.T) { forEach(t, quickToOpen, (*fixture).openWithAll) }
+// TestStoredData starts all nodes on the files of a release, and checks all that they hold. No command upgrades them.
+func TestStoredData(t *testing.T) { forEach(t, quickWithAll, (*fixture).openWithAll) }
 
 func (f *fixture) openWithAll() {
 	f.prepare()
 	f.start(f.cluster.Nodes...)
-	f.awaitHealth()
-	f.run("cluster", "upgrade", "--yes")
 	f.check()
 	f.finish()
 }
