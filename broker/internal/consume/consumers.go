@@ -23,7 +23,7 @@ type Consumers struct {
 	// Forward publishes a dead letter, or a record that was one; see engine.Engine.Forward.
 	Forward          func(ctx context.Context, subject string, key, batch, id []byte) error
 	OnConsumerChange func(stream uint64, name string)                 // an operator has moved or removed a consumer
-	PauseNATS        func(stream, name string, until time.Time) error // of a NATS consumer; the zero time resumes it
+	PauseNATS        func(stream, name string, until time.Time) error // the zero time resumes the consumer
 	Readers          func(consumer string) []Reader                   // of the groups that this node coordinates; "": of all
 	MayRead          func(id *auth.Identity, filters []string) bool   // that it may not is no refusal
 	RulesOf          func(*replica.Partition) *streamrules.Stream

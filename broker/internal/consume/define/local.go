@@ -1,6 +1,7 @@
 package define
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -21,22 +22,13 @@ func natsConsumer(a *consume.Partition, name string) *consume.View {
 	return nil
 }
 
-// prepareNATS is Prepare for the NATS consumer v. A member joins it as it is.
+// prepareNATS is Prepare for the NATS consumer v.
 func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
-	q.ID = 0
-	if q.Join != wire.JoinDeclare {
-		q = keepingAll(q)
+	misfit, err := admitNATS(a, v, q, who)
+	if misfit != nil && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
+		return false, nil
 	}
-	if err := a.Replica().CheckLeads(); err != nil {
-		return false, err
-	}
-	if err := mayUseLocal(a.Replica().Stream(), v, q, who); err != nil {
-		return false, err
-	}
-	err = checkNATS(v, q, who)
-	if q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
-		return err == nil, nil
-	}
+	err = cmp.Or(err, misfit)
 	return err == nil, err
 }
 
@@ -49,10 +41,23 @@ func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, w
 	if v == nil {
 		return errChanged(q.Consumer)
 	}
-	if ready, err := prepareNATS(a, v, q, who); ready || err != nil {
-		return err
+	misfit, err := admitNATS(a, v, q, who)
+	return cmp.Or(err, misfit)
+}
+
+// admitNATS decides whether q can join the NATS consumer v as it is. misfit is the refusal if q asks for another one.
+func admitNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (misfit, err error) {
+	q.ID = 0
+	if q.Join != wire.JoinDeclare {
+		q = keepingAll(q)
 	}
-	return checkNATS(v, keepingAll(q), who)
+	if err := a.Replica().CheckLeads(); err != nil {
+		return nil, err
+	}
+	if err := mayUseLocal(a.Replica().Stream(), v, q, who); err != nil {
+		return nil, err
+	}
+	return checkNATS(v, q, who), nil
 }
 
 // mayUseLocal returns an error unless the client may use the local consumer v of a stream, and have the settings of q.
