@@ -74,7 +74,10 @@ func (a *Partition) scanLocked() {
 	var now catalogView
 	if a.leads && a.open && !a.part.Gone.Load() {
 		state := a.consumers.Catalog.State()
-		if st := state.Streams[a.part.Stream().ID]; st != nil && !st.HoldsCopies() {
+		st := state.Streams[a.part.Stream().ID]
+		// Below the fence, the stream may be a standby by now, and the catalog would overwrite the settings of its copies.
+		current := st != nil && st.Revision >= a.part.Fence.Load()
+		if current && !st.HoldsCopies() {
 			now = catalogView{state.Consumers, st}
 		}
 	}
