@@ -17,9 +17,6 @@ type Stamp struct {
 
 // StampOf returns the stamp of a catalog.
 func StampOf(state *catalog.State) Stamp {
-	if state.Consumers == nil { // the node joins or migrates
-		return Stamp{}
-	}
 	return Stamp{state.Index, state.Consumers.Last}
 }
 
@@ -29,8 +26,7 @@ func (cs *Consumers) CatchUp(ctx context.Context, to Stamp) error {
 		return nil
 	}
 	err := cs.Catalog.Confirm(ctx)
-	table := cs.Catalog.State().Consumers // nil while the node joins or migrates
-	if table == nil || table.Last < to.Last {
+	if cs.Catalog.State().Consumers.Last < to.Last {
 		return cmp.Or(err, raft.ErrNotLeader)
 	}
 	return nil

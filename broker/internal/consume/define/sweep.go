@@ -41,7 +41,7 @@ func (d *Definer) Sweep(now time.Time) {
 	d.sweeping.Lock()
 	defer d.sweeping.Unlock()
 	state := d.Catalog.State()
-	if state.Consumers == nil || !d.Catalog.Leads() { // it has no consumers while the node joins or migrates
+	if !d.Catalog.Leads() {
 		d.used = nil
 		return
 	}
