@@ -13,7 +13,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/internal/catalog"
-	"github.com/tidewire/tidewire/internal/catalog/definitions"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -81,11 +80,10 @@ func withPrivateStream(t *testing.T) *catalog.State {
 		Fatal: func(err error) { t.Error(err) }})
 	check(err)
 	defer c.Stop()
+	check(c.BeginFloor(t.Context()))
 	_, err = c.CreateStream(t.Context(), catalog.StreamSpec{Name: "private"})
 	check(err)
-	state := *c.State()
-	state.Consumers = new(definitions.Table)
-	return &state
+	return c.State()
 }
 
 // A new field fails this test until lookfacts.go says who may see it.
