@@ -23,11 +23,13 @@ func exchange(cmd *exec.Cmd, job, result any) error {
 	if err != nil {
 		return err
 	}
-	var out, said bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
+	var out, stderr bytes.Buffer
+	cmd.Stdin = bytes.NewReader(in)
+	cmd.Stdout = &out
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		if said.Len() > 0 {
-			err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(said.Bytes()))
+		if stderr.Len() > 0 {
+			err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 		}
 		return err
 	}

@@ -9,11 +9,12 @@ import (
 // baseName is the system that runs a second build of Tidewire.
 const baseName = "tidewire-base"
 
-// chooseCases returns the cases that match pattern, and the events in a list. With neither, it returns the usual cases.
-// The events are among those, unless the run is quick or only for some number of nodes.
+// chooseCases returns the cases that match pattern, followed by the events that list names. If both are empty, it
+// returns the default cases and all events; a quick run, or one for a given number of nodes, omits the events.
 func chooseCases(pattern, list string, all, quick bool, nodes int) (cases []*Case, err error) {
 	if pattern != "" || list == "" {
-		if cases, err = casesLike(pattern, all, nodes); err != nil {
+		cases, err = casesLike(pattern, all, nodes)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -27,8 +28,8 @@ func chooseCases(pattern, list string, all, quick bool, nodes int) (cases []*Cas
 	return append(cases, more...), err
 }
 
-// chooseSystems leaves only some systems in the cases, and returns the cases that still have one. list has their names,
-// separated by commas, or is "all". With base, the second build runs beside each entry of tidewire.
+// chooseSystems removes the systems that list does not name from the cases, and drops cases that end up empty. list is
+// comma-separated, or "all". If base is set, each entry of tidewire is followed by one for the second build.
 func chooseSystems(cases []*Case, list string, base bool) (chosen []*Case, err error) {
 	names := strings.Split(list, ",")
 	for _, name := range names {
@@ -48,7 +49,8 @@ func chooseSystems(cases []*Case, list string, base bool) (chosen []*Case, err e
 		return entries
 	}
 	for _, c := range cases {
-		c.Entries, c.Then = choose(c.Entries), slices.Clone(c.Then)
+		c.Entries = choose(c.Entries)
+		c.Then = slices.Clone(c.Then)
 		for i := range c.Then {
 			c.Then[i].Entries = choose(c.Then[i].Entries)
 		}
@@ -62,8 +64,14 @@ func chooseSystems(cases []*Case, list string, base bool) (chosen []*Case, err e
 	return chosen, nil
 }
 
-// judges reports whether the row measures the systems that a goal compares.
-func (r *Row) judges(g Goal) bool {
+// canEvaluate reports whether the row has results for the systems that the goal compares.
+func (r *Row) canEvaluate(g Goal) bool {
 	mine, err := r.mine()
-	return err == nil && (g.Than == "" || g.Than != mine.System && r.clients(g.Than) > 0)
+	if err != nil {
+		return false
+	}
+	if g.Than == "" {
+		return true
+	}
+	return g.Than != mine.System && r.clients(g.Than) > 0
 }

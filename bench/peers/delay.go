@@ -11,7 +11,10 @@ import (
 )
 
 // A node listens on nearHost. The same port on farHost reaches it with a delay.
-const nearHost, farHost = "127.0.0.1:", "127.0.0.2:"
+const (
+	nearHost = "127.0.0.1:"
+	farHost  = "127.0.0.2:"
+)
 
 // via returns the address at which other nodes reach an address of this node.
 func (n node) via(address string) string {
@@ -26,8 +29,8 @@ func dialNear(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", strings.Replace(address, farHost, nearHost, 1))
 }
 
-// separate puts a round trip between the nodes, until ctx ends.
-func separate(ctx context.Context, nodes []node, roundTrip time.Duration) error {
+// delayPeerTraffic simulates a network with the given round-trip time between the nodes, until ctx ends.
+func delayPeerTraffic(ctx context.Context, nodes []node, roundTrip time.Duration) error {
 	for i := range nodes {
 		n := &nodes[i]
 		n.far = true
@@ -46,6 +49,7 @@ func separate(ctx context.Context, nodes []node, roundTrip time.Duration) error 
 	return nil
 }
 
+// relay is a TCP proxy: it forwards each connection on l to the same port on nearHost, with delay in each direction.
 func relay(ctx context.Context, l net.Listener, delay time.Duration) {
 	for {
 		in, err := l.Accept()
@@ -57,8 +61,8 @@ func relay(ctx context.Context, l net.Listener, delay time.Duration) {
 			in.Close()
 			continue
 		}
-		go carry(out, in, delay)
-		go carry(in, out, delay)
+		go copyDelayed(out, in, delay)
+		go copyDelayed(in, out, delay)
 	}
 }
 
@@ -71,28 +75,29 @@ type packet struct {
 
 var packets = sync.Pool{New: func() any { return new(packet) }}
 
-// carry copies one direction of a connection with a delay, and then closes to.
-func carry(to, from net.Conn, delay time.Duration) {
+// copyDelayed copies one direction of a connection with a delay, and then closes the destination.
+func copyDelayed(to, from net.Conn, delay time.Duration) {
 	defer to.Close()
 	timer, err := finetimer.New()
 	if err != nil {
 		return
 	}
 	defer timer.Close()
-	underWay := make(chan *packet, 4096)
+	inTransit := make(chan *packet, 4096)
 	go func() {
-		defer close(underWay)
+		defer close(inTransit)
 		for {
 			p := packets.Get().(*packet)
 			n, err := from.Read(p.bytes[:])
 			if err != nil {
 				return
 			}
-			p.size, p.due = n, time.Now().Add(delay)
-			underWay <- p
+			p.size = n
+			p.due = time.Now().Add(delay)
+			inTransit <- p
 		}
 	}()
-	for p := range underWay {
+	for p := range inTransit {
 		for wait := time.Until(p.due); wait > 0; wait = time.Until(p.due) {
 			timer.Sleep(wait)
 		}
@@ -113,7 +118,8 @@ func relayGossip(ctx context.Context, n node) error {
 	}
 	context.AfterFunc(ctx, func() { c.Close() })
 	go func() {
-		for b := make([]byte, 64<<10); ; {
+		b := make([]byte, 64<<10)
+		for {
 			size, from, err := c.ReadFrom(b)
 			if err != nil {
 				return

@@ -6,28 +6,53 @@ import (
 	"time"
 )
 
-// distantCases have a delay between the nodes, as between zones and between regions. The clients are beside the leader.
-var distantCases = slices.Concat(apart(2*time.Millisecond, nil, nil), apart(50*time.Millisecond,
-	[]Goal{{Reach: 57_500}, {Of: &p99, Reach: 75_000}}, // 1.15 and 1.5 round trips
-	[]Goal{{Reach: 164}}, // 8 MiB in a round trip
-))
+// distantCases measure three nodes with a simulated network delay between them: 2 ms as between zones, and 50 ms as
+// between regions. The clients reach the leader without a delay.
+var distantCases = slices.Concat(
+	casesWithDelay(2*time.Millisecond, nil, nil),
+	casesWithDelay(50*time.Millisecond, regionLatencyGoals, regionThroughputGoals),
+)
 
-// apart returns the cases for one round trip time, with further goals for the latency and the throughput.
-func apart(roundTrip time.Duration, latencyGoals, throughputGoals []Goal) []Case {
+// Absolute goals for a round trip of 50 ms.
+var (
+	regionLatencyGoals = []Goal{
+		{Reach: 57_500},           // p50 in microseconds: 1.15 round trips
+		{Of: &p99, Reach: 75_000}, // p99 in microseconds: 1.5 round trips
+	}
+	regionThroughputGoals = []Goal{
+		{Reach: 164}, // thousand records a second: 8 MiB in each round trip
+	}
+)
+
+// casesWithDelay returns a latency case and a throughput case for one round-trip time. In both, Tidewire must be at
+// least as good as JetStream, and also meet the given goals.
+func casesWithDelay(roundTrip time.Duration, latencyGoals, throughputGoals []Goal) []Case {
 	name := fmt.Sprintf("3 replicas, %d ms apart, ", roundTrip.Milliseconds())
-	spec := func(connections, calls, size int, rate float64) Spec {
-		s := replicated(publishing(connections, calls, perBatch, size))
-		s.Apart, s.Rate = roundTrip, rate
-		return s
+	delayed := func(s Spec) Spec {
+		s.Kind = publish
+		s.Batch = perBatch
+		s.Apart = roundTrip
+		return replicated(s)
 	}
-	acks := func(clients string, connections int) Case {
-		return Case{Name: name + "300/s from " + clients + ", p50", Spec: spec(connections, 1000, 128, 300), Metric: median, WarmsItself: true,
-			Entries: []Entry{{System: "tidewire"}, {System: "jetstream-always", Client: "raw"}},
-			Goals:   append([]Goal{{Than: "jetstream-always", Reach: 1}}, latencyGoals...)}
+	latencyCase := func(clients string, connections int) Case {
+		return Case{
+			Name:        name + "300/s from " + clients + ", p50",
+			Spec:        delayed(Spec{Connections: connections, InFlight: 1000, Size: 128, Rate: 300}),
+			Metric:      median,
+			WarmsItself: true,
+			Entries:     []Entry{{System: "tidewire"}, {System: "jetstream-always", Client: "raw"}},
+			Goals:       append([]Goal{{Than: "jetstream-always", Reach: 1}}, latencyGoals...),
+		}
 	}
-	latency := acks("1 client", 1)
-	latency.Then = []Case{acks("32 clients", 32)}
-	return []Case{latency, {Name: name + "1 KiB, batching", Spec: spec(1, inFlight, 1024, 0), Metric: throughput, WarmsItself: true,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw"}},
-		Goals:   append([]Goal{{Than: "jetstream", Reach: 1}}, throughputGoals...)}}
+	latency := latencyCase("1 client", 1)
+	latency.Then = []Case{latencyCase("32 clients", 32)}
+	batching := Case{
+		Name:        name + "1 KiB, batching",
+		Spec:        delayed(Spec{Connections: 1, InFlight: inFlight, Size: 1024}),
+		Metric:      throughput,
+		WarmsItself: true,
+		Entries:     []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw"}},
+		Goals:       append([]Goal{{Than: "jetstream", Reach: 1}}, throughputGoals...),
+	}
+	return []Case{latency, batching}
 }

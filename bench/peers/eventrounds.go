@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// EventRow has the rounds of one event on one system.
+// EventRow holds the results of one event (a fault or a bulk operation; see events.go) on one system.
 type EventRow struct {
 	Event       string      `json:"event"`
 	System      string      `json:"system"`
@@ -17,7 +17,7 @@ type EventRow struct {
 	Unsupported string      `json:"unsupported,omitempty"` // why the event cannot run on this machine
 }
 
-// eventCases returns a Case for each event in a list; see eventsNamed.
+// eventCases returns a Case for each event in a comma-separated list, or for every event if the list is "all".
 func eventCases(list string) (cases []*Case, err error) {
 	chosen, err := eventsNamed(list)
 	for _, e := range chosen {
@@ -37,7 +37,8 @@ func (in *runner) measureEvent(ctx context.Context, c *Case) (rows []*EventRow, 
 			name := fmt.Sprintf("%s: %s, round %d of %d", c.Name, row.System, round+1, in.rounds)
 			in.showStatus(name)
 			in.restDisk(ctx, c)
-			switch run, err := in.trial(ctx, c.Event, row.System); {
+			run, err := in.trial(ctx, c.Event, row.System)
+			switch {
 			case ctx.Err() != nil:
 				return nil, ctx.Err()
 			case err != nil:
@@ -47,14 +48,15 @@ func (in *runner) measureEvent(ctx context.Context, c *Case) (rows []*EventRow, 
 				row.Unsupported = run.Unsupported
 			default:
 				row.Runs = append(row.Runs, run)
-				in.printLine(fmt.Sprintf("%s: ack p99 %s ms, max %s ms", name, figure(milli(run.Ack.P99)), figure(milli(run.Ack.Max))))
+				in.printLine(fmt.Sprintf("%s: ack p99 %s ms, max %s ms",
+					name, figure(milli(run.Ack.P99)), figure(milli(run.Ack.Max))))
 			}
 		}
 	}
 	return rows, nil
 }
 
-// trial runs one round in a separate process.
+// trial runs one round of an event in a child process, and returns its result.
 func (in *runner) trial(ctx context.Context, e *event, system string) (*EventRun, error) {
 	dir, err := os.MkdirTemp(in.dir, prefix)
 	if err != nil {
@@ -68,8 +70,17 @@ func (in *runner) trial(ctx context.Context, e *event, system string) (*EventRun
 		isolate(cmd)
 	}
 	run := new(EventRun)
-	err = exchange(cmd, trialJob{Event: e.name, System: system, Dir: dir, Quick: in.quick, WatchStops: in.seesStops,
-		Tools: tools, Binaries: binaries, FirstPort: firstPort}, run)
+	job := trialJob{
+		Event:      e.name,
+		System:     system,
+		Dir:        dir,
+		Quick:      in.quick,
+		WatchStops: in.seesStops,
+		Tools:      tools,
+		Binaries:   binaries,
+		FirstPort:  firstPort,
+	}
+	err = exchange(cmd, job, run)
 	if e.rig == linkRig && cmd.Process == nil {
 		return &EventRun{Unsupported: fmt.Sprint("it needs root, and network namespaces: ", err)}, nil
 	}

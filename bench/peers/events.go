@@ -13,23 +13,25 @@ import (
 // step is a part of an event.
 type step func(*trial, context.Context) error
 
-// event is something that happens to a cluster while the probe runs.
+// event is a fault or a bulk operation that happens to a cluster of three nodes. Meanwhile the probe, a light and
+// steady load, measures what it does to latency. Faults hit one node, the victim.
 type event struct {
 	name    string
 	rig     rig
 	prepare step // runs before the probe starts; may be nil
 	run     step
 	heal    step // ends a fault that run has left; may be nil
-	work    bool // the event has no victim
+	work    bool // the event is planned work, such as a backup, and has no victim
 }
 
-// rig is what the victim needs for a fault. It may add latency, so each rig has an event without the fault.
+// rig is the fault injector that an event needs. A rig may add latency by itself, so each one also has a control event
+// that installs it but causes no fault.
 type rig int
 
 const (
 	noRig   rig = iota
-	linkRig     // see newLink
-	diskRig     // see newSyncGate
+	linkRig     // cuts the victim's network link; see newLink
+	diskRig     // blocks the victim's fsync calls; see newSyncGate
 )
 
 var events = []event{
@@ -77,6 +79,7 @@ func (e event) entries() []Entry {
 	return []Entry{{System: "tidewire"}, {System: "jetstream"}}
 }
 
+// steps returns a step that runs the given ones in order, and stops at the first error.
 func steps(all ...step) step {
 	return func(t *trial, ctx context.Context) error {
 		for _, s := range all {
@@ -90,6 +93,7 @@ func steps(all ...step) step {
 
 func repeat(times int, all ...step) step { return steps(slices.Repeat(all, times)...) }
 
+// wait returns a step that sleeps. In a quick run it sleeps a tenth of the time.
 func wait(seconds float64) step {
 	return func(t *trial, ctx context.Context) error {
 		return sleep(ctx, time.Duration(t.scaled(int(seconds*1000)))*time.Millisecond)
@@ -103,6 +107,7 @@ func revive(t *trial, _ context.Context) error  { return t.server.restart(victim
 func block(t *trial, _ context.Context) error   { return t.setBlocked(true) }
 func unblock(t *trial, _ context.Context) error { return t.setBlocked(false) }
 
+// rollingRestart stops and starts each node in turn, and waits each time until the next one can stop safely.
 func (t *trial) rollingRestart(ctx context.Context) error {
 	for i := range t.server.nodes {
 		if err := t.stopNode(ctx, i, syscall.SIGTERM); err != nil {
@@ -121,7 +126,7 @@ func (t *trial) rollingRestart(ctx context.Context) error {
 	return wait(2)(t, ctx) // leadership returns to the last node
 }
 
-// The stream for bulk work is that of a neighbor.
+// Bulk work uses a second stream. It has the name to which the neighbor process publishes (see neighbor.go).
 var (
 	bulkName = idleStream(0)
 	bulkSpec = Spec{Size: 1 << 10, Partitions: 3}
@@ -129,7 +134,7 @@ var (
 
 const bulkRecords = 500_000
 
-// bulkStream creates and fills the stream for bulk work.
+// bulkStream returns a step that creates the stream for bulk work, and fills it with the given number of records.
 func bulkStream(replicas, records int) step {
 	return func(t *trial, ctx context.Context) error {
 		address, err := t.system.CreateBulk(ctx, t.server, replicas)
@@ -140,11 +145,12 @@ func bulkStream(replicas, records int) step {
 		if err := publishBatches(ctx, t.bulk, uint64(t.scaled(records)), nil); err != nil {
 			return err
 		}
-		_, err = deviceWritten(t.Dir) // syncs
+		_, err = deviceWritten(t.Dir) // called only because it syncs the file system
 		return errors.Join(err, wait(diskRest.Seconds())(t, ctx))
 	}
 }
 
+// batches publishes to the bulk stream at full speed for eight seconds, and records the rate.
 func (t *trial) batches(ctx context.Context) error {
 	t.bulk.Spec.Neighbor = true
 	stop, err := startNeighbor(ctx, t.bulk)

@@ -14,7 +14,7 @@ func TestProbeCountsFromWhenARecordWasDue(t *testing.T) {
 	p := probe{began: time.Now().Add(-time.Minute), records: make([]probed, 2)}
 	first := make([]byte, probeSpec.Size)
 	p.acked(0, nil)
-	if p.complete(dueAt(1)) == nil {
+	if p.checkComplete(dueAt(1)) == nil {
 		t.Error("a record without a delivery is not missing")
 	}
 	p.delivered(first)
@@ -23,11 +23,11 @@ func TestProbeCountsFromWhenARecordWasDue(t *testing.T) {
 	if p.records[0] != before || p.repeated() != 1 || min(before.ack, before.delivery) < time.Minute {
 		t.Errorf("%+v, then %+v with %d repeats", before, p.records[0], p.repeated())
 	}
-	if err := p.complete(dueAt(1)); err != nil {
+	if err := p.checkComplete(dueAt(1)); err != nil {
 		t.Error(err)
 	}
 	p.acked(1, io.EOF)
-	if err := p.complete(dueAt(3)); !errors.Is(err, io.EOF) {
+	if err := p.checkComplete(dueAt(3)); !errors.Is(err, io.EOF) {
 		t.Errorf("a refused and an unsent record: %v", err)
 	}
 }

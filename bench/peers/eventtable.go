@@ -31,14 +31,16 @@ func (r *Report) eventNotes() (notes []string) {
 			notes = append(notes, fmt.Sprintf("%s is left out: %s", row.Event, row.Unsupported))
 		}
 		for _, failure := range row.Failures {
-			notes = append(notes, fmt.Sprintf("A round of %s on %s FAILS, and is not in the medians: %s", row.Event, row.System, failure))
+			notes = append(notes, fmt.Sprintf("A round of %s on %s FAILS, and is not in the medians: %s",
+				row.Event, row.System, failure))
 		}
 	}
 	return notes
 }
 
+// cells returns the line of the event table for this row, in the order of the headings.
 func (row *EventRow) cells() []string {
-	_, _, repeats := spread(row.Runs, func(r *EventRun) float64 { return float64(r.Repeats) })
+	_, _, repeats := spread(row.Runs, func(r *EventRun) float64 { return float64(r.Repeats) }) // the maximum
 	return slices.Concat([]string{row.Event, row.System,
 		row.latencyCell(func(r *EventRun) *bench.Latency { return r.Ack }),
 		row.latencyCell(func(r *EventRun) *bench.Latency { return r.Delivery }),
@@ -48,6 +50,7 @@ func (row *EventRow) cells() []string {
 	}, row.victimCells(), stopCells(row.Runs, func(r *EventRun) *Stops { return r.Stops }))
 }
 
+// latencyCell formats the medians, over all rounds, of p50, p99 and the maximum.
 func (row *EventRow) latencyCell(of func(*EventRun) *bench.Latency) string {
 	return fmt.Sprintf("%s / %s / %s",
 		figure(medianOf(row.Runs, func(r *EventRun) float64 { return milli(of(r).P50) })),
@@ -55,7 +58,8 @@ func (row *EventRow) latencyCell(of func(*EventRun) *bench.Latency) string {
 		figure(medianOf(row.Runs, func(r *EventRun) float64 { return milli(of(r).Max) })))
 }
 
-// victimCells counts a round in which the victim leads until the end as worse than any other.
+// victimCells returns the columns about failover: how many partitions the faulty node led, after how many seconds it
+// led none, and the p99 latencies from then on. A round in which it leads until the end counts as infinitely slow.
 func (row *EventRow) victimCells() []string {
 	relief := func(of func(*Relief) time.Duration) float64 {
 		return medianOf(row.Runs, func(r *EventRun) float64 {

@@ -16,7 +16,9 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// floor is the least that a durable publish costs on a machine; floorserver.go says what it does. Its first node leads.
+// floor is the baseline of the benchmark: a minimal server that does only what a durable publish needs, and so shows
+// the lowest latency that the machine allows. This file has its client side, and floorserver.go the server. The first
+// node is the leader.
 type floor struct{}
 
 func (floor) Name() string  { return "floor" }
@@ -72,17 +74,23 @@ func (f floor) Route(ctx context.Context, address string, spec Spec) (*bench.Rou
 	values := func(yield func([]byte, error) bool) {
 		var frame []byte
 		var err error
-		for r := bufio.NewReader(in); ; {
-			if frame, err = readFloorFrame(r, frame[:0]); err != nil {
+		r := bufio.NewReader(in)
+		for {
+			frame, err = readFloorFrame(r, frame[:0])
+			if err != nil {
 				yield(nil, err)
 				return
 			}
-			if !yield(frame[floorHeader:], nil) {
+			if !yield(frame[floorHeaderBytes:], nil) {
 				return
 			}
 		}
 	}
-	return &bench.Route{Out: out, Values: values, Close: func() { _, _ = out.Close(), in.Close() }}, nil
+	closeBoth := func() {
+		_ = out.Close()
+		_ = in.Close()
+	}
+	return &bench.Route{Out: out, Values: values, Close: closeBoth}, nil
 }
 
 // dialFloor connects to the first node of address, and returns when that has accepted the role.
@@ -92,7 +100,8 @@ func dialFloor(ctx context.Context, address string, role byte) (net.Conn, error)
 	if err != nil {
 		return nil, err
 	}
-	if _, err = c.Write([]byte{role}); err == nil {
+	_, err = c.Write([]byte{role})
+	if err == nil {
 		_, err = readFloorAck(c)
 	}
 	if err != nil {
@@ -139,12 +148,13 @@ func (p *floorPublisher) PublishAsync(_ context.Context, m client.Message, done 
 	return p.send(m)
 }
 
-// complete calls the callbacks, until Close.
+// complete reads acks and calls the callback of each record in order, until Close.
 func (p *floorPublisher) complete() {
 	var completed, acked uint64
 	var err error
 	for done := range p.waiting {
-		if completed++; completed > acked && err == nil {
+		completed++
+		if completed > acked && err == nil {
 			acked, err = readFloorAck(p.conn)
 		}
 		done(client.Ack{}, err)

@@ -18,23 +18,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A node of the floor does only what every durable publish needs. It reads the frames that have arrived, checks them, and sends them to its
-// followers. It writes them to a file, syncs that, and waits until one follower has done the same. Then it sends them to the readers, and
+// The floor is the benchmark's baseline: a server that does only what every durable publish needs. This file is that
+// server. A node reads the frames that have arrived, checks them, and sends them to its followers. It writes them to a
+// file, syncs the file, and waits until one follower has done the same. Then it sends them to the readers, and
 // acknowledges them. It has no index, no elections and no recovery, and it overwrites old records.
 //
-// A connection begins with one byte, its role, and the node answers with an ack of 0. A leader is a writer at its followers. Integers are
-// little-endian:
+// A connection begins with one byte, its role, and the node answers with an ack of 0. A leader is a writer at its
+// followers. Integers are little-endian:
 //
 //	frame  Length u32 | CRC-32C of Value u32 | Value
 //	ack    number of the connection's frames that are durable, u64
 const (
 	floorCommand = "floor" // the argument of the processes that are nodes of the floor
 
-	floorWriter, floorReader = 'w', 'r'
+	floorWriter = 'w' // the role of a connection that sends frames
+	floorReader = 'r' // the role of a connection that receives committed frames
 
-	floorHeader   = 8
-	floorMaxValue = 1 << 20
-	floorFile     = 16 << 20
+	floorHeaderBytes   = 8
+	floorMaxValueBytes = 1 << 20
+	floorFileBytes     = 16 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -45,22 +47,24 @@ func appendFloorFrame(to, value []byte) []byte {
 	return append(to, value...)
 }
 
-// readFloorFrame reads and checks a frame, and appends it to to.
+// readFloorFrame reads a frame, verifies its checksum, and appends the whole frame to the slice to.
 func readFloorFrame(r *bufio.Reader, to []byte) ([]byte, error) {
-	header, err := r.Peek(floorHeader)
+	header, err := r.Peek(floorHeaderBytes)
 	if err != nil {
 		return nil, err
 	}
-	length, sum := binary.LittleEndian.Uint32(header), binary.LittleEndian.Uint32(header[4:])
-	if length > floorMaxValue {
-		return nil, fmt.Errorf("a value of %d bytes is above the limit of %d", length, floorMaxValue)
+	length := binary.LittleEndian.Uint32(header)
+	sum := binary.LittleEndian.Uint32(header[4:])
+	if length > floorMaxValueBytes {
+		return nil, fmt.Errorf("a value of %d bytes is above the limit of %d", length, floorMaxValueBytes)
 	}
-	at, size := len(to), floorHeader+int(length)
+	at := len(to)
+	size := floorHeaderBytes + int(length)
 	to = slices.Grow(to, size)[:at+size]
 	if _, err := io.ReadFull(r, to[at:]); err != nil {
 		return nil, err
 	}
-	if crc32.Checksum(to[at+floorHeader:], castagnoli) != sum {
+	if crc32.Checksum(to[at+floorHeaderBytes:], castagnoli) != sum {
 		return nil, errors.New("a frame has a wrong checksum")
 	}
 	return to, nil
@@ -88,13 +92,15 @@ func runFloor(ctx context.Context, args []string) error {
 	}
 	defer file.Close()
 	n := &floorNode{confirmed: make(chan uint64, 1024)}
-	if n.store, err = ringIn(file); err != nil {
+	n.store, err = newRingWriter(file)
+	if err != nil {
 		return err
 	}
 	for _, address := range args[2:] {
 		c, err := dialFloor(ctx, address, floorWriter)
-		for ; err != nil && ctx.Err() == nil; c, err = dialFloor(ctx, address, floorWriter) { // it starts at the same time
+		for err != nil && ctx.Err() == nil { // the follower starts at the same time, and may not listen yet
 			time.Sleep(10 * time.Millisecond)
+			c, err = dialFloor(ctx, address, floorWriter)
 		}
 		if err != nil {
 			return err
@@ -120,18 +126,19 @@ func runFloor(ctx context.Context, args []string) error {
 	}
 }
 
-// ringIn fills file with zeros, so that later syncs need not change its length or its blocks. It returns a function that writes durably after
-// the last write, or at the start if the file is full.
-func ringIn(file *os.File) (store func([]byte) error, err error) {
-	zeros := make([]byte, 64<<10) // as a node writes them: small writes into larger pieces of the page cache are slower
-	for range floorFile / len(zeros) {
+// newRingWriter makes file a ring buffer. It fills the file with zeros, so that later syncs need not change its length
+// or its blocks. The returned function writes after the previous write, or at the start if the file is full, and syncs.
+func newRingWriter(file *os.File) (store func([]byte) error, err error) {
+	zeros := make([]byte, 64<<10) // as Tidewire does: small writes into larger pieces of the page cache are slower
+	for range floorFileBytes / len(zeros) {
 		if _, err := file.Write(zeros); err != nil {
 			return nil, err
 		}
 	}
-	fd, position := int(file.Fd()), 0
-	return func(b []byte) error {
-		if position+len(b) > floorFile {
+	fd := int(file.Fd())
+	position := 0
+	store = func(b []byte) error {
+		if position+len(b) > floorFileBytes {
 			position = 0
 		}
 		if _, err := file.WriteAt(b, int64(position)); err != nil {
@@ -139,14 +146,19 @@ func ringIn(file *os.File) (store func([]byte) error, err error) {
 		}
 		position += len(b)
 		return unix.Fdatasync(fd)
-	}, file.Sync()
+	}
+	return store, file.Sync()
 }
 
 // follow adds the follower at the other end of c.
 func (n *floorNode) follow(c net.Conn) {
 	n.followers = append(n.followers, c)
 	go func() {
-		for acked, err := readFloorAck(c); err == nil; acked, err = readFloorAck(c) {
+		for {
+			acked, err := readFloorAck(c)
+			if err != nil {
+				return
+			}
 			n.confirmed <- acked
 		}
 	}()
@@ -168,15 +180,23 @@ func (n *floorNode) serve(c net.Conn) error {
 		return err
 	}
 	var frames []byte
-	for durable := uint64(0); ; {
+	var durable uint64
+	for {
 		binary.LittleEndian.PutUint64(ack, durable)
 		if _, err := c.Write(ack); err != nil {
 			return err
 		}
+		// Wait for one frame. Then add those that have already arrived, up to a size limit, to commit them together.
+		frames = frames[:0]
 		count := uint64(0)
-		for frames = frames[:0]; count == 0 || r.Buffered() > 0 && len(frames) < floorMaxValue; count++ {
-			if frames, err = readFloorFrame(r, frames); err != nil {
+		for {
+			frames, err = readFloorFrame(r, frames)
+			if err != nil {
 				return err
+			}
+			count++
+			if r.Buffered() == 0 || len(frames) >= floorMaxValueBytes {
+				break
 			}
 		}
 		if err := n.commit(frames, count); err != nil {
@@ -199,7 +219,11 @@ func (n *floorNode) commit(frames []byte, count uint64) error {
 	if err := n.store(frames); err != nil {
 		return err
 	}
-	for len(n.followers) > 0 && <-n.confirmed < n.frames { // the slower follower's acks of earlier frames do not count
+	for len(n.followers) > 0 {
+		acked := <-n.confirmed
+		if acked >= n.frames { // a lower ack is from the slower follower, for earlier frames
+			break
+		}
 	}
 	n.readers = slices.DeleteFunc(n.readers, func(c net.Conn) bool {
 		_, err := c.Write(frames)

@@ -15,10 +15,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The clients in this file get the newest record of a key instead of publishing one. The key is the subject of the message that
-// PublishAsync is given, and the answer counts as the ack.
+// This file has the clients for the "get by key" case. They implement bench.Publisher only to reuse the load generator
+// of bench.Publish: their PublishAsync publishes nothing, but requests the newest record of a key. The key is the
+// subject of the message, and the answer counts as the ack.
 
-// keyed is a Tidewire client that gives each record its subject as its key.
+// keyed fills the stream for that case: it is a Tidewire client that uses each record's subject as its key.
 type keyed struct{ *client.Client }
 
 func (k keyed) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
@@ -26,8 +27,11 @@ func (k keyed) PublishAsync(ctx context.Context, m client.Message, done func(cli
 	return k.Client.PublishAsync(ctx, m, done)
 }
 
-// getter sends FETCH frames on one connection to a Tidewire node. It writes them when it has no free slot for another one. So it has
-// fewer slots than the sender may have calls in flight: otherwise the sender would wait for answers to frames that are not sent.
+// getter sends FETCH frames on one connection to a Tidewire node. Each request takes a slot until it is answered.
+//
+// The getter buffers the frames, and writes them only when it runs out of slots. It therefore has one slot fewer than
+// the load generator's limit of calls in flight. Otherwise the generator would stop at its limit, and wait for answers
+// to frames that are still in the buffer.
 type getter struct {
 	conn    net.Conn
 	stream  uint64
@@ -62,8 +66,14 @@ func newGetter(ctx context.Context, address string, inFlight int) (*getter, erro
 	for i := range g.slots {
 		g.free <- uint32(i)
 	}
-	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RoleClient, Features: wire.FeatureLatest,
-		FrameLimit: wire.DefaultFrameLimit, Client: "bench"}
+	hello := wire.Hello{
+		MinVersion: wire.Version,
+		MaxVersion: wire.Version,
+		Role:       wire.RoleClient,
+		Features:   wire.FeatureLatest,
+		FrameLimit: wire.DefaultFrameLimit,
+		Client:     "bench",
+	}
 	g.out = hello.AppendTo([]byte(wire.Magic), 0)
 	g.running.Go(g.read)
 	return g, g.write()
@@ -84,14 +94,16 @@ func (g *getter) read() {
 		in = append(in, buf[:n]...)
 		at := 0
 		for err == nil {
-			f, size, bad := wire.Decode(in[at:], wire.DefaultFrameLimit)
-			if errors.Is(bad, wire.ErrShort) {
+			f, size, decodeErr := wire.Decode(in[at:], wire.DefaultFrameLimit)
+			if errors.Is(decodeErr, wire.ErrShort) {
 				break
 			}
-			if err = bad; err == nil {
-				at += size
-				err = g.answered(f)
+			if decodeErr != nil {
+				err = decodeErr
+				break
 			}
+			at += size
+			err = g.handleAnswer(f)
 		}
 		in = in[:copy(in, in[at:])]
 		if err != nil {
@@ -103,19 +115,20 @@ func (g *getter) read() {
 	}
 }
 
-func (g *getter) answered(f wire.Frame) error {
+// handleAnswer completes the call that f answers. It returns an error if f is an ERROR frame.
+func (g *getter) handleAnswer(f wire.Frame) error {
 	switch {
 	case f.Op == wire.OpError:
 		var e wire.Error
 		return errors.Join(e.Decode(f.Body), &e)
 	case f.Op != wire.OpRecords || f.Corr == 0 || int(f.Corr) > len(g.slots):
-		return nil // WELCOME, or news of the cluster
+		return nil // WELCOME, or a topology update
 	}
 	i := f.Corr - 1
 	g.mu.Lock()
 	key := g.slots[i].key
 	g.mu.Unlock()
-	g.finish(i, hasKey(f.Body, key))
+	g.finish(i, checkKey(f.Body, key))
 	return nil
 }
 
@@ -131,8 +144,8 @@ func (g *getter) finish(i uint32, err error) {
 	}
 }
 
-// hasKey returns an error unless the body of a RECORDS has an undamaged record with this key.
-func hasKey(body []byte, key string) error {
+// checkKey returns an error unless the body of a RECORDS frame has an intact record with this key.
+func checkKey(body []byte, key string) error {
 	var h wire.RecordsHeader
 	runs, err := h.Decode(body)
 	if err != nil {
@@ -159,6 +172,7 @@ func hasKey(body []byte, key string) error {
 	return err
 }
 
+// PublishAsync requests the newest record of the key m.Subject, and calls done when it has arrived.
 func (g *getter) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
 	var i uint32
 	select {
@@ -174,7 +188,7 @@ func (g *getter) PublishAsync(ctx context.Context, m client.Message, done func(c
 		}
 	}
 	g.mu.Lock()
-	g.slots[i] = getSlot{m.Subject, done}
+	g.slots[i] = getSlot{key: m.Subject, done: done}
 	g.mu.Unlock()
 	q := wire.Fetch{Stream: g.stream, Read: wire.ReadLinearizable, Latest: 1, Key: m.Subject}
 	g.out = q.AppendTo(g.out, i+1)
@@ -198,7 +212,8 @@ func (g *getter) Close() error {
 type natsGetter struct{ *natsRaw }
 
 func (g natsGetter) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
-	m.Subject, m.Value = "$JS.API.DIRECT.GET."+subject+"."+m.Subject, nil
+	m.Subject = "$JS.API.DIRECT.GET." + subject + "." + m.Subject
+	m.Value = nil
 	return g.natsRaw.PublishAsync(ctx, m, done)
 }
 

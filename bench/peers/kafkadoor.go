@@ -13,13 +13,13 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// kafkaDoor is Tidewire with its load from franz-go, a client of Kafka. The client is idempotent, and has its defaults but for compression
-// and a pool of records.
-type kafkaDoor struct{ tidewire }
+// tidewireKafka is Tidewire measured over its Kafka protocol, with the Kafka client franz-go. The producer is
+// idempotent. The client keeps its default settings, except for compression, its buffer limit and a pool of records.
+type tidewireKafka struct{ tidewire }
 
-func (kafkaDoor) Name() string { return "tidewire-kafka" }
+func (tidewireKafka) Name() string { return "tidewire-kafka" }
 
-func (k kafkaDoor) Command(nodes []node, i int) (*exec.Cmd, error) {
+func (k tidewireKafka) Command(nodes []node, i int) (*exec.Cmd, error) {
 	cmd, err := k.tidewire.Command(nodes, i)
 	if err == nil {
 		cmd.Args = append(cmd.Args, "--kafka-enabled")
@@ -27,19 +27,24 @@ func (k kafkaDoor) Command(nodes []node, i int) (*exec.Cmd, error) {
 	return cmd, err
 }
 
-func (kafkaDoor) Publisher(_ context.Context, address string, spec Spec) (bench.Publisher, error) {
+func (tidewireKafka) Publisher(_ context.Context, address string, spec Spec) (bench.Publisher, error) {
 	compression := kgo.NoCompression()
 	if spec.Compress {
 		compression = kgo.SnappyCompression()
 	}
-	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ProducerBatchCompression(compression), kgo.MaxBufferedRecords(2*spec.InFlight))
+	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ProducerBatchCompression(compression),
+		kgo.MaxBufferedRecords(2*spec.InFlight))
 	return kafkaPublisher{c}, err
 }
 
+// kafkaPublisher adapts franz-go to bench.Publisher.
 type kafkaPublisher struct{ *kgo.Client }
 
 func (p kafkaPublisher) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
-	p.Produce(ctx, &kgo.Record{Topic: m.Subject, Value: m.Value}, func(r *kgo.Record, err error) { done(client.Ack{Offset: uint64(r.Offset)}, err) })
+	record := &kgo.Record{Topic: m.Subject, Value: m.Value}
+	p.Produce(ctx, record, func(r *kgo.Record, err error) {
+		done(client.Ack{Offset: uint64(r.Offset)}, err)
+	})
 	return nil
 }
 
@@ -53,9 +58,11 @@ func (p kafkaPublisher) Close() error {
 	return nil
 }
 
-func (kafkaDoor) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
-	r, began := &bench.Result{Workload: "sub", Subject: subject, Partitions: 1, Connections: 1}, time.Now()
-	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ConsumeTopics(subject), kgo.WithPools(new(recordPool)))
+func (tidewireKafka) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
+	r := &bench.Result{Workload: "sub", Subject: subject, Partitions: 1, Connections: 1}
+	began := time.Now()
+	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ConsumeTopics(subject),
+		kgo.WithPools(new(recordPool)))
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +73,8 @@ func (kafkaDoor) Replay(ctx context.Context, address string, spec Spec) (*bench.
 			return nil, err
 		}
 		fetched.EachRecord(func(record *kgo.Record) {
-			r.Records, r.Bytes = r.Records+1, r.Bytes+uint64(len(record.Value))
+			r.Records++
+			r.Bytes += uint64(len(record.Value))
 			record.Recycle()
 		})
 	}
@@ -88,9 +96,24 @@ func (p *recordPool) PutRecords(records []kgo.Record) { p.Put(&records) }
 
 // kafkaClientCases compare franz-go with Tidewire's own client. vary places a load on one node or on three.
 func kafkaClientCases(prefix string, vary func(Spec) Spec) []Case {
-	both, half := []Entry{{System: "tidewire-kafka"}, {System: "tidewire"}}, []Goal{{Than: "tidewire", Reach: 0.5}}
+	entries := []Entry{{System: "tidewire-kafka"}, {System: "tidewire"}}
+	halfOfNative := []Goal{{Than: "tidewire", Reach: 0.5}}
 	return []Case{
-		{Name: prefix + "franz-go, batching", Spec: vary(publishing(1, inFlight, perBatch, 128)), Metric: throughput, Entries: both, Goals: half, WarmsItself: true},
-		{Name: prefix + "franz-go, replay", Spec: vary(Spec{Kind: replay, Size: 128}), Fill: 2_000_000, Metric: throughput, Entries: both, Goals: half},
+		{
+			Name:        prefix + "franz-go, batching",
+			Spec:        vary(Spec{Kind: publish, Connections: 1, InFlight: inFlight, Batch: perBatch, Size: 128}),
+			Metric:      throughput,
+			Entries:     entries,
+			Goals:       halfOfNative,
+			WarmsItself: true,
+		},
+		{
+			Name:    prefix + "franz-go, replay",
+			Spec:    vary(Spec{Kind: replay, Size: 128}),
+			Fill:    2_000_000,
+			Metric:  throughput,
+			Entries: entries,
+			Goals:   halfOfNative,
+		},
 	}
 }

@@ -8,14 +8,15 @@ import (
 
 const never = time.Duration(math.MaxInt64)
 
-// leadership follows which partitions the victim leads. A partition counts as the victim's until another node leads it.
+// leadership tracks which partitions the victim leads, to measure how long failover takes. The victim is the node
+// that an event injects faults into. A partition counts as the victim's until another node leads it.
 type leadership struct {
 	mu   sync.Mutex // guards all fields
 	led  map[int]bool
 	lost time.Time // when the victim last lost a partition
 }
 
-// note takes the news that a partition has a leader.
+// note records that a partition has a leader, which is the victim or another node.
 func (l *leadership) note(partition int, isVictim bool, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -27,7 +28,8 @@ func (l *leadership) note(partition int, isVictim bool, now time.Time) {
 	}
 }
 
-// state returns how many partitions the victim leads, and from which time after start it has led none, or never.
+// state returns how many partitions the victim leads. relieved is the time from start until the victim lost its last
+// partition, or never if it still leads one.
 func (l *leadership) state(start time.Time) (leads int, relieved time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -29,30 +29,31 @@ const (
 
 // Spec describes a load on one stream, from one or more connections.
 type Spec struct {
-	Kind        string        `json:"kind"`
-	Client      string        `json:"client,omitempty"` // which client of the system
-	Connections int           `json:"connections,omitempty"`
-	InFlight    int           `json:"in_flight,omitempty"` // most calls without an answer, on each connection
-	Batch       int           `json:"batch,omitempty"`     // most records in a batch
-	Size        int           `json:"size,omitempty"`      // bytes in each value
-	Partitions  int           `json:"partitions,omitempty"`
-	Replicas    int           `json:"replicas,omitempty"`  // of each stream, on as many nodes; 0 means one node
-	Streams     int           `json:"streams,omitempty"`   // number of streams; all but one stay empty
-	MaxBytes    uint64        `json:"max_bytes,omitempty"` // most bytes that a partition keeps; 0: no limit
-	Subjects    int           `json:"subjects,omitempty"`  // records take turns on so many subjects, and a replay reads one of them; 0 means one subject
-	Redundant   bool          `json:"redundant,omitempty"` // values compress to a quarter; otherwise they do not compress
-	Compress    bool          `json:"compress,omitempty"`
-	Readers     int           `json:"readers,omitempty"`   // consumers that replay the stream during the load
-	ReadRate    float64       `json:"read_rate,omitempty"` // bytes a second for each reader
-	Rate        float64       `json:"rate,omitempty"`      // records a second; 0: no limit
-	Records     uint64        `json:"records,omitempty"`
-	Warmup      time.Duration `json:"warmup_ns,omitempty"`
-	Duration    time.Duration `json:"duration_ns,omitempty"`
-	Cold        bool          `json:"cold,omitempty"`  // empty the page cache first
-	Keyed       bool          `json:"keyed,omitempty"` // Tidewire's records have their subject as their key, for get
+	Kind        string `json:"kind"`
+	Client      string `json:"client,omitempty"` // which client of the system
+	Connections int    `json:"connections,omitempty"`
+	InFlight    int    `json:"in_flight,omitempty"` // most calls without an answer, on each connection
+	Batch       int    `json:"batch,omitempty"`     // most records in a batch
+	Size        int    `json:"size,omitempty"`      // bytes in each value
+	Partitions  int    `json:"partitions,omitempty"`
+	Replicas    int    `json:"replicas,omitempty"`  // of each stream, on as many nodes; 0 means one node
+	Streams     int    `json:"streams,omitempty"`   // number of streams; all but one stay empty
+	MaxBytes    uint64 `json:"max_bytes,omitempty"` // most bytes that a partition keeps; 0: no limit
+	// Subjects: records rotate over this many subjects, and a replay reads one of them; 0 means one subject.
+	Subjects  int           `json:"subjects,omitempty"`
+	Redundant bool          `json:"redundant,omitempty"` // values compress to a quarter; otherwise they do not compress
+	Compress  bool          `json:"compress,omitempty"`
+	Readers   int           `json:"readers,omitempty"`   // consumers that replay the stream during the load
+	ReadRate  float64       `json:"read_rate,omitempty"` // bytes a second for each reader
+	Rate      float64       `json:"rate,omitempty"`      // records a second; 0: no limit
+	Records   uint64        `json:"records,omitempty"`
+	Warmup    time.Duration `json:"warmup_ns,omitempty"`
+	Duration  time.Duration `json:"duration_ns,omitempty"`
+	Cold      bool          `json:"cold,omitempty"`  // empty the page cache first
+	Keyed     bool          `json:"keyed,omitempty"` // Tidewire's records have their subject as their key, for get
 
 	Steady   bool `json:"steady,omitempty"`   // the load appears in the steady table
-	Keys     int  `json:"keys,omitempty"`     // records take turns on so many keys
+	Keys     int  `json:"keys,omitempty"`     // records rotate over this many keys
 	Group    bool `json:"group,omitempty"`    // a round trip ends at a consumer group
 	Neighbor bool `json:"neighbor,omitempty"` // the second stream takes batches at full speed during the load
 
@@ -61,7 +62,7 @@ type Spec struct {
 	Apart time.Duration `json:"apart_ns,omitempty"` // the round trip between the nodes
 
 	ToSource time.Duration `json:"to_source_ns,omitempty"` // the round trip between a mirror's process and its source
-	ToTarget time.Duration `json:"to_target_ns,omitempty"` // and its target
+	ToTarget time.Duration `json:"to_target_ns,omitempty"` // the round trip between a mirror's process and its target
 }
 
 // selected returns how many records a replay must find.
@@ -92,7 +93,8 @@ func (s *Spec) captured() string {
 	return subject + ".>"
 }
 
-// job describes the work of a separate process. Each load runs in its own process, so that it does not share a heap with another.
+// job describes the work of a separate process. Each load runs in its own process, so that it does not share a heap
+// with another.
 type job struct {
 	System  string `json:"system"`
 	Address string `json:"address"`
@@ -105,8 +107,8 @@ type job struct {
 	WatchStops bool `json:"watch_stops,omitempty"`
 }
 
-// Run is the result of running a Spec once. Costs cover the whole load and all its records, including the warm-up. Costs of the
-// server cover all its nodes.
+// Run is the result of running a Spec once. Costs cover the whole load and all its records, including the warm-up.
+// Costs of the server cover all its nodes.
 type Run struct {
 	Result           *bench.Result `json:"result"`
 	ServerCPU        float64       `json:"server_cpu_us_per_record"` // user and system time
@@ -115,18 +117,19 @@ type Run struct {
 	Anonymous        int64         `json:"server_anonymous_bytes"`
 	Largest          int64         `json:"largest_node_resident_bytes"`
 	LargestAnonymous int64         `json:"largest_node_anonymous_bytes"`
-	Busy             float64       `json:"server_cores"`                            // cores that the server used on average
-	Busiest          float64       `json:"busiest_node_cores"`                      // cores that the busiest node used
-	Read             float64       `json:"read_bytes_per_second,omitempty"`         // by each consumer that ran during the load
-	Stored           int64         `json:"stored_bytes"`                            // bytes on the disk at the end
-	Kept             int64         `json:"kept_bytes,omitempty"`                    // part of Stored in the segments of Tidewire's partitions
-	Device           float64       `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
-	Allocs           float64       `json:"client_allocations_per_batch"`
-	Syncs            float64       `json:"syncs_per_second,omitempty"`
-	Neighbor         float64       `json:"neighbor_records_per_second,omitempty"`
-	Deleted          int           `json:"segments_deleted,omitempty"`     // of those that existed when the load began
-	PerRoundTrip     float64       `json:"bytes_per_round_trip,omitempty"` // of values that a mirror has copied
-	Stops            *Stops        `json:"machine_stops,omitempty"`
+	Busy             float64       `json:"server_cores"`                    // cores that the server used on average
+	Busiest          float64       `json:"busiest_node_cores"`              // cores that the busiest node used
+	Read             float64       `json:"read_bytes_per_second,omitempty"` // by each consumer that ran during the load
+	Stored           int64         `json:"stored_bytes"`                    // bytes on the disk at the end
+	// Kept: part of Stored in the segments of Tidewire's partitions.
+	Kept         int64   `json:"kept_bytes,omitempty"`
+	Device       float64 `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
+	Allocs       float64 `json:"client_allocations_per_batch"`
+	Syncs        float64 `json:"syncs_per_second,omitempty"`
+	Neighbor     float64 `json:"neighbor_records_per_second,omitempty"`
+	Deleted      int     `json:"segments_deleted,omitempty"`     // of those that existed when the load began
+	PerRoundTrip float64 `json:"bytes_per_round_trip,omitempty"` // of values that a mirror has copied
+	Stops        *Stops  `json:"machine_stops,omitempty"`
 }
 
 // runJob reads a job, runs it, and writes the Run.
@@ -152,7 +155,8 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	var syncs syncCounter
 	if j.CountSyncs {
-		if syncs, err = countSyncs(j.Pids, j.Dir); err != nil {
+		syncs, err = countSyncs(j.Pids, j.Dir)
+		if err != nil {
 			return err
 		}
 		defer syncs.close()
@@ -168,8 +172,10 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	var began time.Time
 	var syncedBefore uint64
-	begin := func() (err error) { // leaves out the costs so far: of syncing the file system in measureUsage, and of connecting
-		if before.CPU, err = cpuOfEach(j.Pids); err == nil {
+	// begin starts the measurement. It excludes the costs so far: the sync in measureUsage, and connecting.
+	begin := func() (err error) {
+		before.CPU, err = cpuOfEach(j.Pids)
+		if err == nil {
 			syncedBefore, err = syncs.count()
 		}
 		began = time.Now()
@@ -205,7 +211,8 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	deleted := countDeleted(segments)
 	if r.Voters > 0 && (r.Voters != max(1, j.Spec.Replicas) || 2*r.Quorum <= r.Voters) {
-		return fmt.Errorf("an ack names %d of %d replicas, but the stream has %d", r.Quorum, r.Voters, max(1, j.Spec.Replicas))
+		return fmt.Errorf("an ack names %d of %d replicas, but the stream has %d",
+			r.Quorum, r.Voters, max(1, j.Spec.Replicas))
 	}
 	read, err := beside.stop()
 	if err != nil {
@@ -223,20 +230,35 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	stored, err := allocated(j.Dir)
+	stored, err := diskUsage(j.Dir)
 	if err != nil {
 		return err
 	}
-	kept, err := allocated(filepath.Join(j.Dir, "data", "partitions"))
+	kept, err := diskUsage(filepath.Join(j.Dir, "data", "partitions"))
 	if err != nil {
 		return err
 	}
 	n := float64(max(1, records.Load()+neighbor))
 	cpu, most := after.since(before)
-	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
-		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous, Stops: stops, Deleted: deleted,
-		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
-	run.Syncs, run.Neighbor = float64(synced-syncedBefore)/took.Seconds(), float64(neighbor)/took.Seconds()
+	run := Run{
+		Result:           r,
+		Busy:             cpu.Seconds() / took.Seconds(),
+		Busiest:          most.Seconds() / took.Seconds(),
+		Read:             read,
+		Stored:           stored,
+		Kept:             kept,
+		ServerCPU:        micro(cpu) / n,
+		ClientCPU:        micro(now-mine) / n,
+		Resident:         after.Resident,
+		Anonymous:        after.Anonymous,
+		Largest:          after.Largest,
+		LargestAnonymous: after.LargestAnonymous,
+		Stops:            stops,
+		Deleted:          deleted,
+		Allocs:           float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch)),
+	}
+	run.Syncs = float64(synced-syncedBefore) / took.Seconds()
+	run.Neighbor = float64(neighbor) / took.Seconds()
 	if before.Device >= 0 && (j.Spec.Kind == publish || j.Spec.Steady) {
 		run.Device = float64(after.Device-before.Device) / (n * float64(j.Spec.Size))
 	}
@@ -246,8 +268,10 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 func micro(d time.Duration) float64 { return float64(d) / 1e3 }
 func milli(d time.Duration) float64 { return float64(d) / 1e6 }
 
-// load runs the load of spec. If that publishes, it calls connected each time that it has connected.
-func load(ctx context.Context, system System, address string, spec Spec, records *atomic.Uint64, connected func() error) (*bench.Result, error) {
+// load runs the load that spec describes. A load that publishes calls connected after each connection is opened.
+func load(
+	ctx context.Context, system System, address string, spec Spec, records *atomic.Uint64, connected func() error,
+) (*bench.Result, error) {
 	if spec.Kind == replay {
 		r, err := replays(ctx, system, address, spec)
 		if err == nil {
@@ -262,29 +286,55 @@ func load(ctx context.Context, system System, address string, spec Spec, records
 		return &bench.Result{Workload: idle, Took: spec.Duration}, nil
 	}
 	if spec.Kind == roundTrip {
-		return bench.RoundTrip(ctx, bench.RoundTripConfig{Server: address, Subject: subject, Size: spec.Size, Rate: spec.Rate, Keys: spec.Keys,
-			Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Progress: records, Timeout: answerTimeout,
+		return bench.RoundTrip(ctx, bench.RoundTripConfig{
+			Server:   address,
+			Subject:  subject,
+			Size:     spec.Size,
+			Rate:     spec.Rate,
+			Keys:     spec.Keys,
+			Duration: spec.Duration,
+			Warmup:   explicitNone(spec.Warmup),
+			Progress: records,
+			Timeout:  answerTimeout,
 			Open: func(ctx context.Context) (*bench.Route, error) {
 				route, err := openRoute(ctx, system, address, spec)
 				return route, errors.Join(err, connected())
-			}})
+			},
+		})
 	}
 	if spec.Kind != publish && spec.Kind != get {
 		return nil, errors.New("there is no load called " + spec.Kind)
 	}
-	return bench.Publish(ctx, bench.PublishConfig{Server: address, Subject: subject, Subjects: spec.Subjects, Redundant: spec.Redundant, Partitions: spec.Partitions,
-		Connections: spec.Connections, InFlight: spec.InFlight, Batch: spec.Batch, Size: spec.Size, Records: spec.Records, Keys: spec.Keys,
-		Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Rate: spec.Rate, Progress: records, Timeout: answerTimeout,
+	return bench.Publish(ctx, bench.PublishConfig{
+		Server:      address,
+		Subject:     subject,
+		Subjects:    spec.Subjects,
+		Redundant:   spec.Redundant,
+		Partitions:  spec.Partitions,
+		Connections: spec.Connections,
+		InFlight:    spec.InFlight,
+		Batch:       spec.Batch,
+		Size:        spec.Size,
+		Records:     spec.Records,
+		Keys:        spec.Keys,
+		Duration:    spec.Duration,
+		Warmup:      explicitNone(spec.Warmup),
+		Rate:        spec.Rate,
+		Progress:    records,
+		Timeout:     answerTimeout,
 		Dial: func(ctx context.Context) (bench.Publisher, error) {
 			p, err := system.Publisher(ctx, address, spec)
 			return p, errors.Join(err, connected())
-		}})
+		},
+	})
 }
 
-// replays runs one replay on each connection at the same time. The result has the records of all, and the time of the slowest.
+// replays runs one replay on each connection at the same time. The result has the records of all, and the time of the
+// slowest.
 func replays(ctx context.Context, system System, address string, spec Spec) (*bench.Result, error) {
 	n := max(1, spec.Connections)
-	results, errs := make([]*bench.Result, n), make([]error, n)
+	results := make([]*bench.Result, n)
+	errs := make([]error, n)
 	var all sync.WaitGroup
 	for i := range n {
 		all.Go(func() { results[i], errs[i] = system.Replay(ctx, address, spec) })
@@ -294,15 +344,20 @@ func replays(ctx context.Context, system System, address string, spec Spec) (*be
 		return nil, err
 	}
 	sum := *results[0]
-	sum.Connections, sum.Records, sum.Bytes = n, 0, 0
+	sum.Connections = n
+	sum.Records = 0
+	sum.Bytes = 0
 	for _, r := range results {
 		if r.Records != spec.selected() {
 			return nil, fmt.Errorf("the replay read %d of %d records", r.Records, spec.selected())
 		}
 		if want := r.Records * uint64(spec.Size); r.Bytes != want {
-			return nil, fmt.Errorf("%d records of %d bytes arrived as %d bytes instead of %d", r.Records, spec.Size, r.Bytes, want)
+			return nil, fmt.Errorf("%d records of %d bytes arrived as %d bytes instead of %d",
+				r.Records, spec.Size, r.Bytes, want)
 		}
-		sum.Records, sum.Bytes, sum.Took = sum.Records+r.Records, sum.Bytes+r.Bytes, max(sum.Took, r.Took)
+		sum.Records += r.Records
+		sum.Bytes += r.Bytes
+		sum.Took = max(sum.Took, r.Took)
 	}
 	return &sum, nil
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/tidewire/tidewire/bench"
 )
 
-// loopback measures TCP round trips of size bytes, one after the other, without a broker. No call to a broker can be faster.
+// loopback measures TCP round trips of size bytes, one after the other, without a broker. No call to a broker can be
+// faster.
 func loopback(size int) (*bench.Latency, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -21,7 +22,8 @@ func loopback(size int) (*bench.Latency, error) {
 			return
 		}
 		defer c.Close()
-		_, _ = io.Copy(c, onlyReader{c}) // hides the connection, so that io.Copy reads the bytes as a broker does, instead of splicing them in the kernel
+		// Hides the connection, so that io.Copy reads the bytes as a broker does, instead of splicing them in the kernel.
+		_, _ = io.Copy(c, onlyReader{c})
 	}()
 	c, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
@@ -30,7 +32,9 @@ func loopback(size int) (*bench.Latency, error) {
 	defer c.Close()
 	b := make([]byte, size)
 	h := bench.NewHistogram()
-	for began, i := time.Now(), 0; time.Since(began) < time.Second; i++ {
+	const warmupRounds = 100
+	began := time.Now()
+	for i := 0; time.Since(began) < time.Second; i++ {
 		start := time.Now()
 		if _, err := c.Write(b); err != nil {
 			return nil, err
@@ -38,7 +42,7 @@ func loopback(size int) (*bench.Latency, error) {
 		if _, err := io.ReadFull(c, b); err != nil {
 			return nil, err
 		}
-		if i >= 100 {
+		if i >= warmupRounds {
 			h.Record(time.Since(start))
 		}
 	}

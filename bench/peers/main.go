@@ -1,5 +1,5 @@
-// Command peers compares Tidewire with other brokers in one run on one machine. It runs every case on every system in turn, in
-// several rounds, and reports the medians as a table, as text, JSON and a web page.
+// Command peers compares Tidewire with other brokers in one run on one machine. It runs every case on every system in
+// turn, in several rounds, and reports the medians as a table, as text, JSON and a web page.
 //
 //	make bench            the cases for one node and for three, and the events, three rounds
 //	make bench QUICK=1    one short round of each
@@ -55,24 +55,36 @@ func main() {
 	}
 }
 
+// measure parses the flags, checks that the machine can run the chosen cases, runs them, and prints the report.
 func measure(ctx context.Context) error {
-	in := &runner{length: length{warming: 500 * time.Millisecond, warmup: 300 * time.Millisecond, measured: 1500 * time.Millisecond}, fillDivisor: 1}
+	in := &runner{
+		length: length{
+			warming:  500 * time.Millisecond,
+			warmup:   300 * time.Millisecond,
+			measured: 1500 * time.Millisecond,
+		},
+		fillDivisor: 1,
+	}
 	flag.IntVar(&in.rounds, "rounds", 3, "number of rounds; each measures every system once")
 	quick := flag.Bool("quick", false, "run one short round as a test; do not quote its figures")
 	only := flag.String("cases", "", "measure only cases that match this regular expression")
 	eventList := flag.String("events", "", "measure only these events, separated by commas, or all; -cases adds cases")
-	all := flag.Bool("all", false, "also measure the extra cases: record sizes, partitions, concurrent consumers, idle streams, retention")
+	all := flag.Bool("all", false,
+		"also measure the extra cases: record sizes, partitions, concurrent consumers, idle streams, retention")
 	nodes := flag.Int("nodes", 0, "measure only the cases for so many nodes, 1 or 3 (default: both; for -profile, 1)")
-	profiled := flag.String("profile", "", "take profiles of the cases that match this regular expression, and measure nothing")
+	profiled := flag.String("profile", "",
+		"take profiles of the cases that match this regular expression, and measure nothing")
 	out := flag.String("out", "build/bench", "directory for results.txt, results.json and results.html")
 	flag.StringVar(&in.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: in -out)")
 	flag.StringVar(&tools, "tools", "build", "directory with the programs tidewire and nats-server")
 	flag.IntVar(&firstPort, "port", firstPort, "first loopback port for the servers")
-	flag.DurationVar(&in.length.measured, "duration", in.length.measured, "length of each measurement; unless it is given, steady cases with retention take 30s")
+	flag.DurationVar(&in.length.measured, "duration", in.length.measured,
+		"length of each measurement; unless it is given, steady cases with retention take 30s")
 	chosen := flag.String("systems", "all", "measure only these systems, separated by commas")
 	flag.Func("tidewire", "`path` of the build of Tidewire to measure (default: in -tools)", setBinary("tidewire"))
 	flag.Func("base", "`path` of a second build, which takes turns with the first as "+baseName, setBinary(baseName))
-	summarized := flag.Bool("summary", false, "print a Markdown table of earlier runs, and measure nothing; the arguments are their results.json")
+	summarized := flag.Bool("summary", false,
+		"print a Markdown table of earlier runs, and measure nothing; the arguments are their results.json")
 	flag.Parse()
 	if *summarized {
 		reports, err := readReports(flag.Args())
@@ -99,8 +111,12 @@ func measure(ctx context.Context) error {
 	if *nodes != 0 && *nodes != 1 && *nodes != 3 {
 		return fmt.Errorf("-nodes %d is not 1 or 3", *nodes)
 	}
-	if in.quick = *quick; in.quick { // no warm-up before the measurement: a slow disk could spend the whole run on it
-		in.rounds, in.length, in.fillDivisor = 1, length{warming: 100 * time.Millisecond, measured: 400 * time.Millisecond}, 40
+	in.quick = *quick
+	if in.quick {
+		in.rounds = 1
+		// No warm-up before the measurement: a slow disk could spend the whole run on it.
+		in.length = length{warming: 100 * time.Millisecond, measured: 400 * time.Millisecond}
+		in.fillDivisor = 40
 	}
 	in.sustains = !in.quick && *profiled == ""
 	flag.Visit(func(f *flag.Flag) { in.sustains = in.sustains && f.Name != "duration" })
@@ -111,7 +127,8 @@ func measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if cases, err = chooseSystems(cases, *chosen, binaries[baseName] != ""); err != nil {
+	cases, err = chooseSystems(cases, *chosen, binaries[baseName] != "")
+	if err != nil {
 		return err
 	}
 	if in.dir == "" {
@@ -120,7 +137,8 @@ func measure(ctx context.Context) error {
 	if err := errors.Join(os.MkdirAll(*out, 0o755), os.MkdirAll(in.dir, 0o755), cleanup(in.dir)); err != nil {
 		return err
 	}
-	if in.dir, err = filepath.Abs(in.dir); err != nil {
+	in.dir, err = filepath.Abs(in.dir)
+	if err != nil {
 		return err
 	}
 	in.showStatus, in.printLine = progress(os.Stderr)
@@ -139,27 +157,34 @@ func measure(ctx context.Context) error {
 	}
 	if slices.ContainsFunc(cases, (*Case).cold) {
 		if err := dropCaches(); err != nil {
-			return fmt.Errorf("some cases need root to empty the page cache: %w; run as root, or choose other cases with -cases", err)
+			return fmt.Errorf(
+				"some cases need root to empty the page cache: %w; run as root, or choose other cases with -cases",
+				err)
 		}
 	}
 	if slices.ContainsFunc(cases, (*Case).measuresDisk) {
-		switch written, err := deviceWritten(in.dir); {
+		written, err := deviceWritten(in.dir)
+		switch {
 		case err != nil:
 			return err
 		case written < 0:
-			return fmt.Errorf("some cases need a disk that counts its writes, and the disk of %s does not: choose another directory with -dir, or other cases with -cases", in.dir)
+			return fmt.Errorf(
+				"some cases need a disk that counts its writes, and the disk of %s does not: choose another directory with -dir, or other cases with -cases",
+				in.dir)
 		}
 	}
 	missing := leaveOutMissing(cases)
 	if slices.ContainsFunc(cases, func(c *Case) bool { return c.Spec.Steady }) {
 		trial, err := countSyncs([]int{os.Getpid()}, in.dir)
 		trial.close()
-		if in.countsSyncs = err == nil; err != nil {
+		in.countsSyncs = err == nil
+		if err != nil {
 			missing = append(missing, "Syncs are not counted: "+err.Error())
 		}
 	}
 	err = tryStops(ctx)
-	if in.seesStops = err == nil; err != nil {
+	in.seesStops = err == nil
+	if err != nil {
 		missing = append(missing, "Stops of the machine are not measured: "+err.Error())
 	}
 	for _, line := range missing {
@@ -174,8 +199,8 @@ func measure(ctx context.Context) error {
 	return errors.Join(r.text(os.Stdout), failed)
 }
 
-// measureAll adds the results of the cases to r, and writes r to the directory out. It continues after a case that fails, and
-// returns the errors of all.
+// measureAll adds the results of the cases to r, and writes r to the directory out. It continues after a case that
+// fails, and returns the errors of all.
 func (in *runner) measureAll(ctx context.Context, cases []*Case, r *Report, out string) (failed error) {
 	for i, c := range cases {
 		var rows []*Row
@@ -216,15 +241,19 @@ func setBinary(name string) func(string) error {
 	}
 }
 
-// casesLike returns the cases for that number of nodes, or for both if it is 0, in which the name of a row matches pattern. With an empty
-// pattern it returns extraCases only if all is set.
+// casesLike returns the cases that have a row whose name matches pattern. nodes selects the cases for 1 or 3 nodes, or
+// both if it is 0. With an empty pattern, extraCases are included only if all is set.
 func casesLike(pattern string, all bool, nodes int) (cases []*Case, err error) {
 	like, err := regexp.Compile("(?i)" + pattern)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
-	sets := map[int][][]Case{0: {oneNodeCases, threeNodeCases, extraCases}, 1: {oneNodeCases, extraCases}, 3: {threeNodeCases}}[nodes]
+	sets := map[int][][]Case{
+		0: {oneNodeCases, threeNodeCases, extraCases},
+		1: {oneNodeCases, extraCases},
+		3: {threeNodeCases},
+	}[nodes]
 	for _, some := range sets {
 		extra := &some[0] == &extraCases[0]
 		for _, c := range some {

@@ -39,7 +39,8 @@ type Column struct {
 	Max    float64 `json:"max"`
 	P99    float64 `json:"p99,omitempty"` // median of the p99 of the runs, if the metric is p50
 
-	Took time.Duration `json:"took_ns,omitempty"` // of all rounds, with starting and filling the servers; only in the first row of a case with Then
+	// Took: of all rounds, with starting and filling the servers; only in the first row of a case with Then.
+	Took time.Duration `json:"took_ns,omitempty"`
 }
 
 // Met is a Goal with its result.
@@ -57,8 +58,8 @@ type runner struct {
 	dir         string // for the data of the servers; each server has its own directory there, which is removed afterwards
 	quick       bool   // idle servers are measured at once, and briefly
 	countsSyncs bool   // the kernel can count the syncs of steady cases
-	seesStops   bool   // stops of the machine can be measured
-	sustains    bool   // sustained cases have their own length
+	seesStops   bool   // pauses of the whole machine can be measured; see Stops
+	sustains    bool   // sustained cases run for sustainedLength, not for length
 	rounds      int
 	length      length
 	fillDivisor uint64       // servers are filled with this fraction of the records only
@@ -70,7 +71,7 @@ type runner struct {
 	heavyWrites time.Time // when the disk last took heavyBytes or more
 }
 
-// cell is an entry of one row, or the entries of several rows that are measured on the same server.
+// cell is the work for one fresh server: one system and client, in one row or in several that share the server.
 type cell struct {
 	rows  []*Row
 	entry int
@@ -83,8 +84,8 @@ func (c cell) columns() (all []*Column) {
 	return all
 }
 
-// order returns the order in which n entries are measured in a round. It rotates, and every second round is reversed. So no entry
-// is always in the same place, or always after the same other entry.
+// order returns the order in which n entries are measured in a round. It rotates, and every second round is reversed.
+// So no entry is always in the same place, or always after the same other entry.
 func order(round, n int) []int {
 	all := make([]int, n)
 	for i := range all {
@@ -96,15 +97,18 @@ func order(round, n int) []int {
 	return all
 }
 
-// roundTime is how long a peer may take for each round, with starting and filling its server. A slower one gets fewer rounds.
+// roundTime is how long a peer may take for each round, with starting and filling its server. A slower one gets fewer
+// rounds.
 const roundTime = 10 * time.Second
 
-// behind is how many times worse than another client of its system a client must be, to get no further round.
-const behind = 1.25
+// slowClientFactor is how many times worse than its system's best client a client must be to get no further round.
+const slowClientFactor = 1.25
 
-// due reports whether the entry gets another of so many rounds. The rows have their medians.
-func (c cell) due(rounds int) bool {
-	row, mine := c.rows[0], c.columns()[0]
+// needsRound reports whether the cell is measured again, in a run of the given number of rounds. Peers that take too
+// long and clients that are clearly not their system's best are skipped. The rows' medians must be up to date.
+func (c cell) needsRound(rounds int) bool {
+	row := c.rows[0]
+	mine := c.columns()[0]
 	if len(mine.Runs) == 0 {
 		return true
 	}
@@ -115,10 +119,10 @@ func (c cell) due(rounds int) bool {
 		allowed += sustainedLength.warming + sustainedLength.measured
 	}
 	inTime := strings.HasPrefix(mine.System, "tidewire") || mine.Took/runs*(runs+1) <= time.Duration(rounds)*allowed
-	return inTime && max(mine.Median/best.Median, best.Median/mine.Median) < behind
+	return inTime && max(mine.Median/best.Median, best.Median/mine.Median) < slowClientFactor
 }
 
-// measure measures a case and returns its rows. In each round, it measures every entry that is due once.
+// measure measures a case and returns its rows. Each round measures every entry that still needs one.
 func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error) {
 	var cells []cell
 	for _, rc := range c.rows() {
@@ -130,7 +134,7 @@ func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error)
 			}
 			row.Entries = append(row.Entries, Column{System: e.System, Client: e.Client, Fsync: s.Fsync(), Known: e.Known})
 			if len(rows) == 0 || len(c.Variants) > 0 {
-				cells = append(cells, cell{[]*Row{row}, i})
+				cells = append(cells, cell{rows: []*Row{row}, entry: i})
 			} else {
 				cells[i].rows = append(cells[i].rows, row)
 			}
@@ -143,7 +147,7 @@ func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error)
 	}
 	for round := range rounds {
 		for _, at := range order(round, len(cells)) {
-			if !cells[at].due(rounds) {
+			if !cells[at].needsRound(rounds) {
 				continue
 			}
 			in.restDisk(ctx, c)
@@ -154,13 +158,13 @@ func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error)
 			cells[at].columns()[0].Took += time.Since(began)
 		}
 		for _, row := range rows {
-			row.sum()
+			row.computeMedians()
 		}
 	}
 	for _, row := range rows {
 		for _, g := range row.Case.Goals {
-			if row.judges(g) {
-				row.Goals = append(row.Goals, row.met(g, rows))
+			if row.canEvaluate(g) {
+				row.Goals = append(row.Goals, row.evaluate(g, rows))
 			}
 		}
 	}
@@ -186,7 +190,8 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 				c = at.rows[i].Case
 				records := spec.Records
 				spec = c.Spec
-				spec.Client, spec.Records = col.Client, records
+				spec.Client = col.Client
+				spec.Records = records
 				in.showStatus(fmt.Sprintf("%s: %s %s, %s", c.Name, col.System, col.Client, when))
 			}
 			for load := range max(1, c.Loads) {
@@ -214,8 +219,8 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 	return nil
 }
 
-// idleSettle is how long a server stays idle before the measurement. idleMeasure is how long it is then measured: long enough to
-// include work that the server does only now and then.
+// idleSettle is how long a server stays idle before the measurement. idleMeasure is how long it is then measured: long
+// enough to include work that the server does only now and then.
 const idleSettle, idleMeasure = 45 * time.Second, 20 * time.Second
 
 // measureLoad runs the load for the usual time and returns the result.
@@ -232,7 +237,8 @@ func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run,
 		}
 	}
 	if spec.Kind != publish || spec.Records == 0 {
-		spec.Warmup, spec.Duration = in.lengthOf(spec).warmup, in.lengthOf(spec).measured
+		spec.Warmup = in.lengthOf(spec).warmup
+		spec.Duration = in.lengthOf(spec).measured
 	}
 	if spec.Kind == idle && !in.quick {
 		spec.Duration = idleMeasure
@@ -241,11 +247,15 @@ func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run,
 }
 
 // For some seconds after a large file was written and deleted, single syncs of a virtual disk can take 0.1 s.
-const heavyBytes, diskRest = 512 << 20, 5 * time.Second
+const (
+	heavyBytes = 512 << 20
+	diskRest   = 5 * time.Second
+)
 
 // restDisk waits before a case that measures latency, so that it does not pay for the writes of the load before it.
 func (in *runner) restDisk(ctx context.Context, c *Case) {
-	if in.quick || c.Metric.Name != median.Name && c.Metric.Name != p99.Name {
+	measuresLatency := c.Metric.Name == median.Name || c.Metric.Name == p99.Name
+	if in.quick || !measuresLatency {
 		return
 	}
 	backoff.Sleep(ctx, time.Until(in.heavyWrites.Add(diskRest)))
@@ -253,15 +263,18 @@ func (in *runner) restDisk(ctx context.Context, c *Case) {
 
 // removeData removes the directory of a server. If that fails, the next run removes it.
 func (in *runner) removeData(dir string) {
-	size, _ := allocated(dir)
+	size, _ := diskUsage(dir)
 	_ = os.RemoveAll(dir)
 	if size >= heavyBytes {
 		in.heavyWrites = time.Now()
 	}
 }
 
-// withServer starts a fresh server, fills it as the case requires, and calls use. use may replace the server with another one.
-func (in *runner) withServer(ctx context.Context, c *Case, system System, client string, use func(s **server, spec Spec) error) error {
+// withServer starts a fresh server, fills it as the case requires, and calls use. use may replace the server with
+// another one.
+func (in *runner) withServer(
+	ctx context.Context, c *Case, system System, client string, use func(s **server, spec Spec) error,
+) error {
 	dir, err := os.MkdirTemp(in.dir, prefix)
 	if err != nil {
 		return err
@@ -274,11 +287,11 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if c.Spec.Apart > 0 {
-		if err := separate(ctx, nodes, c.Spec.Apart); err != nil {
+		if err := delayPeerTraffic(ctx, nodes, c.Spec.Apart); err != nil {
 			return err
 		}
 	}
-	if err := distance(ctx, nodes, c.Spec.ToSource); err != nil {
+	if err := delayMirrorTraffic(ctx, nodes, c.Spec.ToSource); err != nil {
 		return err
 	}
 	s, err := startServer(ctx, system, dir, nodes)
@@ -303,7 +316,8 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 		}
 	} else if c.WarmsItself {
 		warming := spec
-		warming.Duration, warming.Neighbor = in.lengthOf(spec).warming, false
+		warming.Duration = in.lengthOf(spec).warming
+		warming.Neighbor = false
 		if _, err := in.load(ctx, s, warming); err != nil {
 			return err
 		}
@@ -324,7 +338,12 @@ func fillSpec(spec Spec) Spec {
 // fill publishes to a server as fast as it can: a number of records, or for a duration.
 func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64, long time.Duration) error {
 	b := fillSpec(spec)
-	b.Records, b.Duration, b.Partitions, b.Subjects, b.Redundant, b.Replicas = records, long, spec.Partitions, spec.Subjects, spec.Redundant, spec.Replicas
+	b.Records = records
+	b.Duration = long
+	b.Partitions = spec.Partitions
+	b.Subjects = spec.Subjects
+	b.Redundant = spec.Redundant
+	b.Replicas = spec.Replicas
 	b.Keyed = spec.Kind == get
 	switch system := s.system.(type) {
 	case *jetStream:
@@ -341,8 +360,16 @@ func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64
 
 // load runs the load in a separate process.
 func (in *runner) load(ctx context.Context, s *server, spec Spec) (*Run, error) {
-	j := job{System: s.system.Name(), Address: s.address, Pids: s.pids(), Dir: s.dir, Profile: in.profile, Spec: spec,
-		CountSyncs: in.countsSyncs && spec.Steady, WatchStops: in.seesStops && spec.Steady}
+	j := job{
+		System:     s.system.Name(),
+		Address:    s.address,
+		Pids:       s.pids(),
+		Dir:        s.dir,
+		Profile:    in.profile,
+		Spec:       spec,
+		CountSyncs: in.countsSyncs && spec.Steady,
+		WatchStops: in.seesStops && spec.Steady,
+	}
 	run := &Run{}
 	return run, exchange(selfCommand(ctx, loadCommand), j, run)
 }
@@ -379,7 +406,8 @@ func (in *runner) restart(ctx context.Context, s **server, spec Spec) (*Run, err
 	}
 	took := time.Since(began)
 	if ack.Offset != next.holds {
-		return nil, fmt.Errorf("after the restart the server stored record %d, but it had %d records", ack.Offset, next.holds)
+		return nil, fmt.Errorf("after the restart the server stored record %d, but it had %d records",
+			ack.Offset, next.holds)
 	}
 	next.holds++
 	u, err := measureUsage(next.pids(), next.dir)
@@ -387,12 +415,16 @@ func (in *runner) restart(ctx context.Context, s **server, spec Spec) (*Run, err
 		return nil, err
 	}
 	cpu, _ := u.since(usage{CPU: make([]time.Duration, len(u.CPU))})
-	return &Run{Result: &bench.Result{Workload: "restart", Records: spec.Records, Size: spec.Size, Took: took},
-		ServerCPU: micro(cpu) / float64(spec.Records), Resident: u.Resident, Anonymous: u.Anonymous}, nil
+	return &Run{
+		Result:    &bench.Result{Workload: "restart", Records: spec.Records, Size: spec.Size, Took: took},
+		ServerCPU: micro(cpu) / float64(spec.Records),
+		Resident:  u.Resident,
+		Anonymous: u.Anonymous,
+	}, nil
 }
 
-// sum computes the medians. It reports whether a system is worse than its known value.
-func (r *Row) sum() (low bool) {
+// computeMedians computes the medians. It reports whether a system is worse than its known value.
+func (r *Row) computeMedians() (low bool) {
 	for i := range r.Entries {
 		c := &r.Entries[i]
 		c.Median, c.Min, c.Max = c.of(r.Case.Metric)
@@ -428,6 +460,7 @@ func medianOf[R any](runs []R, of func(R) float64) float64 {
 	return median
 }
 
+// spread returns the median, the minimum and the maximum of a value over the runs.
 func spread[R any](runs []R, of func(R) float64) (median, least, most float64) {
 	var all []float64
 	for _, r := range runs {
@@ -474,8 +507,8 @@ func (r *Row) best(system string) (*Column, error) {
 	return best, nil
 }
 
-// mine returns the column of Tidewire's best client: of its own ones, or of those of NATS if the row has only these. A row with a
-// client of Kafka is about that one.
+// mine returns the column that the goals are about: Tidewire's best client. It prefers the Kafka client if the row has
+// one, then the native clients, then those of NATS.
 func (r *Row) mine() (*Column, error) {
 	for _, system := range []string{"tidewire-kafka", "tidewire"} {
 		if c, err := r.best(system); err == nil {
@@ -495,16 +528,19 @@ func (r *Row) clients(system string) (n int) {
 	return n
 }
 
-// met evaluates a goal. rows are the rows of the same case.
-func (r *Row) met(g Goal, rows []*Row) Met {
+// evaluate evaluates a goal. rows are the rows of the same case.
+func (r *Row) evaluate(g Goal, rows []*Row) Met {
 	m := Met{Goal: g}
 	mine, err := r.mine()
 	if err != nil {
 		return m
 	}
-	less, median := r.Less, func(c *Column) float64 { return c.Median }
+	less := r.Less
+	median := func(c *Column) float64 { return c.Median }
 	if g.Of != nil {
-		m.Figure, m.Unit, less = g.Of.Name, g.Of.Unit, g.Of.Less
+		m.Figure = g.Of.Name
+		m.Unit = g.Of.Unit
+		less = g.Of.Less
 		median = func(c *Column) float64 { of, _, _ := c.of(*g.Of); return of }
 	}
 	switch {

@@ -15,38 +15,67 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// lagFactor is how many times longer than other loads the lag is measured, because a round of the mirror is slow.
+// lagFactor is how many times longer than other loads the lag is measured, because each copy cycle of a mirror is slow.
 const lagFactor = 10
 
 var (
-	perRoundTrip = Metric{"copied in a round trip", "MiB", false, func(r *Run) float64 { return r.PerRoundTrip / (1 << 20) }}
-	lag          = Metric{"lag p99", "ms", true, func(r *Run) float64 { return milli(r.Result.Latency.P99) }}
+	perRoundTrip = Metric{
+		Name: "copied in a round trip",
+		Unit: "MiB",
+		Of:   func(r *Run) float64 { return r.PerRoundTrip / (1 << 20) },
+	}
+	lag = Metric{
+		Name: "lag p99",
+		Unit: "ms",
+		Less: true,
+		Of:   func(r *Run) float64 { return milli(r.Result.Latency.P99) },
+	}
 )
 
-// mirrorCases returns the cases for a mirror between two clusters with so many replicas.
+// mirrorCases returns the cases for `tidewire mirror` between two clusters with the given number of replicas. Each has
+// variants with a network delay to the source and to the target.
 func mirrorCases(prefix string, replicas int) []Case {
 	sides := func(roundTrips ...time.Duration) (all []Variant) {
 		for _, d := range roundTrips {
 			all = append(all,
-				Variant{Name: fmt.Sprintf("%d ms from the source", d.Milliseconds()), Vary: func(s *Spec) { s.ToSource = d }},
-				Variant{Name: fmt.Sprintf("%d ms from the target", d.Milliseconds()), Vary: func(s *Spec) { s.ToTarget = d }})
+				Variant{
+					Name: fmt.Sprintf("%d ms from the source", d.Milliseconds()),
+					Vary: func(s *Spec) { s.ToSource = d },
+				},
+				Variant{
+					Name: fmt.Sprintf("%d ms from the target", d.Milliseconds()),
+					Vary: func(s *Spec) { s.ToTarget = d },
+				})
 		}
 		return all
 	}
 	return []Case{
-		{Name: prefix + "mirror of 1 partition", Spec: Spec{Kind: catchUp, Size: 1 << 10, Replicas: replicas}, Fill: 500_000,
-			Metric: perRoundTrip, Entries: []Entry{{System: "tidewire"}}, Goals: []Goal{{Reach: 4}},
-			Variants: sides(50*time.Millisecond, 150*time.Millisecond)},
-		{Name: prefix + "mirror of 100 partitions at 2,000/s",
-			Spec:   Spec{Kind: follow, Size: 1 << 10, Replicas: replicas, Partitions: 100, Keys: 10_000, Rate: 2000},
-			Metric: lag, Entries: []Entry{{System: "tidewire"}}, Goals: []Goal{{Reach: 1000}}, Variants: sides(50 * time.Millisecond)},
+		{
+			Name:     prefix + "mirror of 1 partition",
+			Spec:     Spec{Kind: catchUp, Size: 1 << 10, Replicas: replicas},
+			Fill:     500_000,
+			Metric:   perRoundTrip,
+			Entries:  []Entry{{System: "tidewire"}},
+			Goals:    []Goal{{Reach: 4}},
+			Variants: sides(50*time.Millisecond, 150*time.Millisecond),
+		},
+		{
+			Name:     prefix + "mirror of 100 partitions at 2,000/s",
+			Spec:     Spec{Kind: follow, Size: 1 << 10, Replicas: replicas, Partitions: 100, Keys: 10_000, Rate: 2000},
+			Metric:   lag,
+			Entries:  []Entry{{System: "tidewire"}},
+			Goals:    []Goal{{Reach: 1000}},
+			Variants: sides(50 * time.Millisecond),
+		},
 	}
 }
 
-// distance puts a round trip between the nodes and a mirror's process, until ctx ends. Other clients have no delay.
-func distance(ctx context.Context, nodes []node, roundTrip time.Duration) (err error) {
+// delayMirrorTraffic simulates a round-trip time between the nodes and a mirror's process, until ctx ends. Other
+// clients have no delay.
+func delayMirrorTraffic(ctx context.Context, nodes []node, roundTrip time.Duration) (err error) {
 	for i := 0; i < len(nodes) && roundTrip > 0; i++ {
-		if nodes[i].outside, err = freeAddress(); err != nil {
+		nodes[i].outside, err = freeAddress()
+		if err != nil {
 			return err
 		}
 		l, err := net.Listen("tcp", nodes[i].forMirror())
@@ -68,13 +97,14 @@ func (n node) forMirror() string {
 func (in *runner) mirror(ctx context.Context, s **server, spec Spec) (*Run, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	source, dir := *s, filepath.Join((*s).dir, "standby")
+	source := *s
+	dir := filepath.Join(source.dir, "standby")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err
 	}
 	nodes, err := newNodes(dir, len(source.nodes))
 	if err == nil {
-		err = distance(ctx, nodes, spec.ToTarget)
+		err = delayMirrorTraffic(ctx, nodes, spec.ToTarget)
 	}
 	if err != nil {
 		return nil, err
@@ -85,9 +115,11 @@ func (in *runner) mirror(ctx context.Context, s **server, spec Spec) (*Run, erro
 	}
 	defer target.kill()
 	t := source.system.(tidewire)
-	if err := retryWhileForming(ctx, spec, func() error { // then all nodes have joined
+	// The creation of a replicated stream succeeds only once all nodes have joined.
+	err = retryWhileForming(ctx, spec, func() error {
 		return t.create(ctx, target, client.StreamConfig{Name: idleStream(0), Replicas: spec.Replicas})
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	reader, err := client.Connect(ctx, target.address)
@@ -99,18 +131,22 @@ func (in *runner) mirror(ctx context.Context, s **server, spec Spec) (*Run, erro
 	defer func() { fail(nil); <-ended }()
 	go func() {
 		defer close(ended)
-		fail(t.operate(ctx, source, "mirror", "--streams", subject, "--from", source.nodes[0].forMirror(), "--to", nodes[0].forMirror()))
+		fail(t.runCLI(ctx, source, "mirror", "--streams", subject, "--from", source.nodes[0].forMirror(),
+			"--to", nodes[0].forMirror()))
 	}()
 	run := new(Run)
 	if spec.Kind == follow {
 		run.Result, err = in.measureLag(ctx, source, reader, spec)
-	} else if run.Result, err = measureCatchUp(ctx, reader, spec); err == nil {
-		run.PerRoundTrip = run.Result.BytesPerSecond() * (spec.ToSource + spec.ToTarget).Seconds()
+	} else {
+		run.Result, err = measureCatchUp(ctx, reader, spec)
+		if err == nil {
+			run.PerRoundTrip = run.Result.BytesPerSecond() * (spec.ToSource + spec.ToTarget).Seconds()
+		}
 	}
 	return run, cmp.Or(context.Cause(ctx), err)
 }
 
-// awaitCopy waits until the mirror has so many records, and returns how many it has.
+// awaitCopy waits until the target has at least the given number of records, and returns how many it has.
 func awaitCopy(ctx context.Context, target *client.Client, records uint64) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
@@ -138,7 +174,13 @@ func measureCatchUp(ctx context.Context, target *client.Client, spec Spec) (*ben
 	began := time.Now()
 	_, err = awaitCopy(ctx, target, spec.Records)
 	records := spec.Records - first
-	return &bench.Result{Workload: catchUp, Size: spec.Size, Records: records, Bytes: records * uint64(spec.Size), Took: time.Since(began)}, err
+	return &bench.Result{
+		Workload: catchUp,
+		Size:     spec.Size,
+		Records:  records,
+		Bytes:    records * uint64(spec.Size),
+		Took:     time.Since(began),
+	}, err
 }
 
 // measureLag measures from the planned time of each publish at the source until a subscriber of the target has the record.
@@ -154,19 +196,30 @@ func (in *runner) measureLag(ctx context.Context, source *server, target *client
 	if _, err := awaitCopy(ctx, target, 1); err != nil { // the mirror has started
 		return nil, err
 	}
-	return bench.RoundTrip(ctx, bench.RoundTripConfig{Subject: subject, Size: spec.Size, Rate: spec.Rate, Keys: spec.Keys,
-		Warmup: explicitNone(lagFactor * in.length.warmup), Duration: lagFactor * in.length.measured, Timeout: answerTimeout,
+	return bench.RoundTrip(ctx, bench.RoundTripConfig{
+		Subject:  subject,
+		Size:     spec.Size,
+		Rate:     spec.Rate,
+		Keys:     spec.Keys,
+		Warmup:   explicitNone(lagFactor * in.length.warmup),
+		Duration: lagFactor * in.length.measured,
+		Timeout:  answerTimeout,
 		Open: func(ctx context.Context) (*bench.Route, error) {
 			sub, err := target.Subscribe(ctx, subject, client.FromFirst())
 			if err != nil {
 				return nil, err
 			}
-			return &bench.Route{Out: out, Close: func() { _ = sub.Close() }, Values: func(yield func([]byte, error) bool) {
-				for r, err := range sub.All(ctx) {
-					if !yield(r.Value, err) {
-						return
+			return &bench.Route{
+				Out:   out,
+				Close: func() { _ = sub.Close() },
+				Values: func(yield func([]byte, error) bool) {
+					for r, err := range sub.All(ctx) {
+						if !yield(r.Value, err) {
+							return
+						}
 					}
-				}
-			}}, nil
-		}})
+				},
+			}, nil
+		},
+	})
 }

@@ -56,7 +56,8 @@ func (j *jetStream) Command(nodes []node, i int) (*exec.Cmd, error) {
 		sync = "sync_interval: " + j.sync
 	}
 	config := filepath.Join(n.dir, "nats.conf")
-	text := fmt.Sprintf("host: %q\nport: %d\njetstream { store_dir: %q, max_file: 200GB, max_mem: 1GB, %s }\n", host, port, filepath.Join(n.dir, "js"), sync)
+	text := fmt.Sprintf("host: %q\nport: %d\njetstream { store_dir: %q, max_file: 200GB, max_mem: 1GB, %s }\n",
+		host, port, filepath.Join(n.dir, "js"), sync)
 	if len(nodes) > 1 { // the server's name is its address, which dialLeader uses
 		var routes []string
 		for _, other := range nodes {
@@ -74,7 +75,8 @@ func (j *jetStream) Command(nodes []node, i int) (*exec.Cmd, error) {
 }
 
 func (j *jetStream) dial(address string) (*nats.Conn, error) {
-	return nats.Connect(address, nats.Timeout(5*time.Second), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	return nats.Connect(address, nats.Timeout(5*time.Second),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 }
 
 // dialLeader connects to the server that leads the stream, because other servers would have to forward each message to it.
@@ -100,7 +102,8 @@ func (j *jetStream) leader(ctx context.Context, nc *nats.Conn) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		asking, stop := context.WithTimeout(ctx, time.Second) // a cluster may leave the request unanswered while it elects a leader
+		// A cluster may leave the request unanswered while it elects a leader.
+		asking, stop := context.WithTimeout(ctx, time.Second)
 		st, err := js.Stream(asking, subject)
 		stop()
 		if err == nil && allCurrent(st.CachedInfo().Cluster) {
@@ -117,7 +120,8 @@ func (j *jetStream) leader(ctx context.Context, nc *nats.Conn) (string, error) {
 
 // allCurrent reports whether a stream has a leader, and no replica is behind it.
 func allCurrent(c *jetstream.ClusterInfo) bool {
-	return c != nil && c.Leader != "" && !slices.ContainsFunc(c.Replicas, func(r *jetstream.PeerInfo) bool { return !r.Current })
+	return c != nil &&
+		c.Leader != "" && !slices.ContainsFunc(c.Replicas, func(r *jetstream.PeerInfo) bool { return !r.Current })
 }
 
 func (j *jetStream) Ready(ctx context.Context, address string) error {
@@ -146,11 +150,18 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	if err != nil {
 		return err
 	}
-	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: !j.plain, AllowAtomicPublish: !j.plain, Replicas: max(1, spec.Replicas)}
+	config := jetstream.StreamConfig{
+		Storage:            jetstream.FileStorage,
+		AllowBatchPublish:  !j.plain,
+		AllowAtomicPublish: !j.plain,
+		Replicas:           max(1, spec.Replicas),
+	}
 	first := config
-	first.Name, first.Subjects = subject, []string{spec.captured()}
+	first.Name = subject
+	first.Subjects = []string{spec.captured()}
 	if spec.Kind == get {
-		first.AllowDirect, first.MaxMsgsPerSubject = true, 1
+		first.AllowDirect = true
+		first.MaxMsgsPerSubject = 1
 	}
 	measured, others := spec.limits()
 	first.MaxBytes = cmp.Or(int64(measured), -1)
@@ -163,7 +174,9 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	}
 	create := func(name string, limit uint64) error {
 		empty := config
-		empty.Name, empty.Subjects, empty.MaxBytes = name, []string{name}, cmp.Or(int64(limit), -1)
+		empty.Name = name
+		empty.Subjects = []string{name}
+		empty.MaxBytes = cmp.Or(int64(limit), -1)
 		return retryWhileForming(ctx, spec, func() error {
 			_, err := js.CreateStream(ctx, empty)
 			return err
@@ -175,7 +188,8 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 
 // Publisher returns one of these clients:
 //
-//   - "raw" uses the core protocol with its own reply subjects, and counts the answers. It costs least. Only it has partitions.
+//   - "raw" uses the core protocol with its own reply subjects, and counts the answers. It costs least. Only it has
+//     partitions.
 //   - "async" uses the library's asynchronous publish, which returns futures.
 //   - "fast" uses the library's fast batches, in which one ack covers many messages.
 //   - "atomic" uses atomic batches: the server stores and syncs a batch as a whole, or not at all.
@@ -196,7 +210,7 @@ func (j *jetStream) Publisher(ctx context.Context, address string, spec Spec) (b
 	case "raw":
 		raw, err := newNATSRaw(nc, spec.InFlight, ackError)
 		if spec.Partitions > 1 {
-			return natsPartitioned{raw, partitionStreams(spec)}, err
+			return natsPartitioned{Publisher: raw, streams: partitionStreams(spec)}, err
 		}
 		return raw, err
 	case "async":
@@ -213,9 +227,9 @@ func (j *jetStream) Publisher(ctx context.Context, address string, spec Spec) (b
 // serverFlow is the most messages that one ack of the server covers, over all open batches of a stream together.
 const serverFlow = 500
 
-// fastFlow returns how many messages one ack covers (flow), and how many acks may be outstanding (acks). Together they allow almost
-// as many messages as the sender may have in flight, but not all: the sender learns of acks only when it publishes the next
-// message. The library has at least two acks outstanding.
+// fastFlow returns how many messages one ack covers (flow), and how many acks may be outstanding (acks). Together they
+// allow almost as many messages as the sender may have in flight, but not all: the sender learns of acks only when it
+// publishes the next message. The library has at least two acks outstanding.
 func fastFlow(batch, inFlight, connections int) (flow, acks int) {
 	flow = max(1, min(batch, (inFlight-1)/2, serverFlow/max(1, connections)))
 	return flow, (inFlight - 1) / flow
@@ -345,7 +359,7 @@ func (p *natsAsync) PublishAsync(_ context.Context, m client.Message, done func(
 		return err
 	}
 	p.waiting.Add(1)
-	p.pending <- natsFuture{f, done}
+	p.pending <- natsFuture{PubAckFuture: f, done: done}
 	return nil
 }
 
@@ -369,7 +383,7 @@ func (p *natsAsync) Close() error {
 type natsFast struct {
 	nc         *nats.Conn
 	js         jetstream.JetStream
-	flow, acks int // see fastFlow
+	flow, acks int // messages that one ack covers, and acks that may be outstanding
 
 	batch   jetstreamext.FastPublisher // nil between batches
 	waiting []func(client.Ack, error)
@@ -379,8 +393,12 @@ type natsFast struct {
 func (p *natsFast) PublishAsync(_ context.Context, m client.Message, done func(client.Ack, error)) (err error) {
 	if p.batch == nil {
 		p.first = 1
-		if p.batch, err = jetstreamext.NewFastPublisher(p.js, jetstreamext.FastPublishFlowControl{
-			Flow: uint16(p.flow), MaxOutstandingAcks: uint16(p.acks), AckTimeout: 30 * time.Second}); err != nil {
+		p.batch, err = jetstreamext.NewFastPublisher(p.js, jetstreamext.FastPublishFlowControl{
+			Flow:               uint16(p.flow),
+			MaxOutstandingAcks: uint16(p.acks),
+			AckTimeout:         30 * time.Second,
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -418,7 +436,8 @@ func (p *natsFast) Flush(ctx context.Context) error {
 	p.batch = nil
 	p.acknowledge(ack.BatchSize)
 	if len(p.waiting) > 0 {
-		return fmt.Errorf("the server closed the batch with %d messages, and %d of ours are missing", ack.BatchSize, len(p.waiting))
+		return fmt.Errorf("the server closed the batch with %d messages, and %d of ours are missing",
+			ack.BatchSize, len(p.waiting))
 	}
 	return nil
 }
@@ -440,14 +459,17 @@ type natsAtomic struct {
 
 func (p *natsAtomic) PublishAsync(_ context.Context, m client.Message, done func(client.Ack, error)) (err error) {
 	if p.batch == nil {
-		if p.batch, err = jetstreamext.NewBatchPublisher(p.js, jetstreamext.BatchFlowControl{}); err != nil {
+		p.batch, err = jetstreamext.NewBatchPublisher(p.js, jetstreamext.BatchFlowControl{})
+		if err != nil {
 			return err
 		}
 	} else if err := p.batch.Add(p.last.Subject, p.last.Value); err != nil {
 		return err
 	}
-	p.last.Subject, p.last.Value = m.Subject, append(p.last.Value[:0], m.Value...)
-	if p.waiting = append(p.waiting, done); len(p.waiting) == p.size {
+	p.last.Subject = m.Subject
+	p.last.Value = append(p.last.Value[:0], m.Value...)
+	p.waiting = append(p.waiting, done)
+	if len(p.waiting) == p.size {
 		p.commit()
 	}
 	return nil
@@ -458,8 +480,12 @@ func (p *natsAtomic) commit() {
 	if p.batch == nil {
 		return
 	}
-	batch, last, waiting := p.batch, p.last, p.waiting
-	p.batch, p.last, p.waiting = nil, client.Message{}, nil
+	batch := p.batch
+	last := p.last
+	waiting := p.waiting
+	p.batch = nil
+	p.last = client.Message{}
+	p.waiting = nil
 	p.inFlight.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
@@ -498,7 +524,8 @@ func (j *jetStream) Replay(ctx context.Context, address string, spec Spec) (*ben
 	}
 	r := &bench.Result{Workload: "sub", Subject: subject, Partitions: 1, Connections: 1}
 	began := time.Now()
-	filter, other := spec.filter(), ""
+	filter := spec.filter()
+	other := "" // a delivered subject that does not match the filter
 	count := func(m jetstream.Msg) {
 		if m.Subject() != filter {
 			other = m.Subject()
@@ -533,7 +560,8 @@ func (j *jetStream) replayOrdered(ctx context.Context, js jetstream.JetStream, s
 
 // consumeAll calls each for n messages, in a callback of the library.
 func consumeAll(ctx context.Context, c jetstream.Consumer, n uint64, each func(jetstream.Msg) error) error {
-	ended, seen := make(chan error, 1), uint64(0)
+	ended := make(chan error, 1)
+	seen := uint64(0)
 	running, err := c.Consume(func(m jetstream.Msg) {
 		seen++
 		if err := each(m); err != nil || seen == n {
@@ -632,18 +660,24 @@ func (j *jetStream) route(ctx context.Context, address string) (*bench.Route, er
 	if err != nil {
 		return nil, err
 	}
-	return &bench.Route{Out: raw, Values: values(ctx, messages), Close: func() {
-		messages.Stop()
-		in.Close()
-		out.Close()
-	}}, nil
+	return &bench.Route{
+		Out:    raw,
+		Values: values(ctx, messages),
+		Close: func() {
+			messages.Stop()
+			in.Close()
+			out.Close()
+		},
+	}, nil
 }
 
-// nearConsumer creates an ordered consumer on the server with that name. A cluster places a consumer on any replica. If that is not
-// the stream's leader, messages arrive later, so nearConsumer creates the consumer again until it is on the right server.
+// nearConsumer creates an ordered consumer on the server with that name. A cluster places a consumer on any replica. If
+// that is not the stream's leader, messages arrive later, so nearConsumer creates the consumer again until it is on the
+// right server.
 func (j *jetStream) nearConsumer(ctx context.Context, js jetstream.JetStream, server string) (jetstream.Consumer, error) {
 	for {
-		c, err := js.OrderedConsumer(ctx, subject, jetstream.OrderedConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy})
+		c, err := js.OrderedConsumer(ctx, subject,
+			jetstream.OrderedConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy})
 		if err != nil {
 			return nil, err
 		}

@@ -15,12 +15,16 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
+// This file lets events (faults and bulk operations; see events.go) run on JetStream. Its exported methods implement
+// eventSystem, which documents them.
+
 // natsRetry is the time after which a publish, a pull or a delivery without an answer is repeated.
 const natsRetry = time.Second
 
-// natsSession connects to the first node. That is not the victim, which nats.go would leave only after minutes.
+// natsSession connects to the first node, which never gets a fault. nats.go would take minutes to leave a faulty node.
 func natsSession(s *server) (jetstream.JetStream, error) {
-	nc, err := nats.Connect(s.address, nats.DontRandomize(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+	nc, err := nats.Connect(s.address, nats.DontRandomize(), nats.MaxReconnects(-1),
+		nats.ReconnectWait(50*time.Millisecond))
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +40,8 @@ func natsRequest(ctx context.Context, request func(context.Context) error) error
 	})
 }
 
-// OpenProbe acknowledges each message. With AckAll, as in Join, an ack would also cover a delivery that a fault has lost.
+// OpenProbe connects the probe's publisher and consumers. The consumers acknowledge each message: with AckAll, an ack
+// would also cover an earlier delivery that a fault has lost.
 func (*jetStream) OpenProbe(ctx context.Context, s *server, deliver func([]byte), _ func(error)) (publishFunc, error) {
 	in, err := natsSession(s)
 	if err != nil {
@@ -47,7 +52,11 @@ func (*jetStream) OpenProbe(ctx context.Context, s *server, deliver func([]byte)
 		if err := natsLead(ctx, in, name, s.nodes[i%len(s.nodes)].address); err != nil {
 			return nil, err
 		}
-		c, err := in.CreateConsumer(ctx, name, jetstream.ConsumerConfig{Durable: groupName, AckWait: natsRetry, MaxAckPending: -1})
+		c, err := in.CreateConsumer(ctx, name, jetstream.ConsumerConfig{
+			Durable:       groupName,
+			AckWait:       natsRetry,
+			MaxAckPending: -1,
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +96,7 @@ func natsLead(ctx context.Context, js jetstream.JetStream, stream, server string
 	})
 }
 
-// natsSettled waits until a stream has so many replicas, and all are current. It returns the address of the leader.
+// natsSettled waits until a stream has the given number of replicas, all up to date. It returns the leader's address.
 func natsSettled(ctx context.Context, js jetstream.JetStream, stream string, replicas int) (leader string, err error) {
 	lags := func(r *jetstream.PeerInfo) bool { return !r.Current }
 	err = natsRequest(ctx, func(ctx context.Context) error {

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// partitionStreams returns the streams that stand for partitions, which JetStream does not have. The name of each is also
-// its subject.
+// partitionStreams returns the names of the streams that emulate partitions, which JetStream does not have: one stream
+// for each partition. The name of a stream is also its subject.
 func partitionStreams(spec Spec) []string {
 	names := []string{subject}
 	for i := 1; i < spec.Partitions; i++ {
@@ -28,6 +28,7 @@ type natsPartitioned struct {
 	streams []string
 }
 
+// routed returns m with the subject of the stream that its key belongs to.
 func (p natsPartitioned) routed(m client.Message) client.Message {
 	m.Subject = p.streams[wire.PartitionOf(m.Subject, m.Key, uint32(len(p.streams)))]
 	return m
@@ -41,8 +42,8 @@ func (p natsPartitioned) PublishAsync(ctx context.Context, m client.Message, don
 	return p.Publisher.PublishAsync(ctx, p.routed(m), done)
 }
 
-// Join reads each stream with a durable pull consumer. Like a member of a Tidewire group, it commits an offset now and then,
-// and does not acknowledge each message.
+// Join reads each stream with a durable pull consumer. Like a member of a Tidewire group, it commits an offset now and
+// then, and does not acknowledge each message.
 func (j *jetStream) Join(ctx context.Context, address string, spec Spec) (_ *bench.Route, err error) {
 	nc, err := j.dialLeader(ctx, address)
 	if err != nil {
@@ -61,7 +62,11 @@ func (j *jetStream) Join(ctx context.Context, address string, spec Spec) (_ *ben
 	}
 	arrived := make(chan []byte, steadyInFlight)
 	err = createAll(partitionStreams(spec), func(name string) error {
-		c, err := js.CreateConsumer(ctx, name, jetstream.ConsumerConfig{Durable: groupName, AckPolicy: jetstream.AckAllPolicy, MaxAckPending: -1})
+		c, err := js.CreateConsumer(ctx, name, jetstream.ConsumerConfig{
+			Durable:       groupName,
+			AckPolicy:     jetstream.AckAllPolicy,
+			MaxAckPending: -1,
+		})
 		if err != nil {
 			return err
 		}
@@ -77,7 +82,8 @@ func (j *jetStream) Join(ctx context.Context, address string, spec Spec) (_ *ben
 					cancel(err)
 				}
 			}
-		}, jetstream.PullExpiry(3*time.Second)) // a new consumer in a cluster may not answer its first pull; the default waits 30 s
+			// A new consumer in a cluster may not answer its first pull; the default waits 30 s.
+		}, jetstream.PullExpiry(3*time.Second))
 		return err
 	})
 	if err != nil {
@@ -97,5 +103,5 @@ func (j *jetStream) Join(ctx context.Context, address string, spec Spec) (_ *ben
 	return route, nil
 }
 
-// commitInterval is that of Tidewire's client.
+// commitInterval is how often Join commits. It equals the interval of Tidewire's client.
 const commitInterval = 200 * time.Millisecond

@@ -13,11 +13,12 @@ import (
 	"github.com/tidewire/tidewire/bench"
 )
 
-// neighborCommand is the argument of a process that publishes batches to a second stream at full speed. It is a process of
-// its own, so that it does not delay the goroutines of the measured client.
+// neighborCommand is the argument that makes this binary a noisy neighbor: a process that publishes batches to a second
+// stream at full speed. It is a separate process, so that it does not delay the goroutines of the measured client.
 const neighborCommand = "neighbor"
 
-// runNeighbor runs the job in arg until in ends. It writes the number of acks so far after the first one, and at the end.
+// runNeighbor runs the job that arg holds as JSON, until its input is closed. It prints the number of acks twice: after
+// the first ack, and at the end.
 func runNeighbor(ctx context.Context, arg string, in io.Reader, out io.Writer) error {
 	var j job
 	if err := json.Unmarshal([]byte(arg), &j); err != nil {
@@ -38,7 +39,8 @@ func runNeighbor(ctx context.Context, arg string, in io.Reader, out io.Writer) e
 	return <-ended
 }
 
-// publishBatches publishes so many records to the second stream, or without end for 0. acks may be nil.
+// publishBatches publishes records to the second stream; if records is 0, until ctx ends. It counts in acks, which may
+// be nil.
 func publishBatches(ctx context.Context, j job, records uint64, acks *atomic.Uint64) error {
 	system, err := systemNamed(j.System)
 	if err != nil {
@@ -46,14 +48,23 @@ func publishBatches(ctx context.Context, j job, records uint64, acks *atomic.Uin
 	}
 	spec := fillSpec(j.Spec)
 	spec.Client = map[string]string{"jetstream": "fast", "jetstream-always": "atomic"}[j.System] // their fastest
-	_, err = bench.Publish(ctx, bench.PublishConfig{Subject: idleStream(0), InFlight: spec.InFlight, Size: spec.Size,
-		Partitions: j.Spec.Partitions, Records: records, Duration: 24 * time.Hour, Warmup: -1, Progress: acks, Timeout: answerTimeout,
-		Dial: func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, j.Address, spec) }})
+	_, err = bench.Publish(ctx, bench.PublishConfig{
+		Subject:    idleStream(0),
+		InFlight:   spec.InFlight,
+		Size:       spec.Size,
+		Partitions: j.Spec.Partitions,
+		Records:    records,
+		Duration:   24 * time.Hour,
+		Warmup:     -1,
+		Progress:   acks,
+		Timeout:    answerTimeout,
+		Dial:       func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, j.Address, spec) },
+	})
 	return err
 }
 
-// startNeighbor starts the neighbor of a job, if it has one, and waits for its first ack. stop ends it, and returns how many
-// acks it has got since then.
+// startNeighbor starts the neighbor of a job, if it has one, and waits for its first ack. stop ends it, and returns how
+// many acks it has got since then.
 func startNeighbor(ctx context.Context, j job) (stop func() (uint64, error), err error) {
 	if !j.Spec.Neighbor {
 		return func() (uint64, error) { return 0, nil }, nil

@@ -10,13 +10,16 @@ import (
 //go:embed page.html
 var pageText string
 
+// page is the template of results.html.
 var page = template.Must(template.New("page").Funcs(template.FuncMap{
-	"figure": figure, "dash": dash, "dashed": dashed,
+	"figure":     figure,
+	"dash":       dash,
+	"dashed":     dashed,
 	"micro":      micro,
 	"mega":       func(v float64) float64 { return v / 1e6 },
 	"mib":        func(n int64) float64 { return float64(n) / (1 << 20) },
-	"middle":     func(c Column, row *Row) *Run { return c.middle(row) },
-	"say":        func(m Met, row *Row) string { return m.say(row) },
+	"middle":     func(c Column, row *Row) *Run { return c.medianRun(row) },
+	"say":        func(m Met, row *Row) string { return m.describe(row) },
 	"width":      func(v float64, row *Row) float64 { return 100 * v / row.longest() },
 	"isTidewire": func(c Column) bool { return strings.HasPrefix(c.System, "tidewire") },
 }).Parse(pageText))
@@ -37,5 +40,13 @@ func (r *Report) html(w io.Writer) error {
 		Held, All                 int
 		Table, Steady, EventTable [][]string
 		EventNotes                []string
-	}{r, held, all, r.table(), r.steadyTable(), r.eventTable(), r.eventNotes()})
+	}{
+		Report:     r,
+		Held:       held,
+		All:        all,
+		Table:      r.table(),
+		Steady:     r.steadyTable(),
+		EventTable: r.eventTable(),
+		EventNotes: r.eventNotes(),
+	})
 }

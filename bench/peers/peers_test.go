@@ -143,11 +143,11 @@ func TestBelowKnown(t *testing.T) {
 		{System: "redis-always", Known: 100, Runs: runs(50)},
 		{System: "redis-always", Client: "multi", Runs: runs(79)},
 	}}
-	if !row.sum() || row.Entries[0].Low || !row.Entries[1].Low {
+	if !row.computeMedians() || row.Entries[0].Low || !row.Entries[1].Low {
 		t.Errorf("79 of 100 is marked: %v; the worse client is marked: %v", row.Entries[1].Low, row.Entries[0].Low)
 	}
 	row.Entries[1].Runs = runs(81)
-	if row.sum() || row.Entries[1].Low {
+	if row.computeMedians() || row.Entries[1].Low {
 		t.Error("81 of 100 is marked")
 	}
 	for us, low := range map[float64]bool{124: false, 126: true} {
@@ -176,9 +176,9 @@ func report() *Report {
 		{System: "jetstream", Client: "raw", Fsync: "every 2 minutes", Known: 200, Runs: runs(50, 80)},
 		{System: "jetstream", Client: "async", Fsync: "every 2 minutes", Runs: runs(100, 100)},
 	}}
-	row.sum()
+	row.computeMedians()
 	for _, g := range []Goal{{Than: "jetstream", Reach: 1.5, Stretch: 2}, {Than: "jetstream", Reach: 2.5}, {Reach: 150}} {
-		row.Goals = append(row.Goals, row.met(g, nil))
+		row.Goals = append(row.Goals, row.evaluate(g, nil))
 	}
 	h := bench.NewHistogram()
 	h.Record(time.Microsecond)
@@ -209,7 +209,7 @@ func TestGoals(t *testing.T) {
 	if best, err := row.best("jetstream"); err != nil || best.Client != "raw" {
 		t.Errorf("the best is %+v, %v", best, err)
 	}
-	if m := row.met(Goal{Than: "jetstream", Reach: 3.1}, nil); !m.Held || math.Abs(m.Ratio-200.0/65) > 1e-9 {
+	if m := row.evaluate(Goal{Than: "jetstream", Reach: 3.1}, nil); !m.Held || math.Abs(m.Ratio-200.0/65) > 1e-9 {
 		t.Errorf("%+v", m)
 	}
 	other := report().Rows[0]
@@ -218,18 +218,18 @@ func TestGoals(t *testing.T) {
 		other.Entries[i].Median *= 4
 	}
 	row.Less = false
-	if m := row.met(Goal{Beside: "elsewhere", Reach: 0.3}, []*Row{row, other}); m.Ratio != 0.25 || m.Held {
+	if m := row.evaluate(Goal{Beside: "elsewhere", Reach: 0.3}, []*Row{row, other}); m.Ratio != 0.25 || m.Held {
 		t.Errorf("%+v", m)
 	}
 	// In the loads 300, 100 and 200, the last is twice the second, which is more growth than the goal allows.
-	if m := row.met(Goal{Of: &throughput, Flat: true, Reach: 1.9}, nil); m.Ratio != 2 || m.Held || !m.AtMost {
+	if m := row.evaluate(Goal{Of: &throughput, Flat: true, Reach: 1.9}, nil); m.Ratio != 2 || m.Held || !m.AtMost {
 		t.Errorf("%+v", m)
 	}
-	if m := row.met(Goal{Of: &throughput, Flat: true, Reach: 2.1}, nil); !m.Held {
+	if m := row.evaluate(Goal{Of: &throughput, Flat: true, Reach: 2.1}, nil); !m.Held {
 		t.Errorf("%+v", m)
 	}
 	// A goal for another metric uses the median of that metric.
-	if m := row.met(Goal{Of: &median, Reach: 900}, nil); math.Abs(m.Ratio-1000) > 1 || m.Held || !m.AtMost || m.Figure != "p50" || m.Unit != "us" {
+	if m := row.evaluate(Goal{Of: &median, Reach: 900}, nil); math.Abs(m.Ratio-1000) > 1 || m.Held || !m.AtMost || m.Figure != "p50" || m.Unit != "us" {
 		t.Errorf("%+v", m)
 	}
 	if _, err := row.best("redis-always"); err == nil {
@@ -442,7 +442,7 @@ func TestStored(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(filepath.Join(dir, "a"), 0o755), os.WriteFile(filepath.Join(dir, "a", "b"), make([]byte, 100_000), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := allocated(dir); err != nil || n < 100_000 || n > 200_000 {
+	if n, err := diskUsage(dir); err != nil || n < 100_000 || n > 200_000 {
 		t.Errorf("%d, %v", n, err)
 	}
 }
@@ -474,9 +474,9 @@ func TestDue(t *testing.T) {
 		{System: "jetstream", Client: "async", Runs: runs(79)},
 		{System: "redis-always", Runs: runs(50), Took: 2 * roundTime},
 	}}
-	row.sum()
+	row.computeMedians()
 	for i, want := range []bool{true, true, true, false, false} {
-		if got := (cell{[]*Row{row}, i}).due(3); got != want {
+		if got := (cell{[]*Row{row}, i}).needsRound(3); got != want {
 			t.Errorf("%s %s is due: %v", row.Entries[i].System, row.Entries[i].Client, got)
 		}
 	}
@@ -488,7 +488,7 @@ func TestP99BesideP50(t *testing.T) {
 		run := &Run{Result: &bench.Result{Latency: &bench.Latency{P50: us * time.Microsecond, P99: 3 * us * time.Microsecond}}}
 		row.Entries = append(row.Entries, Column{System: system, Runs: []*Run{run}})
 	}
-	row.sum()
+	row.computeMedians()
 	if got := (&Report{Rows: []*Row{row}}).table()[2][2:4]; !slices.Equal(got, []string{"300, p99 900", "200, p99 600 (1.50 x)"}) {
 		t.Errorf("%q", got)
 	}

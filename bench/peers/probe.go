@@ -16,20 +16,21 @@ var probeSpec = Spec{Size: 256, Partitions: 12, Replicas: 3}
 
 const probeInterval = time.Second / 500
 
-// probe is the light load that runs during an event. Record i is due i intervals after began, and its value starts with i.
+// probe is the light, steady load that measures latency during an event (a fault or a bulk operation). Record i is due
+// i intervals after began, and its value starts with i.
 type probe struct {
 	began time.Time
 
 	mu      sync.Mutex // guards the fields below
 	records []probed
-	repeats int
+	repeats int   // deliveries of records that had been delivered before
 	refused error // the last error of a publish
 }
 
-// probed has the times from when a record was due. 0 means not yet.
+// probed has the latencies of one record, counted from when it was due. 0 means that it is still outstanding.
 type probed struct{ ack, delivery time.Duration }
 
-// publishFunc sends a record, also repeatedly, and calls done with the outcome.
+// publishFunc sends a record, with retries if needed, and calls done with the outcome.
 type publishFunc func(ctx context.Context, m client.Message, done func(client.Ack, error)) error
 
 func dueAt(record int) time.Duration { return time.Duration(record) * probeInterval }
@@ -81,8 +82,8 @@ func (p *probe) delivered(value []byte) {
 	p.records[i].delivery = p.now() - dueAt(i)
 }
 
-// complete returns an error if a record that was due before end lacks its ack or its delivery.
-func (p *probe) complete(end time.Duration) error {
+// checkComplete returns an error if a record that was due before end lacks its ack or its delivery.
+func (p *probe) checkComplete(end time.Duration) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var unacked, undelivered int
@@ -96,7 +97,8 @@ func (p *probe) complete(end time.Duration) error {
 	if unacked+undelivered == 0 {
 		return nil
 	}
-	err := fmt.Errorf("records are missing: %d have no ack, and %d have an ack but were not delivered", unacked, undelivered)
+	err := fmt.Errorf("records are missing: %d have no ack, and %d have an ack but were not delivered",
+		unacked, undelivered)
 	if p.refused != nil {
 		err = fmt.Errorf("%w: %w", err, p.refused)
 	}

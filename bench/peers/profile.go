@@ -23,9 +23,9 @@ const (
 	profileDelay = time.Second     // wait before the profiles
 )
 
-// profiles runs the load of a case on Tidewire alone. Meanwhile it takes profiles of the node that leads the stream, and of the
-// client that runs the load last. It stores them below out, in a directory named after the case, and writes the top entries of some
-// to w.
+// profiles runs the load of a case on Tidewire alone, and profiles the node that leads the stream and the load process.
+// If the load repeats, the client's profiles are those of the last run. It stores the profiles below out, in a directory
+// named after the case, and prints the top entries of the CPU and allocation profiles to w.
 func (in *runner) profiles(ctx context.Context, c *Case, out string, w io.Writer) error {
 	if c.Restart {
 		return fmt.Errorf("%s: a restart is too short for a profile; choose another case", c.Name)
@@ -68,7 +68,8 @@ func (in *runner) profiles(ctx context.Context, c *Case, out string, w io.Writer
 	}
 	fmt.Fprintf(w, "%s: %s\n", c.Name, dir)
 	for _, name := range []string{"node.cpu", "client.cpu", "node.allocs", "client.allocs"} {
-		top, err := exec.CommandContext(ctx, "go", "tool", "pprof", "-top", "-nodecount=12", "-sample_index="+sample(name), filepath.Join(dir, name)).Output()
+		top, err := exec.CommandContext(ctx, "go", "tool", "pprof", "-top", "-nodecount=12",
+			"-sample_index="+sample(name), filepath.Join(dir, name)).Output()
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
@@ -93,7 +94,10 @@ func takeProfiles(ctx context.Context, wait time.Duration, url, dir string) erro
 	for _, p := range []struct{ name, path string }{
 		{"node.cpu", fmt.Sprintf("profile?seconds=%d", profileFor/time.Second)},
 		{"node.trace", fmt.Sprintf("trace?seconds=%d", traceFor/time.Second)},
-		{"node.allocs", "allocs"}, {"node.heap", "heap"}, {"node.mutex", "mutex"}, {"node.block", "block"},
+		{"node.allocs", "allocs"},
+		{"node.heap", "heap"},
+		{"node.mutex", "mutex"},
+		{"node.block", "block"},
 	} {
 		if err := download(ctx, url+p.path, filepath.Join(dir, p.name)); err != nil {
 			return err
@@ -147,7 +151,7 @@ func startProfiles(dir string) (*profiling, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &profiling{dir, f}, pprof.StartCPUProfile(f)
+	return &profiling{dir: dir, cpu: f}, pprof.StartCPUProfile(f)
 }
 
 // write stops profiling and writes the profiles.

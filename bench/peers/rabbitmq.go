@@ -21,7 +21,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// rabbitMQ is one node of RabbitMQ with its stream plugin. It is optional: see leaveOutMissing.
+// rabbitMQ is one node of RabbitMQ with its stream plugin. The benchmark skips it if it is not installed.
 type rabbitMQ struct{}
 
 const rabbitServer = "rabbitmq-server"
@@ -61,15 +61,18 @@ func (rabbitMQ) Command(nodes []node, i int) (*exec.Cmd, error) {
 	}
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 	in := func(name string) string { return filepath.Join(n.dir, name) }
-	config := fmt.Sprintf("listeners.tcp = none\nstream.listeners.tcp.1 = %s\nstream.advertised_host = 127.0.0.1\n", n.address)
-	err = errors.Join(os.WriteFile(in("rabbitmq.conf"), []byte(config), 0o600), os.WriteFile(in("plugins"), []byte("[rabbitmq_stream].\n"), 0o600))
+	config := fmt.Sprintf("listeners.tcp = none\nstream.listeners.tcp.1 = %s\nstream.advertised_host = 127.0.0.1\n",
+		n.address)
+	err = errors.Join(os.WriteFile(in("rabbitmq.conf"), []byte(config), 0o600),
+		os.WriteFile(in("plugins"), []byte("[rabbitmq_stream].\n"), 0o600))
 	cmd := exec.Command(server)
 	cmd.Env = append(os.Environ(),
 		"PATH="+filepath.Dir(server)+string(filepath.ListSeparator)+os.Getenv("PATH"), // for erl
 		"RUNNING_UNDER_SYSTEMD=true", // makes the script exec the server, so that this process is the server
 		"HOME="+n.dir, "RABBITMQ_MNESIA_BASE="+in("data"), "RABBITMQ_LOG_BASE="+in("log"),
 		"RABBITMQ_CONFIG_FILE="+in("rabbitmq.conf"), "RABBITMQ_ENABLED_PLUGINS_FILE="+in("plugins"),
-		"RABBITMQ_NODENAME=bench@localhost", "RABBITMQ_DIST_PORT="+port(erlang), "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT="+port(n.helper),
+		"RABBITMQ_NODENAME=bench@localhost", "RABBITMQ_DIST_PORT="+port(erlang), "ERL_EPMD_ADDRESS=127.0.0.1",
+		"ERL_EPMD_PORT="+port(n.helper),
 		"ERL_FLAGS=-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}")
 	return cmd, err
 }
@@ -90,7 +93,12 @@ func dialRabbit(address string) (*stream.Environment, error) {
 	if err != nil {
 		return nil, err
 	}
-	return stream.NewEnvironment(stream.NewEnvironmentOptions().SetHost(host).SetPort(port).SetReadBuffer(socketBuffer).SetWriteBuffer(socketBuffer))
+	options := stream.NewEnvironmentOptions().
+		SetHost(host).
+		SetPort(port).
+		SetReadBuffer(socketBuffer).
+		SetWriteBuffer(socketBuffer)
+	return stream.NewEnvironment(options)
 }
 
 func (rabbitMQ) Ready(_ context.Context, address string) error {
@@ -110,7 +118,8 @@ func (rabbitMQ) Prepare(_ context.Context, address string, _ Spec) error {
 	return env.DeclareStream(subject, stream.NewStreamOptions())
 }
 
-// Publisher returns one of two clients. "sub-entries" packs a batch into one entry of the log. The other one makes each record an entry.
+// Publisher returns one of two clients. "sub-entries" packs a batch into one entry of the log. The other one makes each
+// record an entry.
 func (rabbitMQ) Publisher(_ context.Context, address string, spec Spec) (bench.Publisher, error) {
 	env, err := dialRabbit(address)
 	if err != nil {
@@ -132,7 +141,8 @@ type rabbitPublisher struct {
 	env      *stream.Environment
 	producer *stream.Producer
 	confirms stream.ChannelPublishConfirm
-	waiting  chan func(client.Ack, error) // in the order of the records, which is that of the confirms; nil until PublishAsync is called
+	// waiting: in the order of the records, which is that of the confirms; nil until PublishAsync is called.
+	waiting  chan func(client.Ack, error)
 	inFlight sync.WaitGroup
 }
 
@@ -169,7 +179,8 @@ func (p *rabbitPublisher) PublishAsync(_ context.Context, m client.Message, done
 func (p *rabbitPublisher) complete() {
 	for confirms := range p.confirms {
 		for _, c := range confirms {
-			(<-p.waiting)(client.Ack{}, confirmError(c))
+			done := <-p.waiting
+			done(client.Ack{}, confirmError(c))
 			p.inFlight.Done()
 		}
 	}
@@ -178,7 +189,8 @@ func (p *rabbitPublisher) complete() {
 func (p *rabbitPublisher) Flush(context.Context) error { p.inFlight.Wait(); return nil }
 func (p *rabbitPublisher) Close() error                { return errors.Join(p.producer.Close(), p.env.Close()) }
 
-// consumeRabbit calls each with the values from an offset on, until the caller closes the result. The consumer checks the CRC of each chunk.
+// consumeRabbit calls each with the values from an offset on, until the caller closes the result. The consumer checks
+// the CRC of each chunk.
 func consumeRabbit(address string, from stream.OffsetSpecification, each func(value []byte)) (*stream.Environment, error) {
 	env, err := dialRabbit(address)
 	if err != nil {
@@ -195,11 +207,13 @@ func consumeRabbit(address string, from stream.OffsetSpecification, each func(va
 func (rabbitMQ) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	r, complete := bench.Result{Workload: replay, Subject: subject, Connections: 1}, make(chan bench.Result, 1)
+	r := bench.Result{Workload: replay, Subject: subject, Connections: 1}
+	complete := make(chan bench.Result, 1)
 	began := time.Now()
 	env, err := consumeRabbit(address, stream.OffsetSpecification{}.First(), func(value []byte) {
 		r.Bytes += uint64(len(value))
-		if r.Records++; r.Records == spec.Records {
+		r.Records++
+		if r.Records == spec.Records {
 			r.Took = time.Since(began)
 			complete <- r
 		}
@@ -242,5 +256,9 @@ func (r rabbitMQ) Route(ctx context.Context, address string, spec Spec) (*bench.
 			}
 		}
 	}
-	return &bench.Route{Out: out, Values: values, Close: func() { _, _ = out.Close(), in.Close() }}, nil
+	closeBoth := func() {
+		_ = out.Close()
+		_ = in.Close()
+	}
+	return &bench.Route{Out: out, Values: values, Close: closeBoth}, nil
 }

@@ -96,8 +96,8 @@ func (p *rateLimit) wait(ctx context.Context, bytes int) {
 	}
 }
 
-// allocated returns how many bytes the files below dir occupy on the disk.
-func allocated(dir string) (sum int64, err error) {
+// diskUsage returns how many bytes the files below dir occupy on the disk.
+func diskUsage(dir string) (sum int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // the server has removed a segment in the meantime

@@ -38,7 +38,8 @@ func (r *redisStreams) Command(nodes []node, i int) (*exec.Cmd, error) {
 	if err != nil {
 		return nil, err
 	}
-	return exec.Command(server, "--bind", host, "--port", strconv.Itoa(port), "--dir", nodes[i].dir, "--save", "", "--appendonly", "yes",
+	return exec.Command(server, "--bind", host, "--port", strconv.Itoa(port), "--dir", nodes[i].dir,
+		"--save", "", "--appendonly", "yes",
 		"--appendfsync", r.sync, "--auto-aof-rewrite-percentage", "0", "--daemonize", "no"), nil
 }
 
@@ -60,9 +61,9 @@ func (r *redisStreams) Ready(ctx context.Context, address string) error {
 
 func (r *redisStreams) Prepare(context.Context, string, Spec) error { return nil } // the first XADD creates the stream
 
-// Publisher returns one of two clients. "multi" sends up to a batch in one transaction, which Redis writes and syncs at once. The
-// other pipelines single commands: Redis syncs once for what it has read from a connection at a time, about 16 KiB. With one call
-// in flight, the calling goroutine itself writes and reads.
+// Publisher returns one of two clients. "multi" sends up to a batch in one transaction, which Redis writes and syncs at
+// once. The other pipelines single commands: Redis syncs once for what it has read from a connection at a time, about
+// 16 KiB. With one call in flight, the calling goroutine itself writes and reads.
 func (r *redisStreams) Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error) {
 	c, err := dialRedis(ctx, address)
 	if err != nil {
@@ -90,8 +91,8 @@ func (r *redisStreams) Route(context.Context, string, Spec) (*bench.Route, error
 	return nil, errors.New("the round trip through Redis is not measured")
 }
 
-// redisConn pipelines XADD commands. One goroutine writes all commands that have arrived since its last write, in one call. Another
-// reads the answers, which come in the same order.
+// redisConn pipelines XADD commands. One goroutine writes all commands that have arrived since its last write, in one
+// call. Another reads the answers, which come in the same order.
 type redisConn struct {
 	conn  net.Conn
 	in    *bufio.Reader
@@ -117,7 +118,12 @@ func dialRedis(ctx context.Context, address string) (*redisConn, error) {
 }
 
 func newRedisConn(conn net.Conn) *redisConn {
-	return &redisConn{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), wake: make(chan struct{}, 1), closed: make(chan struct{})}
+	return &redisConn{
+		conn:   conn,
+		in:     bufio.NewReaderSize(conn, 64<<10),
+		wake:   make(chan struct{}, 1),
+		closed: make(chan struct{}),
+	}
 }
 
 func (c *redisConn) start(inFlight int) {
@@ -158,8 +164,8 @@ func (c *redisConn) read() {
 	}
 }
 
-// answer reads the reply to an XADD, which is a bulk string with the entry's id. In a transaction it skips the lines before the
-// replies: the start of the transaction, the queued commands, and the number of replies.
+// answer reads the reply to an XADD, which is a bulk string with the entry's id. In a transaction it skips the lines
+// before the replies: the start of the transaction, the queued commands, and the number of replies.
 func (c *redisConn) answer() error {
 	line, err := c.in.ReadSlice('\n')
 	for err == nil && c.batch > 0 && (line[0] == '+' || line[0] == '*') {
@@ -187,7 +193,8 @@ func (c *redisConn) PublishAsync(_ context.Context, m client.Message, done func(
 		c.out = append(c.out, "*1\r\n$5\r\nMULTI\r\n"...)
 	}
 	c.out = appendXADD(c.out, m)
-	if c.open++; c.open == c.batch {
+	c.open++
+	if c.open == c.batch {
 		c.execLocked()
 	}
 	c.waiting <- done // never blocks: the channel has room for all calls in flight
@@ -223,7 +230,8 @@ func appendBulk[B ~string | ~[]byte](to []byte, b B) []byte {
 	return append(to, "\r\n"...)
 }
 
-// Publish writes one command and reads the answer. It works only on a connection that was not started, with one call in flight.
+// Publish writes one command and reads the answer. It works only on a connection that was not started, with one call in
+// flight.
 func (c *redisConn) Publish(_ context.Context, m client.Message) (client.Ack, error) {
 	c.out = appendXADD(c.out[:0], m)
 	if _, err := c.conn.Write(c.out); err != nil {

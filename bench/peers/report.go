@@ -41,16 +41,24 @@ type Machine struct {
 	Go     string `json:"go"`
 }
 
-// Floor is a latency of the machine without a broker.
+// Floor is a baseline: a latency of the disk or the network alone, without a broker.
 type Floor struct {
 	Name    string         `json:"name"`
 	Latency *bench.Latency `json:"latency"`
 }
 
+// newReport starts a report: it records the machine and the versions of the servers, and measures the baselines.
 func newReport(in *runner, cases []*Case, quick bool) (*Report, error) {
-	r := &Report{Began: time.Now(), Quick: quick, Rounds: in.rounds, Machine: describeMachine(), CountsSyncs: in.countsSyncs}
+	r := &Report{
+		Began:       time.Now(),
+		Quick:       quick,
+		Rounds:      in.rounds,
+		Machine:     describeMachine(),
+		CountsSyncs: in.countsSyncs,
+	}
 	var err error
-	if r.Servers, err = versions(cases); err != nil {
+	r.Servers, err = versions(cases)
+	if err != nil {
 		return nil, err
 	}
 	for _, size := range []int{4 << 10, 64 << 10, 1 << 20} {
@@ -59,7 +67,7 @@ func newReport(in *runner, cases []*Case, quick bool) (*Report, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.Floors = append(r.Floors, Floor{fmt.Sprintf("write and fdatasync, %d KiB", size>>10), d.Latency})
+		r.Floors = append(r.Floors, Floor{Name: fmt.Sprintf("write and fdatasync, %d KiB", size>>10), Latency: d.Latency})
 	}
 	in.heavyWrites = time.Now()
 	in.showStatus("round trip over loopback")
@@ -67,7 +75,7 @@ func newReport(in *runner, cases []*Case, quick bool) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Floors = append(r.Floors, Floor{"round trip over loopback, 64 B", l})
+	r.Floors = append(r.Floors, Floor{Name: "round trip over loopback, 64 B", Latency: l})
 	return r, nil
 }
 
@@ -82,7 +90,8 @@ func describeMachine() Machine {
 		}
 		return ""
 	}
-	m.CPU, m.Memory = field("/proc/cpuinfo", "model name"), field("/proc/meminfo", "MemTotal")
+	m.CPU = field("/proc/cpuinfo", "model name")
+	m.Memory = field("/proc/meminfo", "MemTotal")
 	b, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	m.Kernel = strings.TrimSpace(string(b))
 	return m
@@ -90,7 +99,8 @@ func describeMachine() Machine {
 
 // write writes the report to dir as text, JSON and HTML.
 func (r *Report) write(dir string) error {
-	for name, write := range map[string]func(io.Writer) error{"results.txt": r.text, "results.json": r.json, "results.html": r.html} {
+	writers := map[string]func(io.Writer) error{"results.txt": r.text, "results.json": r.json, "results.html": r.html}
+	for name, write := range writers {
 		f, err := os.Create(filepath.Join(dir, name))
 		if err != nil {
 			return err
@@ -114,7 +124,8 @@ func (r *Report) json(w io.Writer) error {
 
 func (r *Report) text(to io.Writer) error {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%s, up to %d rounds, %d cores, %s, Linux %s, %s\n", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, r.Machine.Cores, r.Machine.CPU, r.Machine.Kernel, r.Machine.Go)
+	fmt.Fprintf(w, "%s, up to %d rounds, %d cores, %s, Linux %s, %s\n", r.Began.UTC().Format("2006-01-02 15:04 UTC"),
+		r.Rounds, r.Machine.Cores, r.Machine.CPU, r.Machine.Kernel, r.Machine.Go)
 	if r.Quick {
 		fmt.Fprintln(w, "This was one short round as a test: do not quote its figures.")
 	}
@@ -140,13 +151,16 @@ func (r *Report) text(to io.Writer) error {
 		return w.Flush()
 	}
 	held, all := r.held()
-	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. The first table shows medians, and in brackets the median of tidewire divided by each. All figures:\n", held, all, r.Took.Round(time.Second))
+	fmt.Fprintf(w,
+		"\nThe goals of %d of %d cases hold; it took %s. The first table shows medians, and in brackets the median of tidewire divided by each. All figures:\n",
+		held, all, r.Took.Round(time.Second))
 	for _, row := range r.Rows {
 		fmt.Fprintf(w, "\n%s (%s, %s)\n", row.Name, row.Metric, row.Unit)
-		fmt.Fprintln(w, "  system\tclient\tfsync\tmedian\tmin - max\truns\ttook s\tp50 us\tp99 us\tp99.9 us\tmax us\tserver us/rec\tclient us/rec\tanon MiB\tRSS MiB\tdevice B/B\tallocs/batch\treaders MB/s\t")
+		fmt.Fprintln(w,
+			"  system\tclient\tfsync\tmedian\tmin - max\truns\ttook s\tp50 us\tp99 us\tp99.9 us\tmax us\tserver us/rec\tclient us/rec\tanon MiB\tRSS MiB\tdevice B/B\tallocs/batch\treaders MB/s\t")
 		for i := range row.Entries {
 			c := &row.Entries[i]
-			run := c.middle(row)
+			run := c.medianRun(row)
 			low := ""
 			if c.Low {
 				low = fmt.Sprintf("worse than %.1f of its known value (%s)", lowFactor, figure(row.known(c.System)))
@@ -155,12 +169,16 @@ func (r *Report) text(to io.Writer) error {
 			if l == nil {
 				l = &bench.Latency{}
 			}
-			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t%s - %s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f\t%.0f\t%s\t%s\t%s\t%s\n", c.System, dash(c.Client), c.Fsync, figure(c.Median), figure(c.Min), figure(c.Max), len(c.Runs), dashed(c.Took.Seconds()),
-				dashed(micro(l.P50)), dashed(micro(l.P99)), dashed(micro(l.P999)), dashed(micro(l.Max)), dashed(run.ServerCPU), dashed(run.ClientCPU),
-				float64(run.Anonymous)/(1<<20), float64(run.Resident)/(1<<20), dashed(run.Device), dashed(run.Allocs), dashed(run.Read/1e6), low)
+			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t%s - %s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f\t%.0f\t%s\t%s\t%s\t%s\n",
+				c.System, dash(c.Client), c.Fsync, figure(c.Median), figure(c.Min), figure(c.Max), len(c.Runs),
+				dashed(c.Took.Seconds()),
+				dashed(micro(l.P50)), dashed(micro(l.P99)), dashed(micro(l.P999)), dashed(micro(l.Max)),
+				dashed(run.ServerCPU), dashed(run.ClientCPU),
+				float64(run.Anonymous)/(1<<20), float64(run.Resident)/(1<<20), dashed(run.Device), dashed(run.Allocs),
+				dashed(run.Read/1e6), low)
 		}
 		for _, g := range row.Goals {
-			fmt.Fprintf(w, "  %s\n", g.say(row))
+			fmt.Fprintf(w, "  %s\n", g.describe(row))
 		}
 	}
 	return w.Flush()
@@ -171,10 +189,12 @@ func (r *Report) table() [][]string {
 	if len(r.Rows) == 0 {
 		return nil
 	}
-	names, fsync := []string{"case", "unit"}, []string{"", "fsync:"}
+	names := []string{"case", "unit"}
+	fsync := []string{"", "fsync:"}
 	measured := r.systems()
 	for _, s := range measured {
-		names, fsync = append(names, s.Name()), append(fsync, s.Fsync())
+		names = append(names, s.Name())
+		fsync = append(fsync, s.Fsync())
 	}
 	lines := [][]string{append(names, "goals"), append(fsync, "")}
 	for _, row := range r.Rows {
@@ -228,7 +248,8 @@ func (r *Report) held() (held, all int) {
 	return held, all
 }
 
-func (m Met) say(row *Row) string {
+// describe returns one line with the goal, the measured value, and whether the goal is met.
+func (m Met) describe(row *Row) string {
 	bound := "at least"
 	if m.AtMost {
 		bound = "at most"
@@ -254,8 +275,8 @@ func (m Met) measured(row *Row) (what, unit string) {
 	return "tidewire is", row.Unit
 }
 
-// middle returns the run whose metric is nearest to the median.
-func (c *Column) middle(row *Row) *Run {
+// medianRun returns the run whose metric is nearest to the median.
+func (c *Column) medianRun(row *Row) *Run {
 	best := c.Runs[0]
 	off := func(r *Run) float64 {
 		d := row.Case.Metric.Of(r) - c.Median
@@ -280,6 +301,7 @@ func figure(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
+// dash returns s, or "-" if it is empty.
 func dash(s string) string {
 	if s == "" {
 		return "-"
@@ -287,6 +309,7 @@ func dash(s string) string {
 	return s
 }
 
+// dashed formats v, or returns "-" if it is 0.
 func dashed(v float64) string {
 	if v == 0 {
 		return "-"
@@ -304,8 +327,8 @@ func (r *Row) short() string {
 	return s + " " + r.Unit
 }
 
-// progress returns two functions. showStatus shows on one line of the terminal what is measured now. printLine prints a permanent
-// line.
+// progress returns two functions. showStatus shows on one line of the terminal what is measured now. printLine prints a
+// permanent line.
 func progress(f *os.File) (showStatus, printLine func(string)) {
 	erase := ""
 	if term.IsTerminal(int(f.Fd())) {

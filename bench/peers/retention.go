@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// sustainedLength is the length of the cases with retention. One of 100 partitions gets 100 KB a second, so JetStream
-// needs over 40 s to fill and delete its first block of 4 MiB.
+// sustainedLength is the duration of the cases in which retention deletes data. They must be long: with 100 partitions
+// each gets 100 KB a second, so JetStream needs over 40 s to fill and delete its first block of 4 MiB.
 var sustainedLength = length{warming: 20 * time.Second, warmup: 300 * time.Millisecond, measured: 30 * time.Second}
 
 const (
-	retainedSeconds = 3         // of the load
+	retainedSeconds = 3         // the measured stream keeps this many seconds of its load
 	neighborBytes   = 512 << 20 // kept by the stream that takes batches at full speed
 )
 
@@ -23,7 +23,8 @@ func sustained(s Spec) Spec {
 	return s
 }
 
-// limits returns the bytes that each partition of the measured stream keeps, and of the other streams. 0 means all.
+// limits returns the retention limits in bytes for each partition: of the measured stream, and of the other streams.
+// 0 means no limit.
 func (s *Spec) limits() (measured, others uint64) {
 	if !s.Sustained {
 		return s.MaxBytes, 0
@@ -31,6 +32,7 @@ func (s *Spec) limits() (measured, others uint64) {
 	return uint64(retainedSeconds * int(s.Rate) * s.Size / max(1, s.Partitions)), neighborBytes
 }
 
+// lengthOf returns how long the load of spec warms up and is measured.
 func (in *runner) lengthOf(spec Spec) length {
 	if spec.Sustained && in.sustains {
 		return sustainedLength

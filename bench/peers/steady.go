@@ -14,16 +14,21 @@ import (
 var (
 	steadyOneNode = []Case{
 		byPartitions("steady 10,000/s", sustained(steady(publish, 4, 10_000)),
-			Goal{Beside: onePartition, Reach: 3}, Goal{Beside: onePartition, Of: &p99, Reach: 2}, Goal{Of: &device, Reach: 3}),
+			Goal{Beside: onePartition, Reach: 3}, Goal{Beside: onePartition, Of: &p99, Reach: 2},
+			Goal{Of: &device, Reach: 3}),
 		byPartitions("steady 10,000/s from 200 producers", steady(publish, 200, 10_000)),
 		byPartitions("steady 10,000/s to a consumer group", steady(roundTrip, 4, 10_000)),
 		steadyCase("steady 1,000/s on a quiet stream", sustained(quiet()),
 			Variant{Name: "alone", Vary: func(*Spec) {}},
-			Variant{Name: "beside one at full speed", Vary: func(s *Spec) { s.Neighbor = true },
-				Goals: []Goal{{Beside: "alone", Reach: 5}}}),
+			Variant{
+				Name:  "beside one at full speed",
+				Vary:  func(s *Spec) { s.Neighbor = true },
+				Goals: []Goal{{Beside: "alone", Reach: 5}},
+			}),
 	}
 	steadyThreeNodes = []Case{
-		byPartitions("3 replicas, steady 2,000/s", replicated(steady(publish, 4, 2000)), Goal{Beside: onePartition, Reach: 5}),
+		byPartitions("3 replicas, steady 2,000/s",
+			replicated(steady(publish, 4, 2000)), Goal{Beside: onePartition, Reach: 5}),
 		byPartitions("3 replicas, steady 10,000/s", sustained(replicated(steady(publish, 4, 10_000)))),
 		byPartitions("3 replicas, steady 2,000/s to a consumer group", replicated(steady(roundTrip, 4, 2000))),
 	}
@@ -35,23 +40,39 @@ const (
 	groupName      = "group"
 )
 
+// steady returns a load of 1 KiB records with keys, at rate records a second.
 func steady(kind string, connections int, rate float64) Spec {
 	s := publishing(connections, steadyInFlight/connections, perBatch, 1<<10)
-	s.Kind, s.Rate, s.Keys, s.Steady, s.Group = kind, rate, 6400, true, kind == roundTrip
+	s.Kind = kind
+	s.Rate = rate
+	s.Keys = 6400
+	s.Steady = true
+	s.Group = kind == roundTrip
 	return s
 }
 
-// quiet returns the load of the quiet stream. The second stream is for its neighbor.
+// quiet returns a light load on one stream. It also creates a second stream, for a noisy neighbor.
 func quiet() Spec {
 	s := steady(publish, 1, 1000)
-	s.Size, s.Streams = 128, 2
+	s.Size = 128
+	s.Streams = 2
 	return s
 }
 
 func steadyCase(name string, spec Spec, variants ...Variant) Case {
-	return Case{Name: name, Spec: spec, Metric: median, WarmsItself: true, Variants: variants,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw"}, {System: "jetstream-always", Client: "raw"}},
-		Goals:   []Goal{{Than: "jetstream-always", Reach: 1}}}
+	return Case{
+		Name:        name,
+		Spec:        spec,
+		Metric:      median,
+		WarmsItself: true,
+		Variants:    variants,
+		Entries: []Entry{
+			{System: "tidewire"},
+			{System: "jetstream", Client: "raw"},
+			{System: "jetstream-always", Client: "raw"},
+		},
+		Goals: []Goal{{Than: "jetstream-always", Reach: 1}},
+	}
 }
 
 // byPartitions returns a case with a row for 1 partition and one for 100. The goals are for the second.
@@ -61,8 +82,8 @@ func byPartitions(name string, spec Spec, goals ...Goal) Case {
 		Variant{Name: "100 partitions", Vary: func(s *Spec) { s.Partitions = 100 }, Goals: goals})
 }
 
-// grouped is a System that has consumer groups.
-type grouped interface {
+// groupSystem is a System that has consumer groups.
+type groupSystem interface {
 	// Join returns a Route without Out. It reads all partitions as the only member of a group, and commits what it reads.
 	Join(ctx context.Context, address string, spec Spec) (*bench.Route, error)
 }
@@ -72,7 +93,7 @@ func openRoute(ctx context.Context, system System, address string, spec Spec) (*
 	if !spec.Group {
 		return system.Route(ctx, address, spec)
 	}
-	g, ok := system.(grouped)
+	g, ok := system.(groupSystem)
 	if !ok {
 		return nil, errors.New(system.Name() + " has no consumer groups")
 	}
@@ -123,7 +144,8 @@ func (all publishers) Close() (err error) {
 
 // steadyTable returns a heading and a line of medians for each system in each steady case, or nil without such cases.
 func (r *Report) steadyTable() [][]string {
-	lines := [][]string{{"steady case", "system", "p50 ms", "p99 ms", "records/s", "syncs/s", "device B/B", "CPU % of a core",
+	lines := [][]string{{"steady case", "system", "p50 ms", "p99 ms", "records/s", "syncs/s", "device B/B",
+		"CPU % of a core",
 		"neighbor k records/s", "segments deleted"}}
 	lines[0] = append(lines[0], stopHeadings...)
 	for _, row := range r.Rows {

@@ -48,7 +48,7 @@ func TestChooseSystems(t *testing.T) {
 			t.Errorf("%q is accepted", list)
 		}
 	}
-	if row := report().Rows[0]; row.judges(Goal{Than: "floor"}) || !row.judges(Goal{Than: "jetstream"}) || !row.judges(Goal{}) {
+	if row := report().Rows[0]; row.canEvaluate(Goal{Than: "floor"}) || !row.canEvaluate(Goal{Than: "jetstream"}) || !row.canEvaluate(Goal{}) {
 		t.Error("a row must judge exactly the goals whose systems it measures")
 	}
 }

@@ -2,7 +2,8 @@ package main
 
 import "time"
 
-// Stops says how much the whole machine stood still during a measurement.
+// Stops describes the pauses of the whole machine during a measurement, as a hypervisor causes them. A stop is a time in
+// which none of the watched cores ran. It adds latency that is not the broker's fault.
 type Stops struct {
 	PerSecond float64       `json:"per_second"`
 	Share     float64       `json:"share"` // of the time, from 0 to 1
@@ -15,7 +16,7 @@ const shortestStop = 3 * time.Millisecond
 // span is the time [from, to) on some clock.
 type span struct{ from, to time.Duration }
 
-// stopsOf returns the stops in a measurement. late has, for each core and in order, when that core did not run.
+// stopsOf returns the stops in a measurement. late has, for each core, the spans in which it did not run, in order.
 func stopsOf(late [][]span, measured time.Duration) *Stops {
 	all := late[0]
 	for _, core := range late[1:] {

@@ -16,8 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopsCommand is the first argument of a watcher: a process that notes when one core does not run. It has real-time
-// priority, and sleeps again and again. No ordinary process can make it late, however busy the machine is.
+// stopsCommand is the argument that makes this binary a watcher: a process that detects when one core does not run at
+// all (see Stops). It sleeps in a loop at real-time priority, and reports each late wake-up. No ordinary process can
+// make it late, however busy the machine is.
 const stopsCommand = "stops"
 
 const watchInterval = 2 * time.Millisecond
@@ -48,7 +49,8 @@ func watchStops(ctx context.Context, on bool) (end func() (*Stops, error), err e
 	}
 	watchers := make([]*watcher, len(cores))
 	for i, core := range cores {
-		if watchers[i], err = startWatcher(ctx, core); err != nil {
+		watchers[i], err = startWatcher(ctx, core)
+		if err != nil {
 			for _, w := range watchers[:i] {
 				_, _ = w.end()
 			}
@@ -58,7 +60,8 @@ func watchStops(ctx context.Context, on bool) (end func() (*Stops, error), err e
 	began := time.Now()
 	return func() (*Stops, error) {
 		measured := time.Since(began)
-		late, errs := make([][]span, len(watchers)), make([]error, len(watchers))
+		late := make([][]span, len(watchers))
+		errs := make([]error, len(watchers))
 		for i, w := range watchers {
 			late[i], errs[i] = w.end()
 		}
@@ -86,7 +89,8 @@ type watcher struct {
 func startWatcher(ctx context.Context, core int) (*watcher, error) {
 	w := &watcher{cmd: selfCommand(ctx, stopsCommand, strconv.Itoa(core))}
 	// Go's runtime must never take the processor from a watcher, which would then wait for an ordinary thread.
-	w.cmd.Env, w.cmd.Stdout = []string{"GODEBUG=asyncpreemptoff=1", "GOGC=off"}, &w.out
+	w.cmd.Env = []string{"GODEBUG=asyncpreemptoff=1", "GOGC=off"}
+	w.cmd.Stdout = &w.out
 	stderr, err := w.cmd.StderrPipe()
 	if err != nil {
 		return nil, err
@@ -94,20 +98,21 @@ func startWatcher(ctx context.Context, core int) (*watcher, error) {
 	if err := w.cmd.Start(); err != nil {
 		return nil, err
 	}
-	if said, _ := io.ReadAll(stderr); len(said) > 0 {
-		return nil, fmt.Errorf("%w: %s", w.cmd.Wait(), bytes.TrimSpace(said))
+	if output, _ := io.ReadAll(stderr); len(output) > 0 {
+		return nil, fmt.Errorf("%w: %s", w.cmd.Wait(), bytes.TrimSpace(output))
 	}
 	return w, nil
 }
 
-// end kills the watcher, and returns when its core did not run.
+// end kills the watcher, and returns the spans in which its core did not run.
 func (w *watcher) end() (late []span, err error) {
 	_ = w.cmd.Process.Kill()
 	err = w.cmd.Wait()
 	if w.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
 		return nil, fmt.Errorf("a watcher of stops ended early: %w", err)
 	}
-	for l := (lateness{}); binary.Read(&w.out, binary.NativeEndian, &l) == nil; {
+	var l lateness
+	for binary.Read(&w.out, binary.NativeEndian, &l) == nil {
 		late = append(late, span{l.From, l.To})
 	}
 	return late, nil
@@ -132,11 +137,14 @@ func runWatcher(number string) error {
 	_, _, _ = syscall.RawSyscall(unix.SYS_CLOSE, uintptr(unix.Stderr), 0, 0)
 	interval := unix.NsecToTimespec(int64(watchInterval))
 	var now unix.Timespec
-	for l := (lateness{}); ; l.From = l.To + watchInterval {
+	var l lateness
+	for {
 		_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&interval)), 0, 0)
 		_, _, _ = syscall.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&now)), 0)
-		if l.To = time.Duration(now.Nano()); l.From > 0 && l.To-l.From >= shortestStop {
+		l.To = time.Duration(now.Nano())
+		if l.From > 0 && l.To-l.From >= shortestStop {
 			_, _, _ = syscall.RawSyscall(unix.SYS_WRITE, 1, uintptr(unsafe.Pointer(&l)), unsafe.Sizeof(l))
 		}
+		l.From = l.To + watchInterval // when the next wake-up is due
 	}
 }

@@ -33,17 +33,22 @@ func summary(w io.Writer, reports []*Report) error {
 		return fmt.Errorf("-summary needs the results.json of at least one run as an argument")
 	}
 	first := reports[0]
-	names, rule := []string{"case"}, []string{"---"}
+	names := []string{"case"}
+	rule := []string{"---"} // the line below the heading
 	measured := first.systems()
 	for _, s := range measured {
-		names, rule = append(names, s.Name()), append(rule, "---")
+		names = append(names, s.Name())
+		rule = append(rule, "---")
 	}
-	fmt.Fprintf(w, "| %s | goals, and what was reached |\n| %s | --- |\n", strings.Join(names, " | "), strings.Join(rule, " | "))
+	fmt.Fprintf(w, "| %s | goals, and what was reached |\n| %s | --- |\n",
+		strings.Join(names, " | "), strings.Join(rule, " | "))
 	for i, row := range first.Rows {
 		var rows []*Row
 		for _, r := range reports {
 			if i >= len(r.Rows) || r.Rows[i].Name != row.Name || len(r.Rows[i].Goals) != len(row.Goals) {
-				return fmt.Errorf("the runs of %s and %s have different cases or systems: only runs of the same cases fit in one table", r.Began.UTC().Format("15:04"), first.Began.UTC().Format("15:04"))
+				return fmt.Errorf(
+					"the runs of %s and %s have different cases or systems: only runs of the same cases fit in one table",
+					r.Began.UTC().Format("15:04"), first.Began.UTC().Format("15:04"))
 			}
 			rows = append(rows, r.Rows[i])
 		}
@@ -51,12 +56,13 @@ func summary(w io.Writer, reports []*Report) error {
 		for _, s := range measured {
 			cells = append(cells, medians(rows, s.Name()))
 		}
-		fmt.Fprintf(w, "| %s | %s |\n", strings.Join(cells, " | "), strings.Join(reached(rows), "; "))
+		fmt.Fprintf(w, "| %s | %s |\n", strings.Join(cells, " | "), strings.Join(goalResults(rows), "; "))
 	}
 	fmt.Fprintln(w)
 	for _, r := range reports {
 		held, all := r.held()
-		fmt.Fprintf(w, "- %s, up to %d rounds: the goals of %d of %d cases hold.", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, held, all)
+		fmt.Fprintf(w, "- %s, up to %d rounds: the goals of %d of %d cases hold.",
+			r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, held, all)
 		for _, f := range r.Floors {
 			fmt.Fprintf(w, " %s: p50 %.0f us.", f.Name, micro(f.Latency.P50))
 		}
@@ -65,8 +71,8 @@ func summary(w io.Writer, reports []*Report) error {
 	return nil
 }
 
-// medians returns a system's median in each run. A star marks a median that is worse than the known value. If the system has several
-// clients, their names follow.
+// medians returns a system's median in each run. A star marks a median that is worse than the known value. If the
+// system has several clients, their names follow.
 func medians(rows []*Row, system string) string {
 	var of []string
 	clients := map[string]bool{}
@@ -94,8 +100,8 @@ func medians(rows []*Row, system string) string {
 	return text
 }
 
-// reached returns the goals of a case, each with its ratio in every run.
-func reached(rows []*Row) (goals []string) {
+// goalResults returns the goals of a case, each with its ratio in every run.
+func goalResults(rows []*Row) (goals []string) {
 	for i, g := range rows[0].Goals {
 		var ratios []string
 		missed := 0

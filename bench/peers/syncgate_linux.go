@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newSyncGate makes each fsync and fdatasync of a node wait for this process, by seccomp_unotify(2). While the gate is
-// closed, the calls block. The node must not have started yet. Calls of setClosed alternate, and begin with true.
+// newSyncGate simulates a hanging disk. It makes each fsync and fdatasync of a node wait for this process, with
+// seccomp_unotify(2): while the gate is closed, the calls block. The node must not have started yet. Calls of setClosed
+// must alternate, and begin with true.
 func newSyncGate(n *node) (setClosed func(bool) error, err error) {
 	n.thread = newThread()
 	var listener uintptr
@@ -46,7 +47,8 @@ func interceptSyncs() (listener uintptr, err error) {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return 0, err
 	}
-	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER,
+	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
+		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER,
 		uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})))
 	if errno != 0 {
 		return 0, errno
@@ -58,7 +60,8 @@ func interceptSyncs() (listener uintptr, err error) {
 func passSyncs(listener uintptr, gate *sync.Mutex) {
 	ioctl := func(request uintptr, arg unsafe.Pointer) (ok bool) {
 		for {
-			switch _, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, request, uintptr(arg)); errno {
+			_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, request, uintptr(arg))
+			switch errno {
 			case 0, unix.ENOENT: // ENOENT: a signal has interrupted the call, and the node makes it again
 				return errno == 0
 			case unix.EINTR:

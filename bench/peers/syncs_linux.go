@@ -18,15 +18,16 @@ var syncTracepoints = map[int64]string{
 	unix.XFS_SUPER_MAGIC:  "xfs/xfs_file_fsync",
 }
 
-// syncCounter counts the syncs of processes in the kernel, so the count means the same for every server. It holds a perf
-// event for each thread, which also covers the threads that this one starts.
+// syncCounter counts the fsync calls of processes in the kernel, so the count means the same for every server. It holds
+// a perf event for each thread. Threads that start later inherit the event.
 type syncCounter []*os.File
 
 // countSyncs starts to count the syncs of the processes on file systems of the same type as that of dir. It needs root.
 func countSyncs(pids []int, dir string) (c syncCounter, err error) {
 	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Bits: unix.PerfBitInherit}
 	attr.Size = uint32(unsafe.Sizeof(attr))
-	if attr.Config, err = syncTracepoint(dir); err != nil {
+	attr.Config, err = syncTracepoint(dir)
+	if err != nil {
 		return nil, err
 	}
 	for _, pid := range pids {
@@ -36,8 +37,9 @@ func countSyncs(pids []int, dir string) (c syncCounter, err error) {
 			return nil, err
 		}
 		for _, thread := range threads {
-			tid, _ := strconv.Atoi(thread.Name()) // always a number
-			switch fd, err := unix.PerfEventOpen(&attr, tid, -1, -1, unix.PERF_FLAG_FD_CLOEXEC); {
+			tid, _ := strconv.Atoi(thread.Name())                                        // always a number
+			fd, err := unix.PerfEventOpen(&attr, tid, -1, -1, unix.PERF_FLAG_FD_CLOEXEC) // on any CPU, in no group
+			switch {
 			case err == nil:
 				c = append(c, os.NewFile(uintptr(fd), "sync counter"))
 			case !errors.Is(err, unix.ESRCH): // ESRCH: the thread has ended

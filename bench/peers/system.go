@@ -62,13 +62,14 @@ type System interface {
 	Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error)
 	// Replay reads spec.Records records, starting at the first.
 	Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error)
-	// Read reads from the first record until ctx ends. It calls each for every record with the size of its value; each may block.
+	// Read reads from the first record until ctx ends. It calls each for every record with the size of its value; each
+	// may block.
 	Read(ctx context.Context, address string, spec Spec, each func(bytes int)) error
 	Route(ctx context.Context, address string, spec Spec) (*bench.Route, error)
 }
 
-// helped is a System whose nodes need another process, which must start first.
-type helped interface {
+// helperSystem is a System whose nodes need another process, which must start first.
+type helperSystem interface {
 	Helper(n node) (*exec.Cmd, error)
 }
 
@@ -78,8 +79,8 @@ type node struct {
 	address string // for clients
 	peers   string // for other nodes, if the system uses another address for them; empty for a single node
 	helper  string // for the helper of a single node, if the system has one
-	far     bool   // other nodes reach it with a delay; see via
-	outside string // for clients that reach it with a delay; see distance
+	far     bool   // other nodes reach it through a proxy that adds a delay; see via
+	outside string // the address for a mirror, which reaches it with a delay; see delayMirrorTraffic
 
 	thread   thread // starts its process
 	isolated bool   // it listens in a network namespace that only the benchmark can reach
@@ -90,7 +91,7 @@ var systems = []System{
 	tidewire{base: true},
 	floor{},
 	natsListener{&jetStream{name: "tidewire-nats", plain: true}},
-	kafkaDoor{},
+	tidewireKafka{},
 	&jetStream{name: "jetstream"},
 	&jetStream{name: "jetstream-always", sync: "always"},
 	&redisStreams{name: "redis-always", sync: "always"},
@@ -113,6 +114,7 @@ var tools string
 // binaries has the servers whose paths the user has given, by name.
 var binaries = map[string]string{}
 
+// tool returns the path of a server's binary: the one that the user has given, or one in tools or on the PATH.
 func tool(name string) (string, error) {
 	if path, ok := binaries[name]; ok {
 		return path, nil
@@ -124,7 +126,9 @@ func tool(name string) (string, error) {
 	}
 	path, err := exec.LookPath(name)
 	if err != nil {
-		return "", fmt.Errorf("%w: make bench builds tidewire and nats-server; install redis-server with the package manager", err)
+		return "", fmt.Errorf(
+			"%w: make bench builds tidewire and nats-server; install redis-server with the package manager",
+			err)
 	}
 	return path, nil
 }
@@ -132,8 +136,10 @@ func tool(name string) (string, error) {
 // versions returns the version of each server in the cases, as the server prints it.
 func versions(cases []*Case) (all []string, err error) {
 	for _, ask := range []struct{ system, server, version string }{
-		{"tidewire", "tidewire", "version"}, {baseName, baseName, "version"},
-		{"jetstream", "nats-server", "--version"}, {"redis", "redis-server", "--version"},
+		{"tidewire", "tidewire", "version"},
+		{baseName, baseName, "version"},
+		{"jetstream", "nats-server", "--version"},
+		{"redis", "redis-server", "--version"},
 	} {
 		if !measures(cases, ask.system) {
 			continue
@@ -216,13 +222,16 @@ func newNodes(dir string, n int) ([]node, error) {
 		nd := &nodes[i]
 		nd.dir = filepath.Join(dir, strconv.Itoa(i+1))
 		var err error
-		if err = os.Mkdir(nd.dir, 0o755); err != nil {
+		err = os.Mkdir(nd.dir, 0o755)
+		if err != nil {
 			return nil, err
 		}
-		if nd.address, err = freeAddress(); err != nil {
+		nd.address, err = freeAddress()
+		if err != nil {
 			return nil, err
 		}
-		if nd.peers, err = freeAddress(); err != nil {
+		nd.peers, err = freeAddress()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -262,7 +271,7 @@ func (s *server) start(i int) error {
 		}
 		return err
 	}
-	if h, ok := s.system.(helped); ok {
+	if h, ok := s.system.(helperSystem); ok {
 		if err := run(&s.helpers, func() (*exec.Cmd, error) { return h.Helper(s.nodes[i]) }); err != nil {
 			return err
 		}
@@ -280,7 +289,8 @@ func (s *server) restart(i int) error {
 }
 
 func start(command func() (*exec.Cmd, error), n node) (p process, err error) {
-	if p.cmd, err = command(); err != nil {
+	p.cmd, err = command()
+	if err != nil {
 		return p, err
 	}
 	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -326,8 +336,8 @@ func (s *server) await(ctx context.Context, i int) error {
 	}
 }
 
-// retryWhileForming calls create, which creates the first stream, until it succeeds. The nodes of a new cluster answer clients
-// before all nodes know each other.
+// retryWhileForming calls create, which creates the first stream, until it succeeds. The nodes of a new cluster answer
+// clients before all nodes know each other.
 func retryWhileForming(ctx context.Context, spec Spec, create func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -360,8 +370,8 @@ func (s *server) kill() {
 	}
 }
 
-// Servers listen on ports from firstPort on. The system uses ports from 32768 on for outgoing connections. So it could take such a
-// port before the server listens on it.
+// Servers listen on ports from firstPort to 32767. Linux uses higher ports for outgoing connections, and could take one
+// of them before the server listens on it.
 var (
 	firstPort  = 15001
 	triedPorts atomic.Int32

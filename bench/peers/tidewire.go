@@ -70,7 +70,13 @@ func (tidewire) Prepare(ctx context.Context, address string, spec Spec) error {
 	}
 	defer c.Close()
 	measured, others := spec.limits()
-	first := client.StreamConfig{Name: subject, Subjects: []string{spec.captured()}, Partitions: max(1, spec.Partitions), MaxBytes: measured, Replicas: spec.Replicas}
+	first := client.StreamConfig{
+		Name:       subject,
+		Subjects:   []string{spec.captured()},
+		Partitions: max(1, spec.Partitions),
+		MaxBytes:   measured,
+		Replicas:   spec.Replicas,
+	}
 	if spec.Kind == get {
 		first.KeepLatest = 1
 	}
@@ -107,7 +113,7 @@ func (tidewire) Publisher(ctx context.Context, address string, spec Spec) (bench
 
 func (tidewire) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
 	if spec.Client == "acks" {
-		return work(ctx, address, spec)
+		return drainQueue(ctx, address, spec)
 	}
 	return bench.Replay(ctx, bench.ReplayConfig{Server: address, Filter: spec.filter(), Records: spec.selected()})
 }
@@ -157,7 +163,11 @@ func (tidewire) Join(ctx context.Context, address string, _ Spec) (*bench.Route,
 			}
 		}
 	}
-	return &bench.Route{Values: values, Close: func() { _, _ = member.Close(), c.Close() }}, nil
+	closeBoth := func() {
+		_ = member.Close()
+		_ = c.Close()
+	}
+	return &bench.Route{Values: values, Close: closeBoth}, nil
 }
 
 // leader returns the address of the node that leads the first partition of the stream.

@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// WatchLeaders uses the wire protocol, because the client would ask each leader, and so wait for the victim.
+// WatchLeaders polls the first node, and calls leads with each partition's leader, until ctx ends. It uses the wire
+// protocol directly: the Go client would ask each leader, and so would wait for the faulty node.
 func (tidewire) WatchLeaders(ctx context.Context, s *server, leads func(int, string)) error {
 	conn, err := net.Dial("tcp", s.nodes[0].address)
 	if err != nil {
@@ -38,14 +39,28 @@ func (tidewire) WatchLeaders(ctx context.Context, s *server, leads func(int, str
 // askForTopology sends requests until ctx ends or a write fails, and then closes conn.
 func askForTopology(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
-	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit}
+	hello := wire.Hello{
+		MinVersion: wire.Version,
+		MaxVersion: wire.Version,
+		Role:       wire.RoleClient,
+		FrameLimit: wire.DefaultFrameLimit,
+	}
 	request := wire.Metadata{Select: wire.SelectStream, Name: subject}
 	_, err := conn.Write(hello.AppendTo([]byte(wire.Magic), 0))
-	for corr := uint32(1); err == nil && sleep(ctx, 50*time.Millisecond) == nil; corr++ {
-		_, err = conn.Write(request.AppendTo(nil, corr))
+	if err != nil {
+		return
+	}
+	for corr := uint32(1); ; corr++ {
+		if sleep(ctx, 50*time.Millisecond) != nil {
+			return
+		}
+		if _, err := conn.Write(request.AppendTo(nil, corr)); err != nil {
+			return
+		}
 	}
 }
 
+// reportLeaders calls leads for each partition that has a leader in a TOPOLOGY frame. It ignores other frames.
 func reportLeaders(f wire.Frame, leads func(int, string)) error {
 	if f.Op != wire.OpTopology {
 		return nil

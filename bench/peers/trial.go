@@ -13,31 +13,35 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// trialCommand is the argument of a process that runs one round of one event. It starts the nodes and runs the probe.
-// Its connections, goroutines and rigs end with it, and so do the nodes.
+// trialCommand is the argument that makes this binary run a trial: one round of one event (see events.go) on one system.
+// The process starts the nodes and runs the probe. Its connections, fault injectors and nodes all end with it.
 const trialCommand = "trial"
 
-// victim is the index of the node that has the faults.
+// victim is the index of the node into which events inject faults.
 const victim = 1
 
 const trialTimeout = 5 * time.Minute
 
-// operated is a System on which events can run. Each method returns when its work is complete.
-type operated interface {
+// eventSystem is a System on which events can run. Each method returns when its work is complete.
+type eventSystem interface {
 	System
 	// OpenProbe connects a publisher, and a consumer group that calls deliver for each record, or fail if it gives up.
 	OpenProbe(ctx context.Context, s *server, deliver func(value []byte), fail func(error)) (publishFunc, error)
 	// WatchLeaders reports the addresses of the leaders of the probe's partitions until ctx ends. It asks the first node.
 	WatchLeaders(ctx context.Context, s *server, leads func(partition int, address string)) error
+	// AwaitCanStop waits until the cluster stays available without the node.
 	AwaitCanStop(ctx context.Context, s *server, node int) error
-	// CreateBulk returns the address for the publishers of the new stream.
+	// CreateBulk creates the stream for bulk operations, and returns the address for its publishers.
 	CreateBulk(ctx context.Context, s *server, replicas int) (address string, err error)
+	// ReplicateBulk raises that stream to three replicas.
 	ReplicateBulk(ctx context.Context, s *server) error
+	// BackUpBulk makes a backup of that stream.
 	BackUpBulk(ctx context.Context, s *server) error
+	// CreatePartitions creates n partitions with three replicas each.
 	CreatePartitions(ctx context.Context, s *server, n int) error
 }
 
-// trialJob is the input of that process.
+// trialJob is the input of a trial's process.
 type trialJob struct {
 	Event, System, Dir string
 	Quick, WatchStops  bool
@@ -58,14 +62,14 @@ type EventRun struct {
 	BulkRate float64        `json:"batched_records_per_second,omitempty"`
 	Stops    *Stops         `json:"machine_stops,omitempty"`
 
-	Led    int     `json:"victim_led,omitempty"` // partitions, at the start
+	Led    int     `json:"victim_led,omitempty"` // partitions that the victim led at the start
 	Relief *Relief `json:"relief,omitempty"`     // nil if the victim still leads within failoverTime of the end of the fault
 }
 
 // failoverTime is how long clients get to find the new leaders, before latency counts for a Relief.
 const failoverTime = 2 * time.Second
 
-// Relief is the last part of a fault, in which the victim leads nothing.
+// Relief describes the part of a fault after failover, when the victim leads no partition.
 type Relief struct {
 	After    time.Duration  `json:"after_ns"` // from the start of the fault
 	Ack      *bench.Latency `json:"ack"`
@@ -75,7 +79,7 @@ type Relief struct {
 // trial is one round of one event on one system.
 type trial struct {
 	trialJob
-	system     operated
+	system     eventSystem
 	server     *server
 	setBlocked func(bool) error // switches the fault of the rig
 	bulk       job
@@ -90,12 +94,14 @@ func runTrial(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err := json.NewDecoder(in).Decode(&t.trialJob); err != nil {
 		return err
 	}
-	tools, binaries, firstPort = t.Tools, t.Binaries, t.FirstPort
+	tools = t.Tools
+	binaries = t.Binaries
+	firstPort = t.FirstPort
 	system, err := systemNamed(t.System)
 	if err != nil {
 		return err
 	}
-	t.system = system.(operated)
+	t.system = system.(eventSystem)
 	named, err := eventsNamed(t.Event)
 	if err != nil {
 		return err
@@ -123,7 +129,8 @@ func (t *trial) run(ctx context.Context, e event) error {
 		t.result.Unsupported = err.Error()
 		return nil
 	}
-	if t.server, err = startServer(ctx, t.system, t.Dir, nodes); err != nil {
+	t.server, err = startServer(ctx, t.system, t.Dir, nodes)
+	if err != nil {
 		return err
 	}
 	defer t.server.kill()
@@ -161,14 +168,15 @@ func (t *trial) warmUp(ctx context.Context, e event, fail func(error)) error {
 			}))
 		}()
 	}
-	if err := eventually(ctx, func() error { return t.probe.complete(time.Second / 4) }); err != nil {
+	if err := eventually(ctx, func() error { return t.probe.checkComplete(time.Second / 4) }); err != nil {
 		return err
 	}
 	if err := wait(5)(t, ctx); err != nil {
 		return err
 	}
 	return eventually(ctx, func() error {
-		if t.result.Led, _ = t.leaders.state(time.Now()); t.result.Led == 0 && !e.work {
+		t.result.Led, _ = t.leaders.state(time.Now())
+		if t.result.Led == 0 && !e.work {
 			return errors.New("the victim leads no partition")
 		}
 		return nil
@@ -181,7 +189,8 @@ func (t *trial) measure(ctx context.Context, e event) error {
 	if err != nil {
 		return err
 	}
-	p, r := &t.probe, &t.result
+	p := &t.probe
+	r := &t.result
 	from := p.now()
 	if err := e.run(t, ctx); err != nil {
 		return errors.Join(err, context.Cause(ctx))
@@ -194,10 +203,11 @@ func (t *trial) measure(ctx context.Context, e event) error {
 		}
 	}
 	to := p.now() + probeInterval
-	if r.Stops, err = endStops(); err != nil {
+	r.Stops, err = endStops()
+	if err != nil {
 		return err
 	}
-	if err := eventually(ctx, func() error { return p.complete(to) }); err != nil {
+	if err := eventually(ctx, func() error { return p.checkComplete(to) }); err != nil {
 		return err
 	}
 	r.Ack, r.Delivery = p.latency(span{from, to})
@@ -206,7 +216,7 @@ func (t *trial) measure(ctx context.Context, e event) error {
 		return nil
 	}
 	if ack, delivery := p.latency(span{relieved + failoverTime, from + r.Took}); ack != nil {
-		r.Relief = &Relief{relieved - from, ack, delivery}
+		r.Relief = &Relief{After: relieved - from, Ack: ack, Delivery: delivery}
 	}
 	return nil
 }
@@ -242,7 +252,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // eventually calls try until it succeeds, for at most answerTimeout.
 func eventually(ctx context.Context, try func() error) error {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		err := try()
 		if err == nil || time.Since(began) > answerTimeout {
 			return err

@@ -19,8 +19,8 @@ type usage struct {
 	CPU              []time.Duration // user and system time of each process
 	Resident         int64           // bytes of memory in use now
 	Anonymous        int64           // part of Resident that is not backed by files
-	Largest          int64           // the most that one process has of Resident
-	LargestAnonymous int64           // likewise of Anonymous
+	Largest          int64           // the highest resident memory of one process
+	LargestAnonymous int64           // the highest anonymous memory of one process
 	Device           int64           // bytes written to the disk by all processes; -1 if unknown
 }
 
@@ -28,14 +28,16 @@ type usage struct {
 func (u usage) since(before usage) (all, most time.Duration) {
 	for i, now := range u.CPU {
 		used := now - before.CPU[i]
-		all, most = all+used, max(most, used)
+		all += used
+		most = max(most, used)
 	}
 	return all, most
 }
 
 // measureUsage returns the current usage. It first syncs the file system of dir.
 func measureUsage(pids []int, dir string) (u usage, err error) {
-	if u.CPU, err = cpuOfEach(pids); err != nil {
+	u.CPU, err = cpuOfEach(pids)
+	if err != nil {
 		return u, err
 	}
 	for _, pid := range pids {
@@ -43,7 +45,8 @@ func measureUsage(pids []int, dir string) (u usage, err error) {
 		if err := u.addMemory(pid); err != nil {
 			return u, err
 		}
-		u.Largest, u.LargestAnonymous = max(u.Largest, u.Resident-others.Resident), max(u.LargestAnonymous, u.Anonymous-others.Anonymous)
+		u.Largest = max(u.Largest, u.Resident-others.Resident)
+		u.LargestAnonymous = max(u.LargestAnonymous, u.Anonymous-others.Anonymous)
 	}
 	u.Device, err = deviceWritten(dir)
 	return u, err
@@ -60,6 +63,7 @@ func cpuOfEach(pids []int) (all []time.Duration, err error) {
 	return all, nil
 }
 
+// addMemory adds the resident and anonymous memory of a process to u.
 func (u *usage) addMemory(pid int) error {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -89,8 +93,8 @@ func cpuOf(pid int) (time.Duration, error) {
 	return time.Duration(ts.Nano()), nil
 }
 
-// deviceWritten syncs the file system of dir and returns how many bytes its block device has written, or -1 if there is no such
-// device.
+// deviceWritten syncs the file system of dir and returns how many bytes its block device has written, or -1 if there is
+// no such device.
 func deviceWritten(dir string) (int64, error) {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -111,9 +115,10 @@ func deviceWritten(dir string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	const sectors, sector = 6, 512 // Documentation/block/stat.rst
-	n, err := strconv.ParseInt(string(bytes.Fields(b)[sectors]), 10, 64)
-	return n * sector, err
+	const sectorsWrittenField = 6 // Documentation/block/stat.rst
+	const sectorBytes = 512
+	n, err := strconv.ParseInt(string(bytes.Fields(b)[sectorsWrittenField]), 10, 64)
+	return n * sectorBytes, err
 }
 
 // dropCaches empties the page cache, so that the next read comes from the disk.

@@ -10,8 +10,9 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// work acknowledges each record of a queue, as its only worker. It ends when the server has stored all acks.
-func work(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
+// drainQueue measures a Tidewire queue: as its only worker, it receives and acknowledges each record. It returns when
+// the server has stored all acks.
+func drainQueue(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
 	c, err := client.Connect(ctx, address)
 	if err != nil {
 		return nil, err
@@ -30,7 +31,8 @@ func work(ctx context.Context, address string, spec Spec) (*bench.Result, error)
 		}
 		d.Ack()
 		r.Bytes += uint64(len(d.Value))
-		if r.Records++; r.Records == spec.Records {
+		r.Records++
+		if r.Records == spec.Records {
 			break
 		}
 	}
@@ -39,16 +41,22 @@ func work(ctx context.Context, address string, spec Spec) (*bench.Result, error)
 	return r, err
 }
 
-// replayAcks does the same with a durable pull consumer. It uses a callback, which was faster than requests for batches.
+// replayAcks is the JetStream counterpart of drainQueue, with a durable pull consumer. It uses a callback, which is
+// faster than fetching batches.
 func (j *jetStream) replayAcks(ctx context.Context, js jetstream.JetStream, spec Spec, count func(jetstream.Msg)) error {
-	c, err := js.CreateConsumer(ctx, subject, jetstream.ConsumerConfig{Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1})
+	c, err := js.CreateConsumer(ctx, subject, jetstream.ConsumerConfig{
+		Durable:       "workers",
+		AckPolicy:     jetstream.AckExplicitPolicy,
+		MaxAckPending: -1,
+	})
 	if err != nil {
 		return err
 	}
 	err = consumeAll(ctx, c, spec.Records, func(m jetstream.Msg) error { count(m); return m.Ack() })
 	for err == nil { // an ack has no answer, so ask how far the server has come
 		var info *jetstream.ConsumerInfo
-		if info, err = c.Info(ctx); err == nil && info.AckFloor.Stream >= spec.Records {
+		info, err = c.Info(ctx)
+		if err == nil && info.AckFloor.Stream >= spec.Records {
 			break
 		}
 	}
