@@ -1,15 +1,16 @@
 // Package bench sends load to a running node and measures the result.
 //
-// With a fixed rate, latency counts from the planned send time of a record. If the node stalls, records that could not be sent in
-// time count with all the time that they waited (no "coordinated omission"). Without a rate there is no planned time, and latency
-// counts from the call that publishes the record. It then depends mostly on how many records are in flight.
+// With a fixed rate, latency counts from the planned send time of a record. If the node stalls, records that could not
+// be sent in time count with all the time that they waited (no "coordinated omission"). Without a rate there is no
+// planned time, and latency counts from the call that publishes the record. It then depends mostly on how many records
+// are in flight.
 //
 // A run starts with a warm-up. What is measured after it depends on the workload:
 //
-//   - Publish for a duration without a rate counts the acks that arrive in that time. The latencies are those of the records
-//     sent in it.
-//   - Publish with a number of records, or with a rate, measures from the first counted record to the last ack. With a number
-//     and no rate, it first waits until the warm-up is acknowledged.
+//   - Publish for a duration without a rate counts the acks that arrive in that time. The latencies are those of the
+//     records sent in it.
+//   - Publish with a number of records, or with a rate, measures from the first counted record to the last ack. With a
+//     number and no rate, it first waits until the warm-up is acknowledged.
 //   - Replay measures from its request for records to the last record delivered.
 //
 // If ctx ends during the measurement, the workload returns both the result so far and the error of ctx.
@@ -82,7 +83,15 @@ func (*Latency) JSONShape() any { return latencyJSON{} }
 // MarshalJSON writes all times in microseconds.
 func (l *Latency) MarshalJSON() ([]byte, error) {
 	us := func(d time.Duration) float64 { return float64(d) / 1e3 }
-	return json.Marshal(latencyJSON{l.Count, us(l.Mean), us(l.P50), us(l.P90), us(l.P99), us(l.P999), us(l.Max)})
+	return json.Marshal(latencyJSON{
+		Count: l.Count,
+		Mean:  us(l.Mean),
+		P50:   us(l.P50),
+		P90:   us(l.P90),
+		P99:   us(l.P99),
+		P999:  us(l.P999),
+		Max:   us(l.Max),
+	})
 }
 
 // UnmarshalJSON reads what MarshalJSON wrote.
@@ -92,7 +101,15 @@ func (l *Latency) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	d := func(us float64) time.Duration { return time.Duration(math.Round(us * 1e3)) }
-	*l = Latency{j.Count, d(j.Mean), d(j.P50), d(j.P90), d(j.P99), d(j.P999), d(j.Max)}
+	*l = Latency{
+		Count: j.Count,
+		Mean:  d(j.Mean),
+		P50:   d(j.P50),
+		P90:   d(j.P90),
+		P99:   d(j.P99),
+		P999:  d(j.P999),
+		Max:   d(j.Max),
+	}
 	return nil
 }
 
@@ -120,12 +137,19 @@ func (h *Histogram) Latency() *Latency {
 		return nil
 	}
 	at := func(q float64) time.Duration { return time.Duration(h.h.ValueAtQuantile(q)) }
-	return &Latency{Count: h.h.TotalCount(), Mean: time.Duration(h.h.Mean()),
-		P50: at(50), P90: at(90), P99: at(99), P999: at(99.9), Max: time.Duration(h.h.Max())}
+	return &Latency{
+		Count: h.h.TotalCount(),
+		Mean:  time.Duration(h.h.Mean()),
+		P50:   at(50),
+		P90:   at(90),
+		P99:   at(99),
+		P999:  at(99.9),
+		Max:   time.Duration(h.h.Max()),
+	}
 }
 
-// stream returns the stream that captures subject. If there is none, it creates one, named after the first token of subject. With
-// partitions 0, the stream may have any number of partitions, and a new one has 1.
+// stream returns the stream that captures subject. If there is none, it creates one, named after the first token of
+// subject. With partitions 0, the stream may have any number of partitions, and a new one has 1.
 func stream(ctx context.Context, c *client.Client, subject string, partitions int) (client.Stream, error) {
 	st, err := c.StreamOf(ctx, subject)
 	if errors.Is(err, client.ErrUnknownStream) {
@@ -136,7 +160,8 @@ func stream(ctx context.Context, c *client.Client, subject string, partitions in
 		return st, err
 	}
 	if partitions != 0 && partitions != len(st.Partitions) {
-		return st, fmt.Errorf("stream %s, which captures %s, has %d partitions, not %d: choose another subject, or delete the stream",
+		return st, fmt.Errorf(
+			"stream %s, which captures %s, has %d partitions, not %d: choose another subject, or delete the stream",
 			st.Name, subject, len(st.Partitions), partitions)
 	}
 	return st, nil
@@ -151,8 +176,8 @@ type values struct {
 
 const valueBytes = 1 << 20
 
-// newValues produces values of size bytes. They do not compress, or, if redundant is set, compress to about a quarter: then only 4
-// of every 16 bytes are random.
+// newValues produces values of size bytes. They do not compress, or, if redundant is set, compress to about a quarter:
+// then only 4 of every 16 bytes are random.
 func newValues(size int, seed uint64, redundant bool) *values {
 	v := &values{buf: make([]byte, valueBytes+size), size: size}
 	src := rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)})

@@ -19,8 +19,9 @@ const (
 	diskTime = 2 * time.Second
 )
 
-// MeasureDisk repeatedly writes size bytes (at most 4 MiB) to a file in dir and syncs them with fdatasync. It overwrites blocks
-// that the file already has, as a node does with its segments. It takes at most two seconds and removes the file.
+// MeasureDisk repeatedly writes size bytes (at most 4 MiB) to a file in dir and syncs them with fdatasync. It
+// overwrites blocks that the file already has, as a node does with its segments. It takes at most two seconds and
+// removes the file.
 func MeasureDisk(dir string, size int) (_ *Disk, err error) {
 	f, err := os.CreateTemp(dir, ".tidewire-bench-*")
 	if err != nil {
@@ -34,7 +35,8 @@ func MeasureDisk(dir string, size int) (_ *Disk, err error) {
 	if err := datasync(f); err != nil {
 		return nil, fmt.Errorf("sync %s: %w", f.Name(), err)
 	}
-	b := newValues(size, 1, false).next()
+	const seed, redundant = 1, false
+	b := newValues(size, seed, redundant).next()
 	h := NewHistogram()
 	began := time.Now()
 	for i := 0; i < diskRuns && time.Since(began) < diskTime; i++ {

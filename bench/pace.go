@@ -10,7 +10,8 @@ import (
 // pacer computes the planned send time of each record: at rate r, record i is due i/r after the start.
 type pacer struct {
 	interval float64 // nanoseconds between records of one connection; 0 if the rate is not limited
-	offset   float64 // due time of the first record; it differs between connections, so that they do not send at the same moment
+	// offset: due time of the first record; it differs between connections, so that they do not send at the same moment.
+	offset float64
 }
 
 func newPacer(rate float64, connection, connections int) pacer {

@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Publisher publishes records on one connection to a broker. A client.Client is one, and bench/peers has others for other brokers.
-// Its callbacks run one at a time.
+// Publisher publishes records on one connection to a broker. A client.Client is one, and bench/peers has others for
+// other brokers. Its callbacks run one at a time.
 type Publisher interface {
 	Publish(context.Context, client.Message) (client.Ack, error)
 	PublishAsync(context.Context, client.Message, func(client.Ack, error)) error
@@ -24,10 +24,12 @@ type Publisher interface {
 
 // PublishConfig configures Publish. A zero field means its default.
 type PublishConfig struct {
-	Server      string        // address of the node; required, unless Dial is set
-	Subject     string        // default "bench"; Publish creates a stream if none captures it
-	Partitions  int           // partitions that the stream must have. Above 1, records have keys that spread them. Default: any number
-	Keys        int           // records take turns on this many keys. Default: 64 for each partition, or none with one partition
+	Server  string // address of the node; required, unless Dial is set
+	Subject string // default "bench"; Publish creates a stream if none captures it
+	// Partitions that the stream must have. Above 1, records have keys that spread them. Default: any number.
+	Partitions int
+	// Records take turns on this many keys. Default: 64 for each partition, or none with one partition.
+	Keys        int
 	Connections int           // default 1; each has its own sending goroutine
 	InFlight    int           // most calls without an answer, on each connection. Default 20,000; 1 waits for each ack
 	Batch       int           // most records in a batch. Default 500; 1 sends each record in its own frame
@@ -106,7 +108,8 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 	partitions := max(1, cfg.Partitions)
 	dial := cfg.Dial
 	if dial == nil {
-		options := append([]client.Option{client.WithName("tidewire bench pub"), client.WithMaxBatchRecords(cfg.Batch)}, cfg.Options...)
+		options := append([]client.Option{client.WithName("tidewire bench pub"), client.WithMaxBatchRecords(cfg.Batch)},
+			cfg.Options...)
 		dial = func(ctx context.Context) (Publisher, error) {
 			c, err := client.Connect(ctx, cfg.Server, options...)
 			if err != nil {
@@ -138,7 +141,9 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 	keys := keys(cfg.Keys)
 	values := newValues(cfg.Size, 0, cfg.Redundant)
 	for i, s := range senders { // before the clock starts, or this work would count as latency
-		s.keys, s.firstKey, s.values = keys, uint64(i)*uint64(len(keys))/uint64(len(senders)), values.share(i, len(senders))
+		s.keys = keys
+		s.firstKey = uint64(i) * uint64(len(keys)) / uint64(len(senders))
+		s.values = values.share(i, len(senders))
 		if cfg.Rate > 0 {
 			var err error
 			s.timer, err = finetimer.New()
@@ -174,8 +179,18 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 	if interrupted != nil {
 		closeAll(senders) // no more acks arrive after this
 	}
-	r := &Result{Workload: "pub", Subject: cfg.Subject, Stream: name, Partitions: partitions, Connections: cfg.Connections,
-		InFlight: cfg.InFlight, Batch: cfg.Batch, Size: cfg.Size, Rate: cfg.Rate, From: "the call to its ack"}
+	r := &Result{
+		Workload:    "pub",
+		Subject:     cfg.Subject,
+		Stream:      name,
+		Partitions:  partitions,
+		Connections: cfg.Connections,
+		InFlight:    cfg.InFlight,
+		Batch:       cfg.Batch,
+		Size:        cfg.Size,
+		Rate:        cfg.Rate,
+		From:        "the call to its ack",
+	}
 	if cfg.Rate > 0 {
 		r.From = "the time a record was meant to be sent to its ack"
 	}
@@ -184,7 +199,8 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 		return nil, interrupted
 	}
 	if r.Records == 0 {
-		return nil, errors.New("nothing was measured: the run ended during its warm-up; choose a shorter warm-up or a longer run")
+		return nil, errors.New(
+			"nothing was measured: the run ended during its warm-up; choose a shorter warm-up or a longer run")
 	}
 	return r, interrupted
 }
@@ -200,6 +216,7 @@ func closeAll(senders []*sender) {
 	closing.Wait()
 }
 
+// collect adds the counts and latencies of all senders to r.
 func collect(r *Result, senders []*sender) {
 	h := NewHistogram()
 	first := int64(-1)
@@ -253,8 +270,8 @@ type sender struct {
 	first int64         // when the first measured record was sent
 	sent  atomic.Uint64 // records sent, including the warm-up
 
-	// Only the goroutine that receives acks writes these: the callback goroutine of the client, or the sender itself if it waits
-	// for each ack.
+	// Only the goroutine that receives acks writes these: the callback goroutine of the client, or the sender itself if
+	// it waits for each ack.
 	histogram      *Histogram
 	measured       uint64 // measured records that are acknowledged
 	last           int64  // when the last ack arrived, including the warm-up
@@ -264,8 +281,15 @@ type sender struct {
 }
 
 func newSender(c Publisher, cfg *PublishConfig, index int) *sender {
-	s := &sender{c: c, cfg: cfg, window: newWindow(cfg.InFlight), pacer: newPacer(cfg.Rate, index, cfg.Connections),
-		names: subjects(cfg.Subject, cfg.Subjects), histogram: NewHistogram(), failed: make(chan error, 1)}
+	s := &sender{
+		c:         c,
+		cfg:       cfg,
+		window:    newWindow(cfg.InFlight),
+		pacer:     newPacer(cfg.Rate, index, cfg.Connections),
+		names:     subjects(cfg.Subject, cfg.Subjects),
+		histogram: NewHistogram(),
+		failed:    make(chan error, 1),
+	}
 	if n := uint64(cfg.Connections); cfg.Records > 0 {
 		s.quota = cfg.Records / n
 		if uint64(index) < cfg.Records%n {
@@ -285,14 +309,16 @@ func (s *sender) run(ctx context.Context) error {
 	return s.async(ctx)
 }
 
-// fill makes m record i. Each connection starts at another key, so that they do not all publish to the same partition at once.
+// fill makes m record i. Each connection starts at another key, so that they do not all publish to the same partition
+// at once.
 func (s *sender) fill(m *client.Message, i uint64) {
 	m.Subject = s.names[i%uint64(len(s.names))]
-	m.Key, m.Value = s.keys[(s.firstKey+i)%uint64(len(s.keys))], s.values.next()
+	m.Key = s.keys[(s.firstKey+i)%uint64(len(s.keys))]
+	m.Value = s.values.next()
 }
 
-// next waits until record i is due. It returns the time from which the latency of the record counts, whether to measure the record,
-// and whether the run is over before it.
+// next waits until record i is due. It returns the time from which the latency of the record counts, whether to measure
+// the record, and whether the run is over before it.
 func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, measure, over bool) {
 	if s.pacer.interval > 0 {
 		began = s.pacer.due(i)
@@ -301,7 +327,9 @@ func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, mea
 	}
 	measure = began >= int64(s.cfg.Warmup)
 	started := i > 0 || s.pacer.interval > 0 // on a busy machine, a short run can be over before its first record
-	over = s.quota > 0 && measured == s.quota || started && s.cfg.Duration > 0 && began >= int64(s.cfg.Warmup+s.cfg.Duration)
+	quotaReached := s.quota > 0 && measured == s.quota
+	timeIsUp := started && s.cfg.Duration > 0 && began >= int64(s.cfg.Warmup+s.cfg.Duration)
+	over = quotaReached || timeIsUp
 	if s.pacer.interval > 0 && !over {
 		s.clock.sleepUntil(ctx, s.timer, began)
 	}
@@ -339,7 +367,8 @@ func (s *sender) async(ctx context.Context) error {
 		if over {
 			break
 		}
-		if measure && sent == 0 && i > 0 && s.quota > 0 && s.pacer.interval == 0 { // the warm-up must not delay the measured records
+		endsWarmup := measure && sent == 0 && i > 0
+		if endsWarmup && s.quota > 0 && s.pacer.interval == 0 { // the warm-up must not delay the measured records
 			if err := s.awaitAcks(ctx, w); err != nil {
 				return err
 			}
@@ -409,7 +438,9 @@ func (s *sender) awaitAcks(ctx context.Context, w *window) error {
 func (s *sender) acked(ack client.Ack, began int64, measure bool) {
 	s.cfg.Progress.Add(1)
 	s.last = s.clock.now()
-	if since := time.Duration(s.last) - s.cfg.Warmup; s.cfg.Records == 0 && s.cfg.Rate == 0 && since >= 0 && since < s.cfg.Duration {
+	sinceWarmup := time.Duration(s.last) - s.cfg.Warmup
+	countsAcks := s.cfg.Records == 0 && s.cfg.Rate == 0
+	if countsAcks && sinceWarmup >= 0 && sinceWarmup < s.cfg.Duration {
 		s.acks++
 	}
 	if !measure {

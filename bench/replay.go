@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ReplayConfig configures Replay, which reads all stored records that existed when the run began. A zero field means its default.
+// ReplayConfig configures Replay, which reads all stored records that existed when the run began. A zero field means
+// its default.
 type ReplayConfig struct {
 	Server  string
 	Filter  string        // default "bench"
@@ -31,9 +32,9 @@ type partition struct {
 	number uint32
 }
 
-// Replay runs the workload with one consumer. The client checks the CRC-32C of every batch, and Replay decodes every record and
-// checks that offsets follow each other in each partition. If the filter does not select all records of a stream, skipped offsets
-// count as gaps.
+// Replay runs the workload with one consumer. The client checks the CRC-32C of every batch, and Replay decodes every
+// record and checks that offsets follow each other in each partition. If the filter does not select all records of a
+// stream, skipped offsets count as gaps.
 func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 	if cfg.Filter == "" {
 		cfg.Filter = "bench"
@@ -41,7 +42,8 @@ func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 	if cfg.Progress == nil {
 		cfg.Progress = new(atomic.Uint64)
 	}
-	c, err := client.Connect(ctx, cfg.Server, append([]client.Option{client.WithName("tidewire bench sub")}, cfg.Options...)...)
+	c, err := client.Connect(ctx, cfg.Server,
+		append([]client.Option{client.WithName("tidewire bench sub")}, cfg.Options...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +65,10 @@ func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	before := cfg.Progress.Load()
-	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) { return math.MaxUint64, cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
+	counts := func() (sent, answered uint64) {
+		return math.MaxUint64, cfg.Progress.Load() - before // a reader always waits for more records
+	}
+	stopWatching := Watch(cfg.Timeout, counts, noAnswer(cancel, cfg.Timeout))
 	defer stopWatching()
 	r := &Result{Workload: "sub", Subject: cfg.Filter, Partitions: len(plan.next), Connections: 1}
 	if err := plan.read(ctx, sub, &cfg, r, opened); err != nil {
@@ -73,7 +78,8 @@ func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 		return nil, err
 	}
 	if r.Records == 0 {
-		return nil, errors.New("nothing was measured: the replay ended during its warm-up; choose a shorter warm-up, or publish more records")
+		return nil, errors.New(
+			"nothing was measured: the replay ended during its warm-up; choose a shorter warm-up, or publish more records")
 	}
 	return r, nil
 }
@@ -86,6 +92,7 @@ type replay struct {
 	left int                  // partitions that are not read to their end yet
 }
 
+// plan looks up which offsets of which partitions a replay of filter must read.
 func plan(ctx context.Context, c *client.Client, filter string) (*replay, error) {
 	if err := wire.ValidFilter(filter); err != nil {
 		return nil, err
@@ -103,11 +110,13 @@ func plan(ctx context.Context, c *client.Client, filter string) (*replay, error)
 		p.all = p.all && whole
 		for _, part := range st.Partitions {
 			if part.Leader == 0 {
-				return nil, fmt.Errorf("stream %s, partition %d: no node serves it at the moment; try again", st.Name, part.Number)
+				return nil, fmt.Errorf("stream %s, partition %d: no node serves it at the moment; try again",
+					st.Name, part.Number)
 			}
 			end := part.HighWatermark
 			if !whole {
-				if end, err = selectedEnd(ctx, c, st.Name, part, filter); err != nil {
+				end, err = selectedEnd(ctx, c, st.Name, part, filter)
+				if err != nil {
 					return nil, err
 				}
 			}
@@ -123,9 +132,11 @@ func plan(ctx context.Context, c *client.Client, filter string) (*replay, error)
 	return p, nil
 }
 
-// selectedEnd returns the offset after the last record of a partition that the filter selects, or the log start if there is none.
-// It searches backwards from the end, in ranges that grow.
-func selectedEnd(ctx context.Context, c *client.Client, stream string, part client.Partition, filter string) (uint64, error) {
+// selectedEnd returns the offset after the last record of a partition that the filter selects, or the log start if
+// there is none. It searches backwards from the end, in ranges that grow.
+func selectedEnd(
+	ctx context.Context, c *client.Client, stream string, part client.Partition, filter string,
+) (uint64, error) {
 	stretch := uint64(1) // the filter usually selects the last record
 	for end := part.HighWatermark; end > part.LogStart; stretch *= 16 {
 		begin := max(part.LogStart, end-min(stretch, end))
@@ -141,7 +152,8 @@ func selectedEnd(ctx context.Context, c *client.Client, stream string, part clie
 				}
 			}
 			if got.Next <= next {
-				return 0, fmt.Errorf("stream %s, partition %d: no replica that answers has offset %d; try again", stream, part.Number, next)
+				return 0, fmt.Errorf("stream %s, partition %d: no replica that answers has offset %d; try again",
+					stream, part.Number, next)
 			}
 			next = got.Next
 		}
@@ -183,12 +195,14 @@ func (p *replay) read(ctx context.Context, sub *client.Subscription, cfg *Replay
 		}
 		if rec.Offset != expect {
 			if rec.Offset < expect || p.all {
-				return fmt.Errorf("stream %s, partition %d: offset %d arrived instead of %d", rec.Stream, rec.Partition, rec.Offset, expect)
+				return fmt.Errorf("stream %s, partition %d: offset %d arrived instead of %d",
+					rec.Stream, rec.Partition, rec.Offset, expect)
 			}
 			r.Gaps += rec.Offset - expect
 		}
 		if !p.all && !wire.Match(cfg.Filter, rec.Subject) {
-			return fmt.Errorf("stream %s, partition %d: offset %d has the subject %s, which the filter %s does not select", rec.Stream, rec.Partition, rec.Offset, rec.Subject, cfg.Filter)
+			return fmt.Errorf("stream %s, partition %d: offset %d has the subject %s, which the filter %s does not select",
+				rec.Stream, rec.Partition, rec.Offset, rec.Subject, cfg.Filter)
 		}
 		expect = rec.Offset + 1
 		seen++

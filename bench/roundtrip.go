@@ -15,8 +15,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// RoundTripConfig configures RoundTrip, which publishes at a fixed rate on one connection and receives on another. A zero field
-// means its default.
+// RoundTripConfig configures RoundTrip, which publishes at a fixed rate on one connection and receives on another. A
+// zero field means its default.
 type RoundTripConfig struct {
 	Server   string
 	Subject  string        // default "bench-rtt"; RoundTrip creates a stream if none captures it
@@ -67,8 +67,8 @@ func (c RoundTripConfig) withDefaults() RoundTripConfig {
 	return c
 }
 
-// RoundTrip runs the workload. Latency counts from the planned send time of a record until the consumer has decoded it. The record
-// is durable by then.
+// RoundTrip runs the workload. Latency counts from the planned send time of a record until the consumer has decoded it.
+// The record is durable by then.
 func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	cfg = cfg.withDefaults()
 	switch {
@@ -106,7 +106,8 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 		return nil, errors.New("nothing to measure: the duration is too short for this rate; choose a longer one")
 	}
 	before := cfg.Progress.Load()
-	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) { return t.sent.Load(), cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
+	counts := func() (sent, answered uint64) { return t.sent.Load(), cfg.Progress.Load() - before }
+	stopWatching := Watch(cfg.Timeout, counts, noAnswer(cancel, cfg.Timeout))
 	defer stopWatching()
 	sent := make(chan error, 1)
 	go func() { sent <- t.send(ctx, route.Out, cancel) }()
@@ -189,6 +190,7 @@ type roundTripRun struct {
 	quorum, voters atomic.Int64
 }
 
+// send publishes each record at its planned time. Its value starts with the id of the run and the record's number.
 func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.CancelCauseFunc) error {
 	acked := func(ack client.Ack, err error) {
 		if err != nil {
@@ -209,7 +211,8 @@ func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.Can
 		binary.LittleEndian.PutUint64(b, t.run)
 		binary.LittleEndian.PutUint64(b[8:], i)
 		t.sent.Store(i + 1)
-		if err := c.PublishAsync(ctx, client.Message{Subject: t.cfg.Subject, Key: t.keys[i%uint64(len(t.keys))], Value: b}, acked); err != nil {
+		m := client.Message{Subject: t.cfg.Subject, Key: t.keys[i%uint64(len(t.keys))], Value: b}
+		if err := c.PublishAsync(ctx, m, acked); err != nil {
 			cancel(err)
 			return err
 		}
@@ -217,6 +220,7 @@ func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.Can
 	return c.Flush(ctx)
 }
 
+// receive reads the records of this run, checks their order for each key, and measures their latency.
 func (t *roundTripRun) receive(ctx context.Context, values iter.Seq2[[]byte, error]) (*Result, error) {
 	h := NewHistogram()
 	var arrived, measured uint64
@@ -257,8 +261,17 @@ func (t *roundTripRun) receive(ctx context.Context, values iter.Seq2[[]byte, err
 
 // result returns the Result for n measured records.
 func (t *roundTripRun) result(h *Histogram, n uint64) *Result {
-	return &Result{Workload: "rtt", Subject: t.cfg.Subject, Connections: 2, Batch: 65535, Size: t.cfg.Size, Rate: t.cfg.Rate,
-		Records: n, Bytes: n * uint64(t.cfg.Size), Latency: h.Latency(),
-		Took: max(time.Duration(t.clock.now()-t.pacer.due(t.warm)), planned(n, t.cfg.Rate)),
-		From: "the time a record was meant to be sent to its delivery"}
+	return &Result{
+		Workload:    "rtt",
+		Subject:     t.cfg.Subject,
+		Connections: 2,
+		Batch:       65535,
+		Size:        t.cfg.Size,
+		Rate:        t.cfg.Rate,
+		Records:     n,
+		Bytes:       n * uint64(t.cfg.Size),
+		Latency:     h.Latency(),
+		Took:        max(time.Duration(t.clock.now()-t.pacer.due(t.warm)), planned(n, t.cfg.Rate)),
+		From:        "the time a record was meant to be sent to its delivery",
+	}
 }

@@ -11,8 +11,8 @@ import (
 // ErrNoAnswer means that a workload stopped because records were in flight and no answer arrived within its Timeout.
 var ErrNoAnswer = errors.New("no answer came")
 
-// Watch calls late once, as soon as calls are in flight and no answer has arrived for timeout. With timeout 0 it never does. counts
-// returns the calls sent and answered so far. The returned function stops the watch.
+// Watch calls late once, as soon as calls are in flight and no answer has arrived for timeout. With timeout 0 it never
+// does. counts returns the calls sent and answered so far. The returned function stops the watch.
 func Watch(timeout time.Duration, counts func() (sent, answered uint64), late func()) (stop func()) {
 	if timeout == 0 {
 		return func() {}
@@ -47,8 +47,8 @@ func noAnswer(cancel context.CancelCauseFunc, timeout time.Duration) func() {
 	return func() { cancel(fmt.Errorf("%w for %v", ErrNoAnswer, timeout)) }
 }
 
-// withTimeout returns ctx with a timeout. With timeout 0 it returns ctx itself, because a connection may live as long as the
-// context with which it was opened.
+// withTimeout returns ctx with a timeout. With timeout 0 it returns ctx itself, because a connection may live as long
+// as the context with which it was opened.
 func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return ctx, func() {}

@@ -7,8 +7,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// window limits the calls in flight and remembers when each began. One goroutine acquires slots, and another releases them. Neither
-// takes a lock while there are free slots.
+// window limits the calls in flight and remembers when each began. One goroutine acquires slots, and another releases
+// them. Neither takes a lock while there are free slots.
 type window struct {
 	free    []*slot // a ring of the free slots
 	mask    uint64

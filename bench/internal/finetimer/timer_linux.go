@@ -35,13 +35,16 @@ func New() (*Timer, error) {
 
 // Sleep waits for d, which must be positive. It may return early.
 func (t *Timer) Sleep(d time.Duration) {
-	set := false
-	_ = t.conn.Read(func(fd uintptr) (done bool) { // fails only after close
-		if set {
+	// Read calls the function at once, and then each time that the timerfd becomes readable, until it returns true. So
+	// the first call arms the timer, and the second ends the sleep. Read fails only after Close.
+	armed := false
+	_ = t.conn.Read(func(fd uintptr) (done bool) {
+		if armed {
 			return true // no read is needed: setting the timer again clears it
 		}
-		set = unix.TimerfdSettime(int(fd), 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}, nil) == nil
-		return !set
+		expiry := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}
+		armed = unix.TimerfdSettime(int(fd), 0, &expiry, nil) == nil
+		return !armed
 	})
 }
 
