@@ -24,56 +24,65 @@ import (
 // Scheme begins the targets of this package: tidewire:///host1,host2.
 const Scheme = "tidewire"
 
-// NewClient returns a connection to a cluster. target is tidewire:/// and the addresses of one or more nodes, with commas between them. Without
-// a port, the port is 7420. The options are those of grpc.NewClient. All connections use them, also those that watch the nodes.
+// NewClient returns a connection to a cluster. target is tidewire:/// and the addresses of one or more nodes, with
+// commas between them. Without a port, the port is 7420. The options are those of grpc.NewClient. All connections use
+// them, also those that watch the nodes.
 func NewClient(target string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	// Finds a node that has vanished without closing its connections. Nodes allow a ping every 10 seconds.
-	alive := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true})
+	alive := grpc.WithKeepaliveParams(keepalive.ClientParameters{
+		Time:                10 * time.Second,
+		Timeout:             5 * time.Second,
+		PermitWithoutStream: true,
+	})
 	options = append([]grpc.DialOption{alive}, options...)
 	p := &publisher{prefix: rand.Text()}
-	return grpc.NewClient(target, append(options[:len(options):len(options)],
-		grpc.WithResolvers(&builder{options: options}),
-		grpc.WithChainUnaryInterceptor(p.call))...)
+	options = options[:len(options):len(options)] // so that append copies, and the builder's slice stays as it is
+	all := append(options, grpc.WithResolvers(&builder{options: options}), grpc.WithChainUnaryInterceptor(p.call))
+	return grpc.NewClient(target, all...)
 }
 
 func init() { resolver.Register(new(builder)) } // for applications that call grpc.NewClient
 
-// about is what a call is about.
-type about struct {
+// callTarget says which records a call concerns, so that the picker can choose a node for it.
+type callTarget struct {
 	subject   string // or a filter
 	key       []byte
-	stream    string // with partition; empty: subject says it
+	stream    string // if not empty, stream and partition apply instead of subject
 	partition uint32
 }
 
-type aboutKey struct{}
+type callTargetKey struct{}
 
-// For returns a context for a stream. subject is what the stream publishes, or the filter that it reads. Records with this key, or without one
-// those with this subject, go to one partition. The stream begins at its leader, or, to read, at a node with another replica.
+// For returns a context that routes a streaming call. subject is the subject that the call publishes to, or the filter
+// that it reads. key chooses the partition, or the subject does if key is empty. A call that publishes goes to the leader
+// of that partition, and a call that reads goes to a follower.
 func For(ctx context.Context, subject string, key []byte) context.Context {
-	return context.WithValue(ctx, aboutKey{}, about{subject: subject, key: key})
+	return context.WithValue(ctx, callTargetKey{}, callTarget{subject: subject, key: key})
 }
 
-// publisher gives messages their ids, and repeats calls.
+// publisher is the interceptor of NewClient. It gives each message an id for deduplication, and retries calls.
 type publisher struct {
 	prefix string // of all ids
 	last   atomic.Uint64
 }
 
-// The wait before a call is repeated is random, at most twice as long each time, and at most longestPause.
+// The wait before a retry is random. Its limit starts at firstPause and doubles each time, up to longestPause.
 const (
 	firstPause   = 10 * time.Millisecond
 	longestPause = time.Second
 )
 
-// call is a grpc.UnaryClientInterceptor.
-func (p *publisher) call(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+// call is a grpc.UnaryClientInterceptor. It routes and retries Produce, Consume and GetValue.
+func (p *publisher) call(
+	ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	options ...grpc.CallOption,
+) error {
 	switch r := request.(type) {
 	case *logv1.ConsumeRequest:
-		ctx = context.WithValue(ctx, aboutKey{}, about{stream: r.Stream, partition: r.Partition})
-		return repeat(ctx, cutOff, func() error { return invoke(ctx, method, r, answer, conn, options...) })
+		ctx = context.WithValue(ctx, callTargetKey{}, callTarget{stream: r.Stream, partition: r.Partition})
+		return repeat(ctx, isNotLeader, func() error { return invoke(ctx, method, r, answer, conn, options...) })
 	case *logv1.GetValueRequest:
-		return repeat(ctx, cutOff, func() error { return invoke(ctx, method, r, answer, conn, options...) })
+		return repeat(ctx, isNotLeader, func() error { return invoke(ctx, method, r, answer, conn, options...) })
 	case *logv1.ProduceRequest:
 		if r.Message == nil {
 			break // the node says what is wrong
@@ -94,8 +103,8 @@ func transient(err error) bool {
 	return retriable || status.Code(err) == codes.Unavailable // also without details, from gRPC itself
 }
 
-// cutOff reports whether the node has ended a call because it reaches no leader.
-func cutOff(err error) bool {
+// isNotLeader reports whether the node has ended a call because it reaches no leader.
+func isNotLeader(err error) bool {
 	info, _ := detail[*errdetails.ErrorInfo](err)
 	return info.GetReason() == wire.CodeNotLeader.String()
 }

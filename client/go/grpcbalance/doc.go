@@ -3,8 +3,8 @@
 //	conn, err := grpcbalance.NewClient("tidewire:///a.example.org,b.example.org", grpc.WithTransportCredentials(credentials))
 //	service := logv1.NewLogServiceClient(conn)
 //
-// The addresses are those of any nodes. One that answers is enough: the package learns the others from it, and follows the cluster when nodes
-// come and go and when partitions get new leaders.
+// The addresses are those of any nodes. One that answers is enough: the package learns the others from it, and follows
+// the cluster when nodes come and go and when partitions get new leaders.
 //
 // A call of Produce goes to the leader of its partition, and a call of Consume to a follower, so that leaders have more
 // time for publishing. The first request of a stream comes after its node was chosen, so an application says with For

@@ -17,18 +17,18 @@ import (
 
 func init() { balancer.Register(balancers{}) }
 
-// topology is where the partitions are. It never changes, except for what it remembers.
+// topology is a snapshot of where the partitions are. Only its cache of subjects changes after it is built.
 type topology struct {
 	cluster string          // its id
 	nodes   map[string]bool // by address: whether the node takes new calls; one that is stopping does not
 	streams map[uint64]*stream
 
-	found    sync.Map // by subject: the *stream that captures it, or nil
-	subjects atomic.Int64
+	found    sync.Map     // a cache, by subject: the *stream that captures it, or nil
+	subjects atomic.Int64 // number of entries in found
 }
 
-// mostFound is how many subjects are remembered, about.
-const mostFound = 10_000
+// maxCachedSubjects is about how many subjects the cache holds before it is cleared.
+const maxCachedSubjects = 10_000
 
 // streamOf returns the stream that captures a subject, or nil.
 func (t *topology) streamOf(subject string) *stream {
@@ -36,13 +36,14 @@ func (t *topology) streamOf(subject string) *stream {
 		return known.(*stream)
 	}
 	var found *stream
+	captures := func(filter string) bool { return wire.Covers(filter, subject) }
 	for _, st := range t.streams {
-		if len(st.partitions) > 0 && slices.ContainsFunc(st.subjects, func(filter string) bool { return wire.Covers(filter, subject) }) {
+		if len(st.partitions) > 0 && slices.ContainsFunc(st.subjects, captures) {
 			found = st
 			break
 		}
 	}
-	if t.subjects.Add(1) > mostFound {
+	if t.subjects.Add(1) > maxCachedSubjects {
 		t.found.Clear()
 		t.subjects.Store(0)
 	}
@@ -64,10 +65,10 @@ type partition struct {
 	at     []string // the nodes that have a replica
 }
 
-// add adds what one node has said.
-func (t *topology) add(address string, said *logv1.WatchNodeResponse) {
-	t.nodes[address] = !said.Draining
-	for _, place := range said.Streams {
+// add merges the report of the node at address into the topology.
+func (t *topology) add(address string, report *logv1.WatchNodeResponse) {
+	t.nodes[address] = !report.Draining
+	for _, place := range report.Streams {
 		st := t.streams[place.Id]
 		if st == nil {
 			st = &stream{name: place.Name, subjects: place.Subjects}
@@ -91,7 +92,7 @@ func (t *topology) add(address string, said *logv1.WatchNodeResponse) {
 }
 
 // leader returns the leader of the partition that stores a record.
-func (t *topology) leader(a *about) string {
+func (t *topology) leader(a *callTarget) string {
 	st := t.streamOf(a.subject)
 	if st == nil {
 		return ""
@@ -100,7 +101,7 @@ func (t *topology) leader(a *about) string {
 }
 
 // followers returns the nodes that have replicas of what a call reads, and do not lead them.
-func (t *topology) followers(a *about) map[string]bool {
+func (t *topology) followers(a *callTarget) map[string]bool {
 	out := make(map[string]bool)
 	add := func(p *partition) {
 		for _, address := range p.at {
@@ -144,7 +145,7 @@ func (balancers) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 type balancing struct {
 	balancer.Balancer
 	topology *topology
-	turn     atomic.Uint64
+	rotation atomic.Uint64
 }
 
 // UpdateClientConnState implements balancer.Balancer.
@@ -160,7 +161,7 @@ func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 	if len(info.ReadySCs) == 0 {
 		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
 	}
-	p := &picker{turn: &b.turn, topology: b.topology, at: make(map[string]balancer.SubConn)}
+	p := &picker{rotation: &b.rotation, topology: b.topology, at: make(map[string]balancer.SubConn)}
 	if p.topology == nil { // the application has chosen this balancer, but another resolver
 		p.topology = new(topology)
 	}
@@ -183,7 +184,7 @@ type picker struct {
 	topology *topology
 	at       map[string]balancer.SubConn
 	taking   []string // the nodes that take new calls
-	turn     *atomic.Uint64
+	rotation *atomic.Uint64
 }
 
 // Pick implements balancer.Picker.
@@ -194,12 +195,14 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	}, nil
 }
 
+// choose returns the address for a call: the leader to produce, a follower to consume. Otherwise, or if there is no such
+// node, it uses all nodes that take calls, round-robin.
 func (p *picker) choose(ctx context.Context, method string) string {
-	a, told := ctx.Value(aboutKey{}).(about)
+	a, hasTarget := ctx.Value(callTargetKey{}).(callTarget)
 	among := p.taking
 	switch {
 	case strings.Contains(method, "/Produce"):
-		if told {
+		if hasTarget {
 			if leader := p.topology.leader(&a); p.at[leader] != nil && p.topology.nodes[leader] {
 				return leader
 			}
@@ -216,5 +219,5 @@ func (p *picker) choose(ctx context.Context, method string) string {
 			among = ready
 		}
 	}
-	return among[p.turn.Add(1)%uint64(len(among))]
+	return among[p.rotation.Add(1)%uint64(len(among))]
 }

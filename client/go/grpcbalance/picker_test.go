@@ -41,7 +41,7 @@ func TestPicker(t *testing.T) {
 	}
 	write := func(partition uint32) context.Context { return For(t.Context(), "orders.new", keyOf(partition)) }
 	read := func(partition uint32) context.Context {
-		return context.WithValue(t.Context(), aboutKey{}, about{stream: "orders", partition: partition})
+		return context.WithValue(t.Context(), callTargetKey{}, callTarget{stream: "orders", partition: partition})
 	}
 	for _, test := range []struct {
 		what  string

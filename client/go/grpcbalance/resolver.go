@@ -30,7 +30,9 @@ type builder struct {
 func (*builder) Scheme() string { return Scheme }
 
 // Build implements resolver.Builder.
-func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
+func (b *builder) Build(
+	target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions,
+) (resolver.Resolver, error) {
 	r := &discovery{cc: cc, options: b.options, watched: make(map[string]*watched)}
 	if r.options == nil {
 		if o.DialCreds == nil {
@@ -56,8 +58,8 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolv
 	return r, nil
 }
 
-// discovery watches all nodes of a cluster. Each node says what it leads itself, so a new leader is known as soon as it leads, and what a dead
-// node has said is forgotten with its connection.
+// discovery is the resolver. It watches all nodes of a cluster, and each node reports the partitions that it leads. So a
+// new leader is known at once, and the report of a dead node is dropped with its connection.
 type discovery struct {
 	cc      resolver.ClientConn
 	options []grpc.DialOption
@@ -71,12 +73,12 @@ type discovery struct {
 	home    *logv1.WatchNodeResponse // the last message of any node of the cluster
 }
 
-// watched is an address at which a node may be.
+// watched is the state of one address that discovery watches.
 type watched struct {
 	cancel context.CancelFunc
-	seed   bool
-	said   *logv1.WatchNodeResponse // nil: no node answers there
-	err    error                    // why
+	seed   bool                     // the address is in the target of NewClient
+	report *logv1.WatchNodeResponse // the node's last report; nil if no node answers there
+	err    error                    // why no node answers
 }
 
 func (r *discovery) watchLocked(address string) {
@@ -97,19 +99,20 @@ func (r *discovery) watch(ctx context.Context, address string, w *watched) {
 	pauses := backoff.Pauses{First: firstRetry, Limit: lastRetry}
 	for ctx.Err() == nil {
 		accepted := false
-		err := r.follow(ctx, address, func(said *logv1.WatchNodeResponse) {
+		err := r.follow(ctx, address, func(report *logv1.WatchNodeResponse) {
 			pauses.Reset()
 			accepted = true
-			r.heard(w, said, nil)
+			r.update(w, report, nil)
 		})
-		if !accepted || status.Code(err) != codes.Unauthenticated { // otherwise the token has expired, and the node is still there
-			r.heard(w, nil, err)
+		// If only the token of a working watch has expired, the node is still there, so its report stays.
+		if !accepted || status.Code(err) != codes.Unauthenticated {
+			r.update(w, nil, err)
 		}
 		pauses.Sleep(ctx)
 	}
 }
 
-// follow calls heard with everything that the node says.
+// follow calls WatchNode at an address, and passes each report to heard, until the call fails.
 func (r *discovery) follow(ctx context.Context, address string, heard func(*logv1.WatchNodeResponse)) error {
 	conn, err := grpc.NewClient("passthrough:///"+address, r.options...)
 	if err != nil {
@@ -118,35 +121,36 @@ func (r *discovery) follow(ctx context.Context, address string, heard func(*logv
 	defer conn.Close()
 	s, err := logv1.NewLogServiceClient(conn).WatchNode(ctx, new(logv1.WatchNodeRequest))
 	for err == nil {
-		var said *logv1.WatchNodeResponse
-		if said, err = s.Recv(); err == nil {
-			heard(said)
+		var report *logv1.WatchNodeResponse
+		report, err = s.Recv()
+		if err == nil {
+			heard(report)
 		}
 	}
 	return err
 }
 
-// heard notes what a node has said, or that it does not answer any more, and tells the client.
-func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) {
+// update records a node's report, or the error why there is none, and gives gRPC the new topology.
+func (r *discovery) update(w *watched, report *logv1.WatchNodeResponse, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ctx.Err() != nil {
 		return
 	}
-	if said != nil && !w.seed && said.ClusterId != r.home.GetClusterId() {
-		said = nil
+	if report != nil && !w.seed && report.ClusterId != r.home.GetClusterId() {
+		report = nil
 		err = errOtherCluster
 	}
-	changed := said != nil || w.said != nil
-	w.said = said
+	changed := report != nil || w.report != nil
+	w.report = report
 	w.err = err
-	if said != nil {
-		r.home = said
-		r.followNodesLocked(said.Nodes)
+	if report != nil {
+		r.home = report
+		r.followNodesLocked(report.Nodes)
 	}
 	t := r.topologyLocked()
 	switch {
-	case len(t.nodes) == 0: // keep the connections: the nodes may only have lost those that watch
+	case len(t.nodes) == 0: // keep the connections for calls: perhaps only the watches have failed
 		var errs []error
 		for _, w := range r.watched {
 			errs = append(errs, w.err)
@@ -156,7 +160,10 @@ func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) 
 		}
 	case changed:
 		t.cluster = r.home.GetClusterId()
-		state := resolver.State{Attributes: attributes.New(topologyKey{}, t), ServiceConfig: r.cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + Scheme + `":{}}]}`)}
+		state := resolver.State{
+			Attributes:    attributes.New(topologyKey{}, t),
+			ServiceConfig: r.cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + Scheme + `":{}}]}`),
+		}
 		for _, address := range slices.Sorted(maps.Keys(t.nodes)) {
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: address, ServerName: address})
 		}
@@ -186,22 +193,24 @@ func (r *discovery) followNodesLocked(nodes []*logv1.Node) {
 	}
 }
 
-// topologyLocked puts together what the nodes have said.
+// topologyLocked builds a topology from the last reports of all nodes.
 func (r *discovery) topologyLocked() *topology {
 	known := make(map[uint64]string) // by node: its address; a seed may be another name for it
 	for _, a := range slices.Sorted(maps.Keys(r.watched)) {
-		said := r.watched[a].said
-		if said == nil {
+		report := r.watched[a].report
+		if report == nil {
 			continue
 		}
-		advertised := slices.ContainsFunc(said.Nodes, func(n *logv1.Node) bool { return n.Id == said.Node && n.Address == a })
-		if known[said.Node] == "" || advertised {
-			known[said.Node] = a
+		advertised := slices.ContainsFunc(report.Nodes, func(n *logv1.Node) bool {
+			return n.Id == report.Node && n.Address == a
+		})
+		if known[report.Node] == "" || advertised {
+			known[report.Node] = a
 		}
 	}
 	t := &topology{nodes: make(map[string]bool), streams: make(map[uint64]*stream)}
 	for _, a := range known {
-		t.add(a, r.watched[a].said)
+		t.add(a, r.watched[a].report)
 	}
 	return t
 }
