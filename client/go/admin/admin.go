@@ -49,14 +49,18 @@ type Admin struct {
 
 	mu    sync.Mutex
 	conns map[string]*grpc.ClientConn // by address; nil after Close
-	named map[string]string           // where the node at an address serves the admin API, if not there
+	named map[string]string           // by a node's address: the separate address of its admin API, if it has named one
 }
 
 // New returns an Admin that connects at its first call. c must stay open while it is in use.
 func New(c *client.Client) *Admin {
 	cluster := c.Server().Cluster
-	return &Admin{access: link.AccessOf(c), cluster: hex.EncodeToString(cluster[:]),
-		conns: make(map[string]*grpc.ClientConn), named: make(map[string]string)}
+	return &Admin{
+		access:  link.AccessOf(c),
+		cluster: hex.EncodeToString(cluster[:]),
+		conns:   make(map[string]*grpc.ClientConn),
+		named:   make(map[string]string),
+	}
 }
 
 // Close closes the connections of the Admin, but not the client.
@@ -73,7 +77,7 @@ func (a *Admin) Close() (err error) {
 // call makes an idempotent call. It repeats it while it may succeed later, at another node if one is unavailable.
 func (a *Admin) call(ctx context.Context, method string, request, reply any) error {
 	ctx = metadata.NewOutgoingContext(ctx, metadata.Pairs(logv1.ClusterHeader, a.cluster))
-	var last error // that may go away
+	var last error // the last retriable error
 	for attempt := 0; ; attempt++ {
 		address, err := a.access.Address(ctx, status.Code(last) == codes.Unavailable)
 		if err != nil {
@@ -112,7 +116,8 @@ func (a *Admin) callAt(ctx context.Context, address, method string, request, rep
 		if err != nil {
 			return err
 		}
-		if err = conn.Invoke(ctx, method, request, reply); status.Code(err) != codes.Unavailable {
+		err = conn.Invoke(ctx, method, request, reply)
+		if status.Code(err) != codes.Unavailable {
 			return err
 		}
 		conn.ResetConnectBackoff()
@@ -126,6 +131,7 @@ func (a *Admin) callAt(ctx context.Context, address, method string, request, rep
 	}
 }
 
+// connTo returns the gRPC connection to the admin API of the node at an address, and creates it if needed.
 func (a *Admin) connTo(address string) (*grpc.ClientConn, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

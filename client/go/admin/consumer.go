@@ -40,18 +40,29 @@ const NoDeadLetter = "no dead letter" // a subject has no blanks
 func (c *Consumer) settings() (s *adminv1.ConsumerSettings, paths []string, _ error) {
 	tooLow := c.AckWait < 0 || c.ExpireAfter < None || c.MaxDeliveries < None
 	if tooLow || int64(c.MaxDeliveries) > math.MaxUint32 {
-		return nil, nil, invalid("AckWait %v, ExpireAfter %v or MaxDeliveries %d is out of range", c.AckWait, c.ExpireAfter, c.MaxDeliveries)
+		return nil, nil, invalid("AckWait %v, ExpireAfter %v or MaxDeliveries %d is out of range",
+			c.AckWait, c.ExpireAfter, c.MaxDeliveries)
 	}
-	s = &adminv1.ConsumerSettings{Filters: c.Filters, AckWait: durationpb.New(c.AckWait),
-		MaxDeliveries: uint32(max(c.MaxDeliveries, 0)), Expire: durationpb.New(max(c.ExpireAfter, 0))}
+	s = &adminv1.ConsumerSettings{
+		Filters:       c.Filters,
+		AckWait:       durationpb.New(c.AckWait),
+		MaxDeliveries: uint32(max(c.MaxDeliveries, 0)),
+		Expire:        durationpb.New(max(c.ExpireAfter, 0)),
+	}
 	if c.DeadLetter != NoDeadLetter {
 		s.DeadLetter = c.DeadLetter
 	}
 	for _, delay := range c.Backoff {
 		s.Backoff = append(s.Backoff, durationpb.New(delay))
 	}
-	given := map[string]bool{"filters": len(c.Filters) > 0, "ack_wait": c.AckWait != 0, "max_deliveries": c.MaxDeliveries != 0,
-		"backoff": len(c.Backoff) > 0, "dead_letter": c.DeadLetter != "", "expire": c.ExpireAfter != 0}
+	given := map[string]bool{
+		"filters":        len(c.Filters) > 0,
+		"ack_wait":       c.AckWait != 0,
+		"max_deliveries": c.MaxDeliveries != 0,
+		"backoff":        len(c.Backoff) > 0,
+		"dead_letter":    c.DeadLetter != "",
+		"expire":         c.ExpireAfter != 0,
+	}
 	maps.DeleteFunc(given, func(_ string, is bool) bool { return !is })
 	return s, slices.Sorted(maps.Keys(given)), nil
 }
@@ -101,7 +112,7 @@ func (a *Admin) UpdateConsumer(ctx context.Context, c Consumer) (err error) {
 // Errors: ErrUnknownConsumer; client.ErrUnsupported for a Kafka group.
 func (a *Admin) PauseConsumer(ctx context.Context, name string) error { return a.pause(ctx, name, nil) }
 
-// PauseConsumerFor is PauseConsumer, but the consumer resumes by itself after d.
+// PauseConsumerFor does what PauseConsumer does, but the consumer resumes by itself after d.
 func (a *Admin) PauseConsumerFor(ctx context.Context, name string, d time.Duration) error {
 	return a.pause(ctx, name, durationpb.New(d))
 }
@@ -148,16 +159,30 @@ func (a *Admin) ConsumerInfo(ctx context.Context, name string) (ConsumerInfo, er
 
 func (a *Admin) getConsumer(ctx context.Context, name string) (*adminv1.Consumer, error) {
 	var got adminv1.GetConsumerResponse
-	err := a.call(ctx, adminv1.ConsumerService_GetConsumer_FullMethodName, &adminv1.GetConsumerRequest{Consumer: name}, &got)
+	err := a.call(ctx, adminv1.ConsumerService_GetConsumer_FullMethodName, &adminv1.GetConsumerRequest{Consumer: name},
+		&got)
 	return got.Consumer, err
 }
 
 func infoOf(c *adminv1.Consumer) ConsumerInfo {
 	q := c.GetQueue()
-	info := ConsumerInfo{Members: c.Members, Lag: c.Lag.GetRecords(), Paused: c.PausedUntil != nil,
-		UnknownPartitions: int(c.UnknownPartitions), LagAtMost: c.Lag.GetAtMost(), Streams: c.Streams,
-		Consumer: Consumer{Name: c.Name, Filters: c.Filters, ExpireAfter: c.Expire.AsDuration(), Queue: q != nil,
-			AckWait: q.GetAckWait().AsDuration(), MaxDeliveries: int(q.GetMaxDeliveries()), DeadLetter: q.GetDeadLetter()}}
+	info := ConsumerInfo{
+		Members:           c.Members,
+		Lag:               c.Lag.GetRecords(),
+		Paused:            c.PausedUntil != nil,
+		UnknownPartitions: int(c.UnknownPartitions),
+		LagAtMost:         c.Lag.GetAtMost(),
+		Streams:           c.Streams,
+		Consumer: Consumer{
+			Name:          c.Name,
+			Filters:       c.Filters,
+			ExpireAfter:   c.Expire.AsDuration(),
+			Queue:         q != nil,
+			AckWait:       q.GetAckWait().AsDuration(),
+			MaxDeliveries: int(q.GetMaxDeliveries()),
+			DeadLetter:    q.GetDeadLetter(),
+		},
+	}
 	for _, delay := range q.GetBackoff() {
 		info.Backoff = append(info.Backoff, delay.AsDuration())
 	}

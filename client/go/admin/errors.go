@@ -45,18 +45,28 @@ func clientError(err error) error {
 		return err
 	}
 	info := errorinfo.Decode(err)
-	if own := map[string]error{"UNKNOWN_CONSUMER": ErrUnknownConsumer, "ETAG_MISMATCH": errChanged}[info.Reason]; own != nil {
+	sentinels := map[string]error{"UNKNOWN_CONSUMER": ErrUnknownConsumer, "ETAG_MISMATCH": errChanged}
+	if own := sentinels[info.Reason]; own != nil {
 		return fmt.Errorf("%w: %s", own, st.Message())
 	}
 	if info.Code != 0 {
-		return &client.Error{Code: info.Code, Message: st.Message(), Retriable: retriable(err), Value: info.Value,
-			Transient: info.Transient(), About: info.About}
+		return &client.Error{
+			Code:      info.Code,
+			Message:   st.Message(),
+			Retriable: retriable(err),
+			Value:     info.Value,
+			Transient: info.Transient(),
+			About:     info.About,
+		}
 	}
 	switch st.Code() {
 	case codes.InvalidArgument:
 		return invalid("%s", st.Message())
 	case codes.Unimplemented:
-		return &client.Error{Code: wire.CodeUnsupported, Message: "the node is too old for this call: upgrade all nodes first"}
+		return &client.Error{
+			Code:    wire.CodeUnsupported,
+			Message: "the node is too old for this call: upgrade all nodes first",
+		}
 	}
 	return errors.New("tidewire: " + st.Message())
 }

@@ -15,7 +15,8 @@ import (
 // It waits for partitions without a leader. If ctx ends first, it returns what the others have told, with ErrIncomplete.
 func (a *Admin) ListConsumers(ctx context.Context) ([]ConsumerInfo, error) {
 	return complete(ctx, a, func() (all []ConsumerInfo, incomplete error) {
-		for r := (&adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}); ; {
+		r := &adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}
+		for {
 			var page adminv1.ListConsumersResponse
 			if err := a.call(ctx, adminv1.ConsumerService_ListConsumers_FullMethodName, r, &page); err != nil {
 				return nil, err
@@ -24,7 +25,8 @@ func (a *Admin) ListConsumers(ctx context.Context) ([]ConsumerInfo, error) {
 				all = append(all, infoOf(c))
 			}
 			if len(page.Unanswered) > 0 {
-				incomplete = fmt.Errorf("%w: partitions of stream %s do not answer", ErrIncomplete, page.Unanswered[0].Stream)
+				incomplete = fmt.Errorf("%w: partitions of stream %s do not answer",
+					ErrIncomplete, page.Unanswered[0].Stream)
 			}
 			r.PageToken = page.NextPageToken
 			if r.PageToken == "" {
@@ -50,11 +52,17 @@ func (a *Admin) ConsumerLag(ctx context.Context, name string) (client.Lag, error
 			lag.Oldest = oldest.AsTime()
 		}
 		for _, p := range c.PartitionStates {
-			lag.Partitions = append(lag.Partitions, client.PartitionLag{Stream: p.Stream, Partition: p.Partition,
-				Records: p.Lag.GetRecords(), Committed: p.Position, HighWatermark: p.HighWatermark})
+			lag.Partitions = append(lag.Partitions, client.PartitionLag{
+				Stream:        p.Stream,
+				Partition:     p.Partition,
+				Records:       p.Lag.GetRecords(),
+				Committed:     p.Position,
+				HighWatermark: p.HighWatermark,
+			})
 		}
 		if c.UnknownPartitions > 0 {
-			err = fmt.Errorf("%w: no answer from %d of the partitions of consumer %s", ErrIncomplete, c.UnknownPartitions, name)
+			err = fmt.Errorf("%w: no answer from %d of the partitions of consumer %s",
+				ErrIncomplete, c.UnknownPartitions, name)
 		}
 		return lag, err
 	})

@@ -37,7 +37,7 @@ func ToTime(t time.Time) Target {
 // ToOffset is an offset in one partition. The consumer stays where it is in the others.
 func ToOffset(stream string, partition uint32, offset uint64) Target {
 	to := &adminv1.SeekConsumerRequest_Offset{Offset: offset}
-	return Target{&adminv1.SeekConsumerRequest{To: to, Partition: &partition}, &stream}
+	return Target{request: &adminv1.SeekConsumerRequest{To: to, Partition: &partition}, stream: &stream}
 }
 
 // InStream limits the target to one stream. The result is invalid if the target names another one.
@@ -45,7 +45,7 @@ func (t Target) InStream(name string) Target {
 	if t.stream != nil && *t.stream != name {
 		return Target{}
 	}
-	return Target{t.request, &name}
+	return Target{request: t.request, stream: &name}
 }
 
 // SeekConsumer moves a consumer, also while members run. If a queue moves forward, its acked records stay acked. After

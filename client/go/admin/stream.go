@@ -31,9 +31,11 @@ type Stream struct {
 	TierAfter  time.Duration // older records move to tiered storage
 	TierBytes  int64         // the oldest records move there if a partition has more on disk
 
-	// MaxRecordBytes is the largest size of a record's key, value and headers: at most 16 MiB. None means the default, 1 MiB.
+	// MaxRecordBytes is the largest size of a record's key, value and headers: at most 16 MiB. None means the default,
+	// 1 MiB.
 	MaxRecordBytes int64
-	// MaxPublishRate is how many bytes a second all clients together may publish: at least 1 KiB. Faster ones are throttled.
+	// MaxPublishRate is how many bytes a second all clients together may publish: at least 1 KiB. Faster ones are
+	// throttled.
 	MaxPublishRate int64
 
 	// RemoveSubjects allows Subjects to lack some that the stream captures. Without it, that is an error.
@@ -85,8 +87,12 @@ func (a *Admin) updateStream(ctx context.Context, s *Stream, current *adminv1.St
 		return err
 	}
 	current.PartitionStates = nil
-	r := &adminv1.UpdateStreamRequest{Stream: current, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths},
-		RemoveSubjects: s.RemoveSubjects, RequestId: rand.Text()}
+	r := &adminv1.UpdateStreamRequest{
+		Stream:         current,
+		UpdateMask:     &fieldmaskpb.FieldMask{Paths: paths},
+		RemoveSubjects: s.RemoveSubjects,
+		RequestId:      rand.Text(),
+	}
 	return a.call(ctx, adminv1.StreamService_UpdateStream_FullMethodName, r, new(adminv1.UpdateStreamResponse))
 }
 
@@ -94,20 +100,31 @@ func (a *Admin) updateStream(ctx context.Context, s *Stream, current *adminv1.St
 func (s *Stream) applyTo(st *adminv1.Stream) (paths []string, _ error) {
 	sorted := func(all []string) []string { return slices.Sorted(slices.Values(all)) }
 	if len(s.Subjects) > 0 && !slices.Equal(sorted(s.Subjects), sorted(st.Subjects)) {
-		st.Subjects, paths = s.Subjects, []string{"subjects"}
+		st.Subjects = s.Subjects
+		paths = []string{"subjects"}
 	}
 	if min(s.Partitions, s.Replicas, s.KeepLatest) < 0 {
 		return nil, invalid("Partitions, Replicas and KeepLatest cannot be negative or None")
 	}
-	values := map[string]int64{"partitions": int64(s.Partitions), "replicas": int64(s.Replicas),
-		"keep_latest": int64(s.KeepLatest), "max_age": int64(s.MaxAge), "max_bytes": s.MaxBytes, "max_records": s.MaxRecords,
-		"id_window": int64(s.IDWindow), "tier_after": int64(s.TierAfter), "tier_bytes": s.TierBytes,
-		"max_record_bytes": s.MaxRecordBytes, "max_publish_rate": s.MaxPublishRate}
+	values := map[string]int64{
+		"partitions":       int64(s.Partitions),
+		"replicas":         int64(s.Replicas),
+		"keep_latest":      int64(s.KeepLatest),
+		"max_age":          int64(s.MaxAge),
+		"max_bytes":        s.MaxBytes,
+		"max_records":      s.MaxRecords,
+		"id_window":        int64(s.IDWindow),
+		"tier_after":       int64(s.TierAfter),
+		"tier_bytes":       s.TierBytes,
+		"max_record_bytes": s.MaxRecordBytes,
+		"max_publish_rate": s.MaxPublishRate,
+	}
 	if s.AllowMorePartitions {
 		values["partitions"] = max(values["partitions"], int64(st.Partitions))
 	}
 	for _, setting := range streamsettings.All {
-		switch value := values[setting.Key]; {
+		value := values[setting.Key]
+		switch {
 		case value < None:
 			return nil, invalid("%s is negative: to remove it, use admin.None", setting.Key)
 		case value != 0 && uint64(max(value, 0)) != setting.Get(st):
