@@ -9,16 +9,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// Package admin gets at a client's connections and credentials through link.AccessOf, so that they need not be exported.
 func init() { link.AccessOf = func(c any) link.Access { return c.(*Client).access() } }
 
-// access returns what package admin needs.
+// access returns the functions with which package admin finds a node, connects to it, and authenticates.
 func (c *Client) access() link.Access {
 	return link.Access{
 		Name:    c.cfg.hello(),
 		Address: c.mainAddress,
 		Backoff: func(ctx context.Context, attempt int) error { return c.sleep(ctx, attempt, 0) },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
-			token, err := c.proof.token(ctx)
+			token, err := c.security.token(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -27,15 +28,17 @@ func (c *Client) access() link.Access {
 			return c.open(ctx, address, "h2", token)
 		},
 		Token: func(ctx context.Context) (string, func(error) bool, error) {
-			token, err := c.proof.token(ctx)
-			return token.Text, func(refusal error) bool {
+			token, err := c.security.token(ctx)
+			// mayRetry reports whether a call that failed with refusal may succeed with a later token.
+			mayRetry := func(refusal error) bool {
 				e, ok := errors.AsType[*Error](refusal)
 				if !ok || e.Code != wire.CodeAuth {
 					return false
 				}
-				c.proof.tokenRefused(ctx, token, e)
+				c.security.tokenRefused(ctx, token, e)
 				return e.Retriable
-			}, err
+			}
+			return token.Text, mayRetry, err
 		},
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// leaderPause is the shortest time between two questions of one subscription about its leaders.
-const leaderPause = time.Second
+// leaderCheckInterval is the shortest time between two requests of one subscription for the current leaders.
+const leaderCheckInterval = time.Second
 
-// places returns the partitions of the subscription. Their replicas are the nodes from which it may read them. With AtLeader that is only the
-// leader, unless the client knows none or avoids it.
+// places returns the partitions of the subscription, each with the nodes from which the subscription may read it. These
+// are all replicas. With the option AtLeader it is only the leader, unless the client knows none or avoids that node.
 func (s *Subscription) places() map[partitionKey]place {
 	places := s.c.topology.matchingPlaces(s.filter)
 	if s.atLeader {
@@ -25,8 +25,10 @@ func (s *Subscription) places() map[partitionKey]place {
 	return places
 }
 
-// fromLeader reports whether runs come from the leader of their partition, as far as the client knows. A former leader keeps delivering, and
-// the epoch of its records shows the election. So an idle subscription needs no timer.
+// fromLeader reports whether the records in runs come from their partition's leader, as far as the client knows.
+//
+// A former leader keeps delivering as a follower, and the higher epoch of new records reveals the election. So the
+// subscription needs no timer to notice a new leader.
 func (b *readSession) fromLeader(key partitionKey, runs []byte) bool {
 	st := b.s.c.topology.byID(key.stream)
 	if st == nil {
@@ -37,9 +39,10 @@ func (b *readSession) fromLeader(key partitionKey, runs []byte) bool {
 	return at.leader == b.cn.welcome.Node && run.Epoch <= at.epoch
 }
 
-// followLeadersLocked asks a node who leads, and subscribes again if the subscription reads a partition elsewhere.
+// followLeadersLocked asks a node for the current leaders, in the background. If the subscription reads any partition
+// from a node that does not lead it, it subscribes again.
 func (s *Subscription) followLeadersLocked(node uint64) {
-	if s.opening || s.findingMissing || time.Since(s.askedLeaders) < leaderPause {
+	if s.opening || s.findingMissing || time.Since(s.askedLeaders) < leaderCheckInterval {
 		return // a later record calls this again
 	}
 	s.askedLeaders = time.Now()

@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// batch is one batch of records, from its first record to its answer.
+// batch is one batch that a producer publishes, with its state from the first record until the node's answer.
 type batch struct {
 	buf           []byte // a PUBLISH frame: space for its header, then the batch
 	first         uint64 // sequence of the first record
@@ -21,25 +21,25 @@ type batch struct {
 	shift         uint64 // how many records before it were dropped: its sequence falls by this number before it is sent again
 	takenBackCost int64  // cost of the records in buf that were taken back
 
-	sentAt time.Time // zero unless the network is far; see pipeline
+	sentAt time.Time // set only if the round trip is long; see pipeline
 	began  time.Time // zero without WithAckFunc
 
 	wasSent     bool // given to a connection at least once
 	resend      bool // refused for the moment: must be sent again
-	finished    bool // acknowledged or failed; leaves the queue when it is the first
-	maybeStored bool // may be stored: it was sent, and no answer says so
+	finished    bool // acknowledged or failed; it leaves the queue once it is at the front
+	maybeStored bool // it was sent, and no answer has said whether it is stored
 
-	from []*link.Publisher // of its records, in a shared client
-	held time.Duration     // for how long it has waited in stalls, in a shared client
+	from []*link.Publisher // in a shared client (see Client.shared): the callers whose records it has
+	held time.Duration     // in a shared client: how long it has waited while its partition was stalled
 
-	drops int // how often it has lost refused records
+	drops int // how often refused records were removed from it
 
-	compress bool // a record asks for it
-	whole    bool // all records are stored, or none (PublishAll)
-	placed   bool // a record has a Placement
+	compress  bool // a record asks for it
+	allOrNone bool // all records are stored, or none (PublishAll)
+	placed    bool // a record has a Placement
 
-	conditions *wire.Conditions // nil: none, as for ordinary records. Skipped is not used
-	extra      int              // size of the conditions with which it was sent last
+	conditions *wire.Conditions // nil for ordinary records; the field Skipped is not used here
+	extra      int              // encoded size of the conditions when it was last sent
 
 	waits []completion // calls of Publish
 	calls []completion // callbacks of PublishAsync
@@ -48,17 +48,19 @@ type batch struct {
 // size returns the bytes of the body of its PUBLISH.
 func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes + b.extra }
 
-// counted returns the bytes that count against the node's limit for the connection. A large batch waits for memory of
-// its own, so it only has to count as something.
-func (b *batch) counted() int {
+// inFlightBytes returns the bytes that count against the node's in-flight limit for the connection. The node reserves
+// memory for a large batch separately (see ANNOUNCE), so such a batch counts as a single byte.
+func (b *batch) inFlightBytes() int {
 	if b.large() {
 		return 1
 	}
 	return b.size()
 }
 
-// putHeader completes the frame in buf. It writes nothing if a batch is sent again as it was. The kernel has read the batch before the node can
-// refuse it, but the race detector notes that read only after the system call, and would report the write.
+// putHeader writes the frame header into buf, unless buf already has that header.
+//
+// Skipping the write avoids a false report by the race detector when a batch is sent again. The kernel has read the
+// batch before the node can refuse it, but the detector notes that read only after the system call.
 func (b *batch) putHeader(corr uint32) {
 	var header [wire.HeaderBytes]byte
 	wire.PutPublishHeader(header[:], corr, b.size())
@@ -78,7 +80,7 @@ func (p *batches) get() *batch {
 	return new(batch)
 }
 
-// put takes a batch that no producer and no outbox uses any more.
+// put returns a batch to the pool. No producer and no outbox may still use it.
 func (p *batches) put(b *batch) {
 	if !reuseBatches {
 		return

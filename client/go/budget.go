@@ -9,34 +9,37 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// budget limits the bytes of records that are not yet acknowledged. While there is room,
-// it needs no lock. At the limit, callers wait. Those of a partition are served in order, and partitions take turns.
+// budget limits the bytes of records that the client has taken and that are not yet acknowledged (WithMaxInFlight).
+//
+// While there is room, it needs no lock. At the limit, callers wait. The callers of one partition are served in order,
+// and the partitions round-robin.
 type budget struct {
 	limit int64
-	rates atomic.Pointer[wire.Rates] // of the client's quotas; nil: none
+	rates atomic.Pointer[wire.Rates] // the client's quotas; nil if it has none
 	used  atomic.Int64
 	queue atomic.Int32 // the number of callers that wait
-	full  atomic.Bool  // a caller waits for the limit, and not only for the share of its partition
+	full  atomic.Bool  // a caller waits for the overall limit, and not only for its partition's share
 
 	mu      sync.Mutex
-	waiting []*producer // whose shares have callers that wait
+	waiting []*producer // the producers that have waiting callers
 	closed  bool
 }
 
-// share is what one partition has of the budget.
+// share is one partition's part of the budget: the bytes that it uses, and its waiting callers.
 type share struct {
 	used    atomic.Int64
 	queue   atomic.Int32 // len(waiting), readable without the lock
 	waiting []*grant     // guarded by budget.mu
 }
 
+// grant is the request of a waiting caller for n bytes.
 type grant struct {
 	n, records int64
 	given      chan error // buffered
 }
 
-// setRates lowers the limit to what the quotas pay for in half a second. So batches stay small, and records wait before the client takes them,
-// where the caller can still give up.
+// setRates lowers the limit to what the client's quotas allow in half a second. That keeps batches small, and makes
+// records wait before the client takes them, while the caller can still give up.
 func (b *budget) setRates(r wire.Rates) {
 	if r == (wire.Rates{}) {
 		b.rates.Store(nil)
@@ -46,7 +49,8 @@ func (b *budget) setRates(r wire.Rates) {
 	b.wake()
 }
 
-// limitFor returns the limit for so many records of n bytes in all. It takes the other records to be of the same size.
+// limitFor returns the limit in bytes for a caller with the given records, n bytes in total. To convert a quota in
+// records to bytes, it assumes that all other records have the same size.
 func (b *budget) limitFor(n, records int64) int64 {
 	r := b.rates.Load()
 	if r == nil {
@@ -61,13 +65,13 @@ func (b *budget) limitFor(n, records int64) int64 {
 	return int64(limit)
 }
 
-// allows reports whether a partition may have n more bytes, if there is room. The last eighth of the limit is for
-// partitions that are not stalled and hold little. So the records of a stream that is down or slow hold up no others.
+// allows reports whether a partition may compete for n more bytes. The last eighth of the limit is reserved for
+// partitions that are not stalled and use little, so that a stream that is down or slow does not block the others.
 func (b *budget) allows(p *producer, n, limit int64) bool {
 	if !p.withinRate(n) {
 		return false
 	}
-	if b.ample(n, limit) {
+	if b.fitsUnreserved(n, limit) {
 		return true
 	}
 	own := p.share.used.Load()
@@ -76,13 +80,14 @@ func (b *budget) allows(p *producer, n, limit int64) bool {
 	return staysSmall && p.stall.Load() == nil
 }
 
-// ample reports whether any partition may have n more bytes.
-func (b *budget) ample(n, limit int64) bool {
+// fitsUnreserved reports whether n more bytes fit without using the reserved last eighth of the limit.
+func (b *budget) fitsUnreserved(n, limit int64) bool {
 	used := b.used.Load()
 	return used == 0 || used+n <= limit-limit/8
 }
 
-// tryAcquire takes n bytes if there is room. It always succeeds if nothing is in use, so a record may be larger than the limit.
+// tryAcquire takes n bytes if there is room. It always succeeds if nothing is in use, so a record may be larger than
+// the limit.
 func (b *budget) tryAcquire(p *producer, n, limit int64) bool {
 	for {
 		used := b.used.Load()
@@ -96,7 +101,7 @@ func (b *budget) tryAcquire(p *producer, n, limit int64) bool {
 	}
 }
 
-// acquire takes n bytes for so many records of a partition. It waits for them until ctx ends.
+// acquire takes n bytes for records of p's partition. If there is no room, it waits until ctx ends.
 func (b *budget) acquire(ctx context.Context, p *producer, n, records int64) error {
 	limit := b.limitFor(n, records)
 	first := p.share.queue.Load() == 0 && !b.full.Load()
@@ -140,7 +145,7 @@ func (b *budget) release(p *producer, n int64) {
 	b.wake()
 }
 
-// transfer has n bytes count for another partition.
+// transfer moves n used bytes from the share of one partition to that of another.
 func (b *budget) transfer(from, to *producer, n int64) {
 	to.share.used.Add(n)
 	from.share.used.Add(-n)
@@ -156,16 +161,18 @@ func (b *budget) wake() {
 	}
 }
 
+// grantLocked serves waiting callers, one of each partition at a time, until the limit is reached.
 func (b *budget) grantLocked() {
 	for i := 0; i < len(b.waiting); {
 		p := b.waiting[i]
 		g := p.share.waiting[0]
-		switch limit := b.limitFor(g.n, g.records); {
+		limit := b.limitFor(g.n, g.records)
+		switch {
 		case !b.allows(p, g.n, limit):
 			i++
 		case b.tryAcquire(p, g.n, limit):
 			b.answerLocked(p, 0, nil)
-		default: // smaller records must not keep taking its room
+		default: // stop here, or smaller requests would keep taking the room that g needs
 			b.full.Store(true)
 			return
 		}
@@ -173,7 +180,7 @@ func (b *budget) grantLocked() {
 	b.full.Store(false)
 }
 
-// answerLocked ends the wait of caller i of a partition, which then goes to the end of the line.
+// answerLocked ends the wait of a partition's caller i, and moves the partition to the end of the line.
 func (b *budget) answerLocked(p *producer, i int, err error) {
 	all := p.share.waiting
 	all[i].given <- err

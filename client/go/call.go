@@ -16,11 +16,12 @@ import (
 // even if the caller has stopped waiting. So a late answer still has its conversation.
 type call struct {
 	corr   uint32
-	reads  atomic.Bool  // the request can be repeated at another node
+	reads  atomic.Bool  // the request only reads, so it can be repeated at another node
 	frames []wire.Frame // of the answer, so far
 	done   chan error   // buffered
 }
 
+// frame implements handler. It collects the frames of the answer, and finishes the call at the last one or an error.
 func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 	if f.Op == wire.OpError {
 		var e wire.Error
@@ -32,8 +33,8 @@ func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 			k.frames = append(k.frames, f)
 			return nil
 		}
-		if e.Code == wire.CodeAuth && e.Bits&wire.ErrorEndsConnection != 0 && cn.c.proof.tokens.Renews() {
-			return fromWire(&e) // lost ends the call, which the client repeats with a new token
+		if e.Code == wire.CodeAuth && e.Bits&wire.ErrorEndsConnection != 0 && cn.c.security.tokens.Renews() {
+			return fromWire(&e) // this closes the connection; the client then repeats the call with a new token
 		}
 		k.finish(cn, fromWire(&e), e.Leader)
 		if e.Bits&wire.ErrorEndsConnection != 0 {
@@ -53,7 +54,7 @@ func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 	return nil
 }
 
-// redirect is an error that names a better node.
+// redirect is an error in which a node has named the address of the leader.
 type redirect struct {
 	error
 	leader string
@@ -61,9 +62,10 @@ type redirect struct {
 
 func (r *redirect) Unwrap() error { return r.error }
 
+// finish passes the result to the caller, and ends the conversation.
 func (k *call) finish(cn *conn, err error, leader string) {
 	if err != nil && leader != "" {
-		err = &redirect{err, leader}
+		err = &redirect{error: err, leader: leader}
 	}
 	k.done <- err
 	cn.mu.Lock()
@@ -96,7 +98,8 @@ func (cn *conn) call(ctx context.Context, encode func(dst []byte, corr uint32) [
 	if progress != nil {
 		tick = time.Tick(time.Second)
 	}
-	for before := cn.received.Load(); ; {
+	before := cn.received.Load()
+	for {
 		select {
 		case err := <-k.done:
 			return k.frames, err
@@ -119,15 +122,25 @@ type notSent struct{ error }
 
 func (e *notSent) Unwrap() error { return e.error }
 
+// The values of the parameter once of request, requestAt and retry.
+const (
+	repeatable = false // the request is safe to repeat
+	atMostOnce = true  // the request must not be repeated if a node may have carried it out
+)
+
 // request makes a call on the main connection. After a lost connection or a retriable error it calls
 // again, until ctx ends. With once, it does not call again if a node may have carried out the request.
-func (c *Client) request(ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte) ([]wire.Frame, error) {
+func (c *Client) request(
+	ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte,
+) ([]wire.Frame, error) {
 	frames, _, err := c.requestAt(ctx, once, encode)
 	return frames, err
 }
 
-// requestAt is request, and also returns the connection on which the answer came.
-func (c *Client) requestAt(ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte) ([]wire.Frame, *conn, error) {
+// requestAt does what request does, and also returns the connection on which the answer came.
+func (c *Client) requestAt(
+	ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte,
+) ([]wire.Frame, *conn, error) {
 	var refusal *Error // the last retriable error
 	for attempt := 0; ; attempt++ {
 		cn, err := c.main(ctx)
@@ -179,7 +192,7 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	case errors.Is(err, ErrDisconnected):
 		return c.sleep(ctx, attempt, 0)
 	case errors.As(err, &e):
-		waits := e.Retriable && c.outwaits(e.Detail)
+		waits := e.Retriable && c.shouldRetry(e.Detail)
 		if waits && e.Code != wire.CodeUnknownOutcome {
 			return c.sleep(ctx, attempt, e.RetryAfter)
 		}
@@ -187,8 +200,9 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	return err
 }
 
-// outwaits reports whether the client repeats a request after a retriable error; see WithFailFast.
-func (c *Client) outwaits(cause wire.Detail) bool {
+// shouldRetry reports whether the client repeats a request after a retriable error with this cause. It does, except
+// with WithFailFast when a disk has been full for link.DiskRecheck. After ten seconds, that time starts again.
+func (c *Client) shouldRetry(cause wire.Detail) bool {
 	const forget = 10 * time.Second
 	if !c.cfg.failFast || cause != wire.DetailDiskFull {
 		return true
@@ -220,6 +234,7 @@ func (c *Client) pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// expect returns a protocol error unless all frames have the given op.
 func expect(frames []wire.Frame, op wire.Op) error {
 	for _, f := range frames {
 		if f.Op != op {
@@ -232,7 +247,7 @@ func expect(frames []wire.Frame, op wire.Op) error {
 // Ping sends a PING to the node that the client is connected to. It returns the time until the answer.
 func (c *Client) Ping(ctx context.Context) (time.Duration, error) {
 	var start time.Time
-	frames, err := c.request(ctx, false, func(dst []byte, corr uint32) []byte {
+	frames, err := c.request(ctx, repeatable, func(dst []byte, corr uint32) []byte {
 		start = time.Now()
 		return wire.Ping{Data: uint64(start.UnixNano())}.AppendTo(dst, wire.OpPing, corr)
 	})
@@ -245,6 +260,7 @@ func (c *Client) Ping(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), nil
 }
 
+// hello returns the name by which the client introduces itself in HELLO.
 func (c *config) hello() string {
 	const software = "tidewire-go"
 	if c.name == "" {

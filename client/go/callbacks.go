@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// completion says who waits for the result of one record of a batch: either a call of Publish, or a callback of PublishAsync.
+// completion is the receiver of one record's result: either a waiting call of Publish, or a callback of PublishAsync.
 type completion struct {
 	index uint32 // of the record in its batch
 	wait  *waiter
@@ -20,12 +20,12 @@ type waiter struct {
 	ack  Ack
 	err  error
 
-	producer atomic.Pointer[producer] // has the record
+	producer atomic.Pointer[producer] // the producer that holds the record
 
 	// Guarded by the lock of producer.
-	batch     *batch // has the record until the answer comes
+	batch     *batch // the batch that holds the record until the answer comes
 	cost      int64  // bytes of the budget that the record uses
-	reported  int    // how many records Stats.Failed has counted, when the caller stopped waiting
+	reported  int    // records that Stats.Failed counted when the caller stopped waiting; 0 while it waits
 	takenBack bool   // the record must not be sent
 }
 
@@ -37,11 +37,11 @@ type batchResult struct {
 	ack    Ack    // of the first record
 	err    error
 	calls  []completion
-	mark   chan struct{} // if set, there is no result: run closes it when its turn comes
+	mark   chan struct{} // if set, this is a barrier for Flush, not a result: run closes it after all earlier callbacks
 }
 
-// mostSpares is how many slices of completions are kept for reuse. A client of hundreds of partitions needs a few for each.
-const mostSpares = 1024
+// maxSpares is how many slices of completions are kept for reuse. A client of hundreds of partitions needs a few for each.
+const maxSpares = 1024
 
 // callbacks calls the functions that were given to PublishAsync. It uses one goroutine, and calls in the order
 // in which it gets the results. So a slow callback delays other callbacks, but never the connection.
@@ -91,6 +91,7 @@ func (c *callbacks) close() {
 	c.signal()
 }
 
+// run is the goroutine that calls the callbacks, until close.
 func (c *callbacks) run() {
 	var batch []batchResult
 	for {
@@ -121,7 +122,7 @@ func (c *callbacks) run() {
 			}
 			clear(t.calls)
 			c.mu.Lock()
-			if len(c.spare) < mostSpares {
+			if len(c.spare) < maxSpares {
 				c.spare = append(c.spare, t.calls[:0])
 			}
 			c.mu.Unlock()
@@ -130,8 +131,8 @@ func (c *callbacks) run() {
 	}
 }
 
-// prefetch brings the closures of the callbacks into the processor's cache. With many records in flight they have left it. In this short loop the
-// processor waits for many of them at once. Between the callbacks it would wait for one after the other.
+// prefetch loads the closures of the callbacks into the CPU cache, which they have left if many records are in flight.
+// In this tight loop the cache misses overlap. Between the callbacks, the CPU would wait for them one after the other.
 func prefetch(calls []completion) {
 	for i := range calls {
 		reflect.ValueOf(calls[i].call).Pointer() // reads the first word of the closure
@@ -154,6 +155,7 @@ func (f *failures) add(err error, records uint64) {
 	f.count += records
 }
 
+// take returns one error for all failures since its last call, or nil.
 func (f *failures) take() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

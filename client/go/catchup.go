@@ -28,7 +28,7 @@ func (s *Subscription) CatchUp(ctx context.Context) iter.Seq2[Record, error] {
 // partitionChoice selects partitions by the name of their stream and their number.
 type partitionChoice func(stream string, partition uint32) bool
 
-// catchUp is CatchUp, but waits only for the chosen partitions.
+// catchUp does what CatchUp does, but waits only for the chosen partitions.
 func (s *Subscription) catchUp(ctx context.Context, chosen partitionChoice) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
 		left, err := s.backlog(ctx, chosen)
@@ -47,11 +47,11 @@ var errCaughtUp = errors.New("client: caught up")
 type backlog struct {
 	s         *Subscription
 	ends      map[partitionKey]uint64 // by unfinished partition: the offset up to which to read
-	confirmed bool                    // for each of ends, a matching record before it is still to come
+	confirmed bool                    // confirm has checked that each partition in ends still has a matching record to deliver
 
-	// A loss after the last match moves no position, so CatchUp cannot wait for the node's notice of it.
-	losses  []*Error       // those that confirm has found
-	yielded map[Error]bool // those that the iteration has yielded
+	// Lost records after the last match do not advance the position, so CatchUp would end before the node reports them.
+	losses  []*Error       // the losses that confirm has found
+	yielded map[Error]bool // the losses that the iteration has already yielded
 }
 
 // backlog asks the leaders where all partitions end.
@@ -61,12 +61,13 @@ func (s *Subscription) backlog(ctx context.Context, chosen partitionChoice) (*ba
 		if err == nil {
 			return left, nil
 		}
-		if err = s.c.retry(ctx, attempt, false, err); err != nil {
+		if err = s.c.retry(ctx, attempt, repeatable, err); err != nil {
 			return nil, err
 		}
 	}
 }
 
+// backlogNow is one attempt of backlog.
 func (s *Subscription) backlogNow(ctx context.Context, chosen partitionChoice) (*backlog, error) {
 	left := &backlog{s: s, ends: make(map[partitionKey]uint64), yielded: make(map[Error]bool)}
 	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
@@ -89,7 +90,8 @@ func (s *Subscription) backlogNow(ctx context.Context, chosen partitionChoice) (
 				return nil, notServed(info.Name, uint32(n))
 			}
 			key := partitionKey{info.ID, uint32(n)}
-			switch next := s.nextOffset(key); {
+			next := s.nextOffset(key)
+			switch {
 			case next < p.HighWatermark:
 				left.ends[key] = p.HighWatermark
 			case next > p.HighWatermark:
@@ -110,7 +112,13 @@ func (c *Client) checkNotBeyond(ctx context.Context, key partitionKey, filter st
 		return nil // the stream was deleted meanwhile
 	}
 	from := wire.Start{From: wire.FromOffset, Value: next}
-	_, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: key.partition, Start: from, MaxBytes: 1, Filter: filter})
+	_, err := c.read(ctx, st, &wire.Fetch{
+		Stream:    st.id,
+		Partition: key.partition,
+		Start:     from,
+		MaxBytes:  1,
+		Filter:    filter,
+	})
 	return err
 }
 
@@ -122,8 +130,8 @@ func (s *Subscription) nextOffset(key partitionKey) uint64 {
 	return 0
 }
 
-// check returns errCaughtUp if nothing is left, and before that the losses that the iteration has not yielded. It is
-// called between two frames.
+// check runs between two frames. Once all partitions have reached their ends, it returns each loss that the iteration
+// has not yielded yet, one in each call, and then errCaughtUp. final says that the error ends the iteration.
 func (b *backlog) check(ctx context.Context) (final bool, err error) {
 	c := &b.s.cursor
 	if c.pos != nil && c.pos.next.Load() >= b.ends[c.pos.key] {
@@ -147,7 +155,7 @@ func (b *backlog) check(ctx context.Context) (final bool, err error) {
 	return true, errCaughtUp
 }
 
-// note takes an error that the iteration yields in place of a frame.
+// note records an error that the iteration yields instead of a frame.
 func (b *backlog) note(err error) {
 	b.confirmed = false // the missing records may be part of the backlog
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
@@ -162,8 +170,8 @@ func (c *cursor) hasFrames() bool {
 	return c.at < len(c.taken) || len(c.s.queue) > 0
 }
 
-// confirm moves each of ends to the last record that is still to come. The node does not report records
-// that the filter leaves out, so the subscription alone cannot tell whether a partition is finished.
+// confirm lowers each end to the offset after the last undelivered record that matches the filter. The node does not
+// report records that the filter skips, so the subscription alone cannot tell whether a partition is finished.
 func (b *backlog) confirm(ctx context.Context) error {
 	keys := make([]partitionKey, 0, len(b.ends))
 	for key := range b.ends {
@@ -179,7 +187,14 @@ func (b *backlog) confirm(ctx context.Context) error {
 		if st == nil {
 			return nil // the stream was deleted meanwhile
 		}
-		search := backwardSearch{c: c, stream: st, partition: key.partition, filter: b.s.filter, start: b.s.nextOffset(key), end: end}
+		search := backwardSearch{
+			c:         c,
+			stream:    st,
+			partition: key.partition,
+			filter:    b.s.filter,
+			start:     b.s.nextOffset(key),
+			end:       end,
+		}
 		at, lacking, err := search.last(ctx, 1)
 		if err == nil && lacking == 0 {
 			last[i] = at + 1
@@ -210,5 +225,10 @@ func (b *backlog) confirm(ctx context.Context) error {
 
 // notServed is the error for a partition without a leader: nobody knows where it ends.
 func notServed(stream string, partition uint32) error {
-	return &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, Message: fmt.Sprintf("stream %s, partition %d has no leader at the moment", stream, partition)}
+	return &Error{
+		Code:      wire.CodeNotLeader,
+		Retriable: true,
+		Transient: true,
+		Message:   fmt.Sprintf("stream %s, partition %d has no leader at the moment", stream, partition),
+	}
 }

@@ -8,18 +8,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A worker keeps its jobs through a leader change. Its next CONSUME claims the jobs that the application has, and those
-// whose answers are not settled. New answers wait until CLAIMED says which claims hold, because the offset of a refused
-// one may stand for another delivery by then.
+// A queue worker keeps its jobs (delivered records) when a partition gets a new leader. For that it sends claims in its
+// next CONSUME: for the jobs that the application still works on, and for acks and naks that the old leader has not
+// confirmed. The leader answers with CLAIMED, which lists the claims that it refuses. Until then the worker holds back
+// new acks and naks, because the offset of a refused claim may belong to another delivery by then.
 
-// leastClaim is the least ack wait that a claim asks for, so that an answer which waits for CLAIMED comes in time.
-const leastClaim = time.Second
+// minClaimWait is the shortest ack wait that a claim asks for, so that an ack which waits for CLAIMED is still in time.
+const minClaimWait = time.Second
 
-// claims is what a worker takes from one session of a partition to the next.
+// claims is the state that a worker carries from one session of a partition to the next.
 type claims struct {
-	ticket  uint64
-	newest  int64 // all its records were stored by this time, Unix ms
-	away    bool  // a session with a ticket has ended, and no leader has answered the claims yet
+	ticket  uint64 // from the last CLAIMED; the next CONSUME presents it; 0: none
+	newest  int64  // no claimed record was stored after this time, Unix ms
+	away    bool   // a session with a ticket has ended, and no leader has answered the claims yet
 	jobs    jobTable
 	pending []pendingAnswer // only while away
 }
@@ -31,7 +32,8 @@ type pendingAnswer struct {
 	claimed bool // it is an ack, and the last CONSUME has carried it
 }
 
-// carryLocked keeps an answer of a session that has ended for the next leader, if that one can take it.
+// carryLocked keeps an answer whose session has ended, to send it to the next leader. If the worker cannot claim the
+// record, it counts the answer as lost instead.
 func (p *queuePart) carryLocked(s *memberSession, a answer) {
 	ends := a.outcome == wire.OutcomeDone || a.failure != nil
 	if p.away && ends && !a.refused {
@@ -44,9 +46,11 @@ func (p *queuePart) carryLocked(s *memberSession, a answer) {
 // claimLocked returns the claims for a CONSUME.
 func (p *queuePart) claimLocked() wire.Claims {
 	var all []wire.Claim
-	add := func(r span, deliveries uint32, wait time.Duration, key uint64) {
-		all = append(all, wire.Claim{Offset: r.start, Count: r.end - r.start,
-			Deliveries: deliveries, Wait: wholeMs(wait), Key: key})
+	add := func(r span, claim wire.Claim) {
+		claim.Offset = r.start
+		claim.Count = r.end - r.start
+		claim.Wait = wholeMs(claim.Wait)
+		all = append(all, claim)
 	}
 	var acked spans
 	for i := range p.pending {
@@ -57,16 +61,20 @@ func (p *queuePart) claimLocked() wire.Claims {
 	}
 	p.dropSupersededLocked(acked)
 	for _, r := range acked {
-		add(r, 0, 0, 0)
+		add(r, wire.Claim{}) // a claim without deliveries is an ack
 	}
 	for _, a := range p.pending {
 		if a.failure != nil {
-			add(a.span, a.failure.deliveries, max(p.q.ackWait, leastClaim), 0)
+			add(a.span, wire.Claim{Deliveries: a.failure.deliveries, Wait: max(p.q.ackWait, minClaimWait)})
 		}
 	}
 	for _, j := range p.jobs.all {
 		j.extended = false
-		add(span{j.offset, j.offset + 1}, j.deliveries, max(j.left(), leastClaim), j.key)
+		add(span{j.offset, j.offset + 1}, wire.Claim{
+			Deliveries: j.deliveries,
+			Wait:       max(j.left(), minClaimWait),
+			Key:        j.key,
+		})
 	}
 	slices.SortFunc(all, func(a, b wire.Claim) int { return cmp.Compare(a.Offset, b.Offset) })
 	all = slices.CompactFunc(all, func(a, b wire.Claim) bool { return a.Offset == b.Offset })
@@ -98,7 +106,7 @@ func (p *queuePart) dropSupersededLocked(acked spans) {
 	})
 }
 
-// claimedLocked takes the leader's answer to the claims, and sends what has waited for it.
+// claimedLocked handles CLAIMED: it drops the refused claims, and sends the answers that were held back.
 func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 	var refused spans
 	for _, r := range c.Refused {
@@ -113,7 +121,7 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 		case a.failure != nil:
 			p.failLocked(a.answer)
 		case a.claimed:
-			p.doubts.remove(a.span)
+			p.unconfirmedAcks.remove(a.span)
 		default:
 			p.doneLocked(a.start)
 		}
@@ -122,12 +130,17 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 	for _, j := range p.jobs.all {
 		p.held++
 		if j.extended {
-			p.sendLocked(wire.Consumed{Offset: j.offset, Count: 1, Outcome: wire.OutcomeExtend, Delay: wholeMs(max(j.left(), 1))})
+			p.sendLocked(wire.Consumed{
+				Offset:  j.offset,
+				Count:   1,
+				Outcome: wire.OutcomeExtend,
+				Delay:   wholeMs(max(j.left(), 1)),
+			})
 		}
 	}
 	p.away = false
 	p.pending = nil
-	p.unconfirmed = p.doubts.end()
+	p.unconfirmed = p.unconfirmedAcks.end()
 	p.m.changedLocked()
 }
 

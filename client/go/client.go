@@ -27,8 +27,8 @@ const DefaultPort = "7420"
 // also leaves a node that is partitioned from the other nodes.
 type Client struct {
 	cfg       config
-	shared    *link.Shared // nil unless it runs inside a node, for many callers
-	proof     proof
+	shared    *link.Shared // set only in a shared client: one that runs inside a node and serves many callers
+	security  security
 	addresses []string     // the addresses given to Connect
 	seed      maphash.Seed // decides the order in which this client tries nodes
 
@@ -43,10 +43,10 @@ type Client struct {
 	batches    batches
 	stats      counters
 	limit      atomic.Int64              // the node's limit for a batch, in bytes
-	turn       atomic.Uint64             // counts calls of rankNodes, so that subscriptions read from the replicas in turn
-	throttle   atomic.Pointer[refusal]   // the last one for the rate limit of a stream
+	rotation   atomic.Uint64             // counts calls of rankNodes, so that subscriptions use the replicas round-robin
+	throttle   atomic.Pointer[refusal]   // the last refusal because of a stream's rate limit
 	unaccepted atomic.Pointer[error]     // why the client waits for another token; nil if it does not
-	diskFull   atomic.Pointer[time.Time] // see outwaits
+	diskFull   atomic.Pointer[time.Time] // when a node first reported a full disk; see shouldRetry
 	moves      atomic.Uint64             // counts producers that ended because their stream was deleted
 	replaced   chan struct{}             // tells supervise that another connection is the main one
 
@@ -87,11 +87,11 @@ type Server struct {
 	BatchLimit int // the largest batch of several records that the node takes, in bytes; see Stream.MaxRecordBytes
 }
 
-// Connect connects to the first of the addresses that answers. An address is "host:port"; commas separate several addresses.
-// Without a port, the port is 7420. Connect tries each address once, and fails if none answers. If an address is silent for a second,
-// it also tries the next. From then on the client finds the cluster by itself, at these addresses and at those of all other nodes.
-// The addresses may be forwarded ports, or a TCP load balancer that spreads connections over all nodes.
-// ctx limits only the duration of Connect.
+// Connect connects to the first of the addresses that answers. An address is "host:port"; commas separate several
+// addresses. Without a port, the port is 7420. Connect tries each address once, and fails if none answers. If an
+// address is silent for a second, it also tries the next. From then on the client finds the cluster by itself, at these
+// addresses and at those of all other nodes. The addresses may be forwarded ports, or a TCP load balancer that spreads
+// connections over all nodes. ctx limits only the duration of Connect.
 func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, error) {
 	c := &Client{cfg: defaults(), shared: link.SharedOf(ctx)}
 	for _, o := range opts {
@@ -101,7 +101,7 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 		return nil, err
 	}
 	var err error
-	c.proof, err = c.cfg.proof()
+	c.security, err = c.cfg.loadSecurity()
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	c.replaced = make(chan struct{}, 1)
 	c.closed = make(chan struct{})
 	c.seed = maphash.MakeSeed()
-	c.turn.Store(rand.Uint64N(1 << 32))
+	c.rotation.Store(rand.Uint64N(1 << 32))
 	c.conns = make(map[uint64]*conn)
 	c.endpoints = make(map[string]*endpoint)
 	c.dialed = make(chan struct{})
@@ -131,7 +131,7 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	cn, err := c.dialFirst(ctx)
 	if err != nil {
 		c.cancel()
-		c.proof.tokens.Close()
+		c.security.tokens.Close()
 		return nil, err
 	}
 	c.mu.Lock()
@@ -156,7 +156,8 @@ func (c *Client) dialFirst(ctx context.Context) (*conn, error) {
 		ended := make(chan struct{})
 		attempts.Go(func() {
 			defer close(ended)
-			switch cn, err := c.dial(ctx, a); {
+			cn, err := c.dial(ctx, a)
+			switch {
 			case err != nil:
 				errs[i] = err
 			case first.CompareAndSwap(nil, cn):
@@ -227,7 +228,7 @@ func (c *Client) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), c.cfg.closeTimeout)
 	err := c.flushAll(ctx)
 	if ctx.Err() != nil { // the remaining records fail below, with a more precise error
-		err = nil // what is left fails below, and says more
+		err = nil
 	}
 	left := c.closeMembers(ctx)
 	cancel()
@@ -248,7 +249,7 @@ func (c *Client) Close() error {
 	c.budget.close()
 	c.callbacks.close()
 	c.wg.Wait()
-	c.proof.tokens.Close()
+	c.security.tokens.Close()
 	c.reportState(Closed, nil)
 	if err == nil {
 		err = c.failures.take()
@@ -273,7 +274,8 @@ func (c *Client) spawn(f func()) bool {
 	return true
 }
 
-// backoff returns a random wait before the next attempt: between half and all of backoffMin*2^attempt, and at most backoffMax.
+// backoff returns a random wait before the next attempt: between half and all of backoffMin*2^attempt, and at most
+// backoffMax.
 func (c *config) backoff(attempt int) time.Duration {
 	d := backoff.Doubled(c.backoffMin, c.backoffMax, attempt)
 	return d/2 + rand.N(d/2+1)

@@ -20,15 +20,18 @@ func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
 			of := c.m.parts[partitionKey{r.streamID, r.Partition}]
 			if of == nil {
 				about := About{Stream: r.Stream, Partition: r.Partition, HasPartition: true, Consumer: c.m.ask.Consumer}
-				failed = notHeld(about, "%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
+				failed = notHeld(about, "%s/%d was not read by this consumer, or its stream was deleted",
+					r.Stream, r.Partition)
 				continue
 			}
 			p := of.kind.(*consumerPart)
 			if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
-				failed = notHeld(of.about(), "this member has not yielded offset %d of %s, or has lost its place since: the record is redelivered", r.Offset, of)
+				failed = notHeld(of.about(),
+					"this member has not yielded offset %d of %s, or has lost its place since: the record is redelivered",
+					r.Offset, of)
 				continue
 			}
-			goals = append(goals, commitGoal{p, p.turn, r.Offset + 1})
+			goals = append(goals, commitGoal{p: p, assignmentSeq: p.assignmentSeq, next: r.Offset + 1})
 		}
 		return goals, failed
 	})
@@ -47,7 +50,7 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 			if last := p.interruptedLocked(); last != nil && last.failed {
 				next = last.Offset
 			}
-			goals = append(goals, commitGoal{p, p.turn, c.batch.limitLocked(p, next)})
+			goals = append(goals, commitGoal{p: p, assignmentSeq: p.assignmentSeq, next: c.batch.limitLocked(p, next)})
 			if p.dropped > p.committed {
 				failed = p.lostError()
 			}
@@ -57,13 +60,16 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 	})
 }
 
-// commitGoal is an offset to commit. It is valid as long as the partition has this turn.
+// commitGoal asks to commit the offset next in a partition. It is valid only while the partition has this assignmentSeq,
+// that is, until the member loses its place there.
 type commitGoal struct {
-	p          *consumerPart
-	turn, next uint64
+	p             *consumerPart
+	assignmentSeq uint64
+	next          uint64
 }
 
-// commit sends the offsets that goalsLocked returns, also if it returns an error too, and waits until they are stored.
+// commit sends the offsets that goalsLocked returns, and waits until they are stored. It does so even if goalsLocked also
+// returns an error, which it then returns unless a commit fails too.
 func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal, error)) error {
 	m := c.m
 	m.mu.Lock()
@@ -86,7 +92,7 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 			gone := g.p.gone
 			err := m.err
 			notBackInTime := tooLate && !g.p.owned
-			lost := gone || g.p.turn != g.turn || notBackInTime
+			lost := gone || g.p.assignmentSeq != g.assignmentSeq || notBackInTime
 			m.mu.Unlock()
 			switch {
 			case done:
@@ -112,9 +118,9 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 	return failed
 }
 
-// outdatedLocked reports whether the member has lost its place since it yielded a record that is not committed. The
-// application then gets the record again. That it has finished the first copy says nothing about the older records that
-// came again after it.
+// outdatedLocked reports whether r is uncommitted, and was yielded before the member last lost its place. Such a record
+// is redelivered, and the first copy must not be committed: that would also commit the older records that are being
+// redelivered, which the application may not have processed again.
 func (p *consumerPart) outdatedLocked(r *Record) bool {
-	return r.turn != 0 && r.turn != p.turn+1 && r.Offset >= p.committed
+	return r.assignmentSeq != 0 && r.assignmentSeq != p.assignmentSeq+1 && r.Offset >= p.committed
 }

@@ -12,7 +12,8 @@ import (
 // same offset, one of them succeeds. The offset belongs to the partition that the key chooses, which may be another one
 // after the stream got more partitions.
 //
-// Otherwise the error is ErrUnexpectedOffset. Its Value is the offset that the record would have got, and nothing is stored.
+// Otherwise the error is ErrUnexpectedOffset. Its Value is the offset that the record would have got, and nothing is
+// stored.
 //
 // After ErrUnknownOutcome, the application can call PublishAt again with the same message. If the message has an ID and
 // is stored, the Ack says that it is a duplicate. Without an ID, the error is ErrUnexpectedOffset, and the application
@@ -21,11 +22,12 @@ func (c *Client) PublishAt(ctx context.Context, m Message, offset uint64) (Ack, 
 	return c.publishAndWait(ctx, &m, &terms{id: wire.IDOf(m.ID), atOffset: true, offset: offset})
 }
 
-// deposedRounds is how often the client sends a batch again if its offset is above the end of the partition. With the default backoff that
-// takes over a second. By then a deposed leader knows that it does not lead.
+// deposedRounds is how often the client resends a batch whose expected offset is above the end of the partition. The node
+// may be a deposed leader. With the default backoff the attempts take over a second, and by then such a node knows it.
 const deposedRounds = 7
 
-// terms are the conditions of one record. Ordinary records have none.
+// terms are the conditions under which one record is stored: an ID, an expected offset, or a state of its key. Ordinary
+// records have none.
 type terms struct {
 	id       wire.ID
 	atOffset bool // the record must get this offset
@@ -35,7 +37,8 @@ type terms struct {
 	in       *producer // of the partition that gets the record; nil: the key decides
 }
 
-// place returns the producer for a record whose key chooses p, and the terms that are left.
+// place applies t.in, which overrides the producer p that the key has chosen. It returns the producer to use, and the
+// remaining terms, or nil if there are none.
 func (t *terms) place(p *producer) (*producer, *terms) {
 	if t.in.stream == p.stream {
 		p = t.in
@@ -51,6 +54,7 @@ func (t *terms) place(p *producer) (*producer, *terms) {
 // alone reports whether the record needs a batch of its own.
 func (t *terms) alone() bool { return t.atOffset || t.key != 0 }
 
+// termsOf returns the terms of a plain publish: the message's ID, or nil if it has none.
 func termsOf(m *Message) *terms {
 	if m.ID == "" {
 		return nil
@@ -88,7 +92,7 @@ func (p *producer) addTermsLocked(t *terms) {
 	b.conditions.IDs = append(b.conditions.IDs, t.id[:]...)
 }
 
-// full reports whether no record can join the batch of so many records because of its conditions.
+// full reports whether the conditions of the batch allow no further record. records is how many it has.
 func (b *batch) full(records int) bool {
 	if b.conditions == nil {
 		return false
@@ -96,7 +100,7 @@ func (b *batch) full(records int) bool {
 	return b.conditions.AtOffset || b.conditions.Key != 0 || records >= wire.MaxIDs
 }
 
-// padIDs gives the first n records an ID, which says that they have none, unless they have one.
+// padIDs extends the list of IDs to n records with zero IDs, which mean that a record has none.
 func (b *batch) padIDs(n int) {
 	if missing := n*wire.IDBytes - len(b.conditions.IDs); missing > 0 {
 		b.conditions.IDs = append(b.conditions.IDs, make([]byte, missing)...)
@@ -108,7 +112,12 @@ func (b *batch) termsAt(index uint32) *terms {
 	if b.conditions == nil {
 		return nil
 	}
-	t := &terms{atOffset: b.conditions.AtOffset, key: b.conditions.Key, onlyHere: b.conditions.OnlyHere, offset: b.conditions.Offset}
+	t := &terms{
+		atOffset: b.conditions.AtOffset,
+		key:      b.conditions.Key,
+		onlyHere: b.conditions.OnlyHere,
+		offset:   b.conditions.Offset,
+	}
 	if at := int(index) * wire.IDBytes; at < len(b.conditions.IDs) {
 		t.id = wire.ID(b.conditions.IDs[at:])
 	}
@@ -136,9 +145,12 @@ func (p *producer) conditionsLocked(b *batch) []byte {
 	return c.AppendTo(nil)
 }
 
-// conditionalFrame returns a PUBLISH with conditions. It copies the batch, so that the client can change it after a refusal.
+// conditionalFrame returns a PUBLISH with conditions. It copies the batch, so that the client can change it after a
+// refusal.
 func (b *batch) conditionalFrame(corr uint32, conditions []byte) []byte {
-	frame := append(append(make([]byte, 0, len(b.buf)+len(conditions)), b.buf...), conditions...)
+	frame := make([]byte, 0, len(b.buf)+len(conditions))
+	frame = append(frame, b.buf...)
+	frame = append(frame, conditions...)
 	version := uint8(1)
 	if b.conditions != nil {
 		version = b.conditions.Version()
@@ -147,9 +159,9 @@ func (b *batch) conditionalFrame(corr uint32, conditions []byte) []byte {
 	return frame
 }
 
-// duplicates handles a DUPLICATES. The node has refused a batch because it has some of the records already. These get their answer now. The
-// other records keep the last sequences of the batch, so the batches after it stay as they are. They will be sent again like after any
-// other refusal.
+// duplicates handles DUPLICATES: the node has refused a batch because it has already stored some of its records. Those
+// are acknowledged now, and the others are sent again as after any refusal. They take the last sequence numbers of the
+// batch, so that later batches need no change.
 func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
 	p.mu.Lock()
 	defer s.cn.sendWaiting()
@@ -163,11 +175,13 @@ func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
 	}
 	b := p.queue.at(i)
 	p.answeredLocked(s, b)
-	p.paused, p.gaps = true, true
+	p.paused = true
+	p.gaps = true
 	p.rounds = 0 // some records have their answer, so there is no reason to slow down
-	b.resend, b.maybeStored = !b.whole, false
+	b.resend = !b.allOrNone
+	b.maybeStored = false
 	ack := Ack{Stream: p.stream.name, Partition: p.partition, Quorum: int(d.Quorum), Voters: int(d.Voters), Duplicate: true}
-	if b.whole {
+	if b.allOrNone {
 		ack.Offset = d.Records[0].Offset
 		p.c.stats.duplicates.Add(uint64(b.count))
 		p.resolveLocked(b, ack, nil)
@@ -182,7 +196,8 @@ func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
 	return nil
 }
 
-// removeDuplicatesLocked answers the records of a batch that are stored already, and takes them out of it. ack lacks only their offsets.
+// removeDuplicatesLocked answers the records of a batch that are stored already, and takes them out of it. ack lacks
+// only their offsets.
 func (p *producer) removeDuplicatesLocked(b *batch, d *wire.Duplicates, ack Ack) {
 	rest := d.Records
 	removed := b.remove(func(index uint32, done completion) bool {
@@ -209,9 +224,9 @@ func (p *producer) removeDuplicatesLocked(b *batch, d *wire.Duplicates, ack Ack)
 	}
 }
 
-// remove removes the records for which gone returns true, and returns their number. done is the completion of the record's call. The other
-// records keep their bytes and the batch keeps its BaseTime, so the batch still fits wherever it fitted before. For the byte positions, see
-// proto/wire/batch.go.
+// remove removes the records for which gone returns true, and returns their number. done is the completion of the
+// record's call. The other records keep their bytes and the batch keeps its BaseTime, so the batch still fits wherever
+// it fitted before. For the byte positions, see proto/wire/batch.go.
 func (b *batch) remove(gone func(index uint32, done completion) bool) (removed uint32) {
 	old, records := b.decode()
 	// These overwrite only what was already read.
@@ -252,7 +267,8 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 	}
 	clear(b.waits[len(waits):])
 	clear(b.calls[len(calls):])
-	b.waits, b.calls = waits, calls
+	b.waits = waits
+	b.calls = calls
 	if b.conditions != nil {
 		b.conditions.IDs = ids
 	}
@@ -263,7 +279,8 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 	return removed
 }
 
-// replaceRecords puts other records into an encoded batch.
+// replaceRecords replaces the records of the encoded batch, whose header is old. For the byte positions, see
+// proto/wire/batch.go.
 func (b *batch) replaceRecords(old *wire.Batch, records []byte) {
 	raw := b.buf[wire.HeaderBytes:][:29+len(old.Subject)]
 	if old.Compressed() {

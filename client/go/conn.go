@@ -21,11 +21,12 @@ import (
 // sets no limit. The client must still notice a dead connection.
 const defaultIdle = 30 * time.Second
 
-// handler handles the frames of one conversation.
+// handler receives the frames of one conversation: all frames of a connection that have the same correlation number
+// (Corr), such as a request with its answer, or a subscription.
 type handler interface {
-	// frame handles a frame while cn.dispatching is held, so it must not block. f is valid until frame
-	// returns. If own is not nil, it holds the bytes of f. To keep them, frame sets cn.bufferKept, and
-	// then owns own. An error means that the node has broken the protocol, and closes the connection.
+	// frame handles a frame while cn.dispatching is held, so it must not block. f is valid until frame returns.
+	// If own is not nil, it is a pooled buffer with the bytes of f, which the handler may keep by setting
+	// cn.bufferKept. An error closes the connection.
 	frame(cn *conn, f wire.Frame, own *buffer) error
 	// lost reports that the connection is gone. After that there are no frames and no writes.
 	lost(cn *conn, err error)
@@ -38,7 +39,7 @@ type conn struct {
 	nc         net.Conn
 	address    string
 	welcome    wire.Welcome
-	token      bearer.Token // that the node has accepted last; while run reads frames, only renew uses it
+	token      bearer.Token // the last token that the node has accepted; while run reads frames, only renew uses it
 	out        outbox
 	reader     frameReader
 	bufferKept bool // the handler keeps the buffer of the last frame; only the reader goroutine uses this
@@ -47,7 +48,7 @@ type conn struct {
 	removed   chan struct{} // closed when nothing new begins here, because the connection is lost or draining
 	isRemoved bool          // removed is closed; guarded by Client.mu
 	began     time.Time     // when HELLO was sent
-	shortest  atomic.Int64  // see roundTrip
+	shortest  atomic.Int64  // the shortest round trip so far, in nanoseconds
 	received  atomic.Uint64 // bytes that have arrived
 	unacked   atomic.Int64  // bytes of batches that were sent and not answered
 	opening   atomic.Int32  // producers that wait for the answer to OPEN
@@ -58,21 +59,21 @@ type conn struct {
 	dispatching sync.Mutex      // held while a handler gets a frame; taken first
 	following   sync.Mutex      // held while evacuate looks for new leaders
 
-	mu         sync.Mutex // taken last: under it, only the lock of the outbox may be taken
-	table      map[uint32]handler
-	lastCorr   uint32        // the last number that a conversation got
-	calls      int           // requests without an answer
-	credit     int64         // bytes that the subscriptions have reserved
-	session    time.Duration // the shortest session time of a member of a consumer; 0: there is none
-	err        error         // why the connection is dead
-	draining   bool          // GOAWAY arrived: nothing new begins here
+	mu         sync.Mutex         // taken last: under it, only the lock of the outbox may be taken
+	table      map[uint32]handler // the open conversations, by Corr
+	lastCorr   uint32             // the last number that a conversation got
+	calls      int                // requests without an answer
+	credit     int64              // bytes that the subscriptions have reserved
+	session    time.Duration      // the shortest session time of a member of a consumer; 0: there is none
+	err        error              // why the connection is dead
+	draining   bool               // GOAWAY arrived: nothing new begins here
 	drainTimer *time.Timer
 	waiting    []*producer // producers that wait because of welcome.InFlightBytes
 }
 
 // dial connects to address and performs the handshake.
 func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
-	token, err := c.proof.token(ctx)
+	token, err := c.security.token(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
 	}
@@ -93,7 +94,13 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		table:   make(map[uint32]handler),
 	}
 	cn.out.init(nc)
-	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func(int) {}}
+	cn.reader = frameReader{
+		nc:    nc,
+		limit: wire.DefaultFrameLimit,
+		buf:   make([]byte, readBytes),
+		idle:  func() {},
+		got:   func(int) {},
+	}
 	cn.began = time.Now()
 	err = cn.handshake(ctx)
 	cn.shortest.Store(int64(time.Since(cn.began)))
@@ -151,15 +158,15 @@ func (cn *conn) handshake(ctx context.Context) error {
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
 	}
-	proof := &cn.c.proof
+	security := &cn.c.security
 	authenticate(&hello, cn.token)
-	if _, err := cn.nc.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil && !proof.encrypts() {
+	if _, err := cn.nc.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil && !security.encrypts() {
 		return err // with TLS, the node may have sent an alert that says why it has closed the connection
 	}
 	f, own, err := cn.reader.next()
 	if err != nil {
-		if proof.encrypts() {
-			err = proof.explainAlert(err)
+		if security.encrypts() {
+			err = security.explainAlert(err)
 		} else if isTLS(cn.reader.buf) {
 			return &Error{Code: wire.CodeAuth, Err: errWantsTLS}
 		}
@@ -185,10 +192,10 @@ func (cn *conn) handshake(ctx context.Context) error {
 			return publicError(err)
 		}
 		refusal := fromWire(&e)
-		if e.Code == wire.CodeAuth && !proof.encrypts() {
+		if e.Code == wire.CodeAuth && !security.encrypts() {
 			refusal.Err = errWantsTLS
 		}
-		proof.tokenRefused(ctx, cn.token, refusal)
+		security.tokenRefused(ctx, cn.token, refusal)
 		return refusal
 	case wire.OpAuth:
 		return &Error{Code: wire.CodeAuth, Message: "the node asks for authentication, which this client does not support"}
@@ -232,7 +239,7 @@ func (cn *conn) run(ended func()) {
 	wg.Wait()
 	cn.out.stop()
 	if errors.Is(cn.reason(), ErrAuth) {
-		_ = cn.c.proof.tokens.Refused(cn.token) // the next attempt to connect reports a failing source
+		_ = cn.c.security.tokens.Refused(cn.token) // the next attempt to connect reports a failing source
 	}
 	ended()
 
@@ -363,8 +370,8 @@ func (cn *conn) pong(f wire.Frame) error {
 
 // In a cluster of several nodes, the client leaves a node that is cut off, because other nodes can serve it.
 const (
-	answerTimeout  = 2 * time.Second  // how long a node may be silent that owes an answer
-	readerSilence  = time.Second      // how long a node may send no records before the client pings it, and it owes an answer
+	answerTimeout  = 2 * time.Second  // how long a node may be silent while it owes an answer
+	readerSilence  = time.Second      // after this time without records, the client pings the node, which then owes an answer
 	silenceTimeout = 15 * time.Second // how long any other node may be silent
 	slowestLink    = 128 << 10        // bytes/s; see uploadTime
 )
@@ -380,14 +387,17 @@ func (cn *conn) keepAlive() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var seen, reported uint64
-	urgent := false // at the last tick, the node owed an answer or served readers
-	for silent, unasked := time.Duration(0), time.Duration(0); ; {
+	urgent := false           // at the last tick, the node owed an answer or served readers
+	var silent time.Duration  // since the last bytes arrived
+	var unasked time.Duration // since the last ping
+	for {
 		select {
 		case <-cn.dead:
 			return
 		case <-ticker.C:
 		}
-		bound, limit := idle, idle // limit is lower than bound while the node serves readers
+		bound := idle // sets the interval of the pings
+		limit := idle // the longest silence; lower than bound while the node serves readers
 		if cn.c.topology.hasAlternative() {
 			answer := answerTimeout + cn.uploadTime()
 			bound = min(bound, silenceTimeout)
@@ -415,7 +425,7 @@ func (cn *conn) keepAlive() {
 			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
 		}
-		if seen-reported >= progressBytes { // behind a proxy, the node cannot see that
+		if seen-reported >= progressBytes { // tell the node that its bytes arrive, which it cannot see behind a proxy
 			reported = seen
 			cn.out.add(wire.Ping{Data: seen}.AppendTo(nil, wire.OpPong, 0))
 			cn.out.writeSoon()
@@ -437,7 +447,7 @@ func (cn *conn) uploadTime() time.Duration {
 	return min(time.Duration(cn.largest.Load())*time.Second/slowestLink, time.Second)
 }
 
-// sessionTime returns how long the node may hear nothing of this client; most: if it does not matter.
+// sessionTime returns the shortest session time of the consumer members on this connection, or most if there are none.
 func (cn *conn) sessionTime(most time.Duration) time.Duration {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -489,8 +499,10 @@ func (cn *conn) end(corr uint32) {
 	cn.finishDrain()
 }
 
+// goaway handles GOAWAY: nothing new begins on the connection, and it ends when it is idle or the drain time is over.
 func (cn *conn) goaway(g *wire.Goaway) {
-	cn.c.cfg.logger.Info("node is going away", "address", cn.address, "code", g.Code, "message", g.Message, "drain", g.Drain)
+	cn.c.cfg.logger.Info("node is going away", "address", cn.address, "code", g.Code, "message", g.Message,
+		"drain", g.Drain)
 	cn.mu.Lock()
 	if !cn.draining {
 		cn.draining = true
@@ -517,7 +529,7 @@ func (cn *conn) finishDrain() {
 	}
 }
 
-// sendWaiting makes the producers send that waited because of the node's limit. It is called after unacked has fallen.
+// sendWaiting resumes the producers that wait because of the node's in-flight limit. Call it after lowering unacked.
 func (cn *conn) sendWaiting() {
 	cn.mu.Lock()
 	waiting := cn.waiting

@@ -12,30 +12,31 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// positions says what was delivered, by partition.
+// positions holds a subscription's read position in each partition.
 type positions struct {
 	mu sync.Mutex
 	m  map[partitionKey]*position
 }
 
+// position is the live form of a Position, which the iteration updates.
 type position struct {
 	key    partitionKey
 	stream string
 	next   atomic.Uint64 // offset of the next record to deliver
 
-	created atomic.Int64 // of the stream that next refers to
+	created atomic.Int64 // creation time of the stream that next refers to, Unix ms
 	passed  atomic.Int64 // see Position.PassedTime; 0: unknown
 
 	// For checkRestored. Only the iterating goroutine uses them.
-	unchecked bool
+	unchecked bool       // the stream may have been restored from an older copy since the last check
 	checked   chan error // the result of the running check; nil: none runs
-	via       *conn      // over which the last frame came
+	via       *conn      // the connection on which the last frame came
 
 	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
 	seen     uint64     // offset and time of the run whose records were delivered last; see Position
 	seenTime int64
-	checksum uint32 // with edited: as it was saved
-	edited   bool   // the application may have passed matching records since that run
+	checksum uint32 // the saved Position.Checksum; used while edited is set
+	edited   bool   // the application has changed the saved offset or its filter, and so may have skipped records
 }
 
 func (p *positions) get(key partitionKey) *position {
@@ -91,9 +92,9 @@ type cursor struct {
 	it      wire.Iterator
 	record  wire.Record
 	scratch []byte // decompressed records, if the records are lent
-	last    Record // that Each has passed to its function
+	last    Record // the last record that Each has passed to its function
 	failed  bool   // the function has not returned nil for last
-	yielded uint64 // records that Stats does not have yet
+	yielded uint64 // records that are not yet counted in Stats
 	subject subjects
 	damage  struct { // where the last damage was
 		key    partitionKey
@@ -101,7 +102,7 @@ type cursor struct {
 	}
 }
 
-// subjects converts subjects to strings. It uses the same string again for the same subject.
+// subjects interns subjects: it converts them from bytes to strings without allocating again for a repeated one.
 type subjects struct {
 	last string
 	seen map[string]string
@@ -162,7 +163,7 @@ func (s *Subscription) iterate(ctx context.Context, left *backlog, yield func(Re
 
 func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield func(Record, error) bool) {
 	c := &s.cursor
-	defer c.count()
+	defer c.flushStats()
 	for {
 		for c.inBatch && c.it.Next(&c.record) {
 			rec := &c.record
@@ -205,7 +206,7 @@ func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield f
 				break
 			}
 		}
-		c.count()
+		c.flushStats()
 		final, err := c.advance(ctx, left)
 		if err == nil {
 			continue
@@ -216,8 +217,8 @@ func (s *Subscription) iterateLocked(ctx context.Context, left *backlog, yield f
 	}
 }
 
-// count adds to Stats. It runs once for each batch, because all readers of a client share the counter.
-func (c *cursor) count() {
+// flushStats adds the yielded records to Stats. It runs only once for each batch, because all readers share the counter.
+func (c *cursor) flushStats() {
 	c.s.c.stats.received.Add(c.yielded)
 	c.yielded = 0
 }
@@ -377,7 +378,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 	return false, nil
 }
 
-// putBack has the next iteration take the last frame again.
+// putBack undoes the last take, so that the next iteration gets the frame again.
 func (c *cursor) putBack(it item) {
 	c.at--
 	c.taken[c.at] = it
@@ -407,7 +408,7 @@ func (c *cursor) dropFrame() {
 	c.runs = nil
 	c.batches = nil
 	c.inBatch = false
-	if c.s.held.Memory != nil { // an idle reader keeps no frame alive
+	if c.s.memory.Memory != nil { // an idle reader keeps no frame alive
 		c.run = wire.Run{}
 		c.batch = wire.Batch{}
 		c.it = wire.Iterator{}
@@ -433,7 +434,7 @@ func (c *cursor) take(ctx context.Context) (item, error) {
 			s.mu.Unlock()
 			continue
 		}
-		if s.held.Memory != nil {
+		if s.memory.Memory != nil {
 			c.taken = nil
 			s.queue = nil
 			c.at = 0
@@ -458,7 +459,8 @@ func (c *cursor) damaged(err error) error {
 	if unreadable, ok := err.(*unreadableError); ok {
 		return unreadable.error
 	}
-	err = fmt.Errorf("tidewire: records of %s/%d from offset %d on arrived corrupt: %w", c.pos.stream, c.header.Partition, c.base, publicError(err))
+	err = fmt.Errorf("tidewire: records of %s/%d from offset %d on arrived corrupt: %w",
+		c.pos.stream, c.header.Partition, c.base, publicError(err))
 	again := c.damage.key == c.pos.key && c.damage.offset == c.base
 	c.damage.key = c.pos.key
 	c.damage.offset = c.base
@@ -476,7 +478,8 @@ func (c *cursor) damaged(err error) error {
 // decode: its producer encoded them wrongly. Reading continues after the batch.
 func (c *cursor) unreadable(err error) error {
 	end := c.base + uint64(c.batch.Span)
-	err = fmt.Errorf("tidewire: the records of %s/%d from offset %d to %d were published malformed: %w", c.pos.stream, c.header.Partition,
+	err = fmt.Errorf("tidewire: the records of %s/%d from offset %d to %d were published malformed: %w",
+		c.pos.stream, c.header.Partition,
 		max(c.base, c.pos.next.Load()), end-1, publicError(err))
 	c.base = end
 	c.pos.see(&c.run)
@@ -488,6 +491,7 @@ type unreadableError struct{ error }
 
 func (e *unreadableError) Unwrap() error { return e.error }
 
+// dropTaken frees the frames that the cursor has taken from the queue and has not read.
 func (c *cursor) dropTaken() {
 	for ; c.at < len(c.taken); c.at++ {
 		it := c.taken[c.at]

@@ -21,6 +21,7 @@ type MemberOption interface {
 	QueueOption
 }
 
+// consumeConfig collects the options of Client.Consumer and Client.Queue.
 type consumeConfig struct {
 	settings    wire.ConsumerConfig
 	given       wire.SettingBits // the settings that options have set
@@ -28,10 +29,10 @@ type consumeConfig struct {
 	session     time.Duration
 	handover    time.Duration // RebalanceTimeout
 	window      int
-	fixed       bool // Window was given
-	prefetch    bool // it was given as Prefetch
-	manual      bool
-	recordTime  time.Duration
+	fixed       bool          // Window or Prefetch was given, so the window does not grow
+	prefetch    bool          // the option was Prefetch
+	manual      bool          // ManualCommit
+	recordTime  time.Duration // RecordTimeout
 	maxInFlight int
 	onDemand    bool
 	joinAll     bool
@@ -125,7 +126,8 @@ func AckWait(d time.Duration) QueueOption {
 	})
 }
 
-// MaxDeliveries sets how often the queue tries a record. After that it becomes a dead letter. By default the queue tries for ever.
+// MaxDeliveries sets how often the queue tries a record. After that it becomes a dead letter. By default the queue
+// tries for ever.
 func MaxDeliveries(n int) QueueOption {
 	return queueFunc(func(c *consumeConfig) {
 		c.settings.MaxDeliveries = uint32(min(max(n, 0), math.MaxUint32))
@@ -133,8 +135,8 @@ func MaxDeliveries(n int) QueueOption {
 	})
 }
 
-// Backoff sets how long the queue waits after the first, second and each later failure of a record, before it delivers the record again. The
-// last delay repeats. Default 1 s.
+// Backoff sets how long the queue waits after the first, second and each later failure of a record, before it delivers
+// the record again. The last delay repeats. Default 1 s.
 func Backoff(delays ...time.Duration) QueueOption {
 	return queueFunc(func(c *consumeConfig) {
 		c.settings.Backoff = delays
@@ -142,8 +144,9 @@ func Backoff(delays ...time.Duration) QueueOption {
 	})
 }
 
-// DeadLetter sets the subject under which the queue publishes records that were rejected or failed too often. Headers say where the record
-// came from and why it failed. A stream must capture the subject. Without DeadLetter the queue drops these records.
+// DeadLetter sets the subject under which the queue publishes records that were rejected or failed too often. Headers
+// say where the record came from and why it failed. A stream must capture the subject. Without DeadLetter the queue
+// drops these records.
 func DeadLetter(subject string) QueueOption {
 	return queueFunc(func(c *consumeConfig) {
 		c.settings.DeadLetter = subject
@@ -172,12 +175,14 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	}
 	s := &c.settings
 	inRange := func(d time.Duration) bool { return d >= 0 && d.Milliseconds() <= math.MaxUint32 }
-	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
+	check(c.start.From != wire.FromLast || c.start.Value <= 1,
+		"FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
 	handoverInRange := c.handover >= time.Second && inRange(c.handover)
 	check(c.handover == 0 || handoverInRange, "RebalanceTimeout: %v is below 1s or too long", c.handover)
 	check(!c.prefetch || c.window > 0, "Prefetch: %d bytes: it must be at least 1", c.window)
-	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d", len(s.Filters), wire.MaxStreamSubjects)
+	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d",
+		len(s.Filters), wire.MaxStreamSubjects)
 	check(c.join == wire.JoinDeclare || c.given == 0, "AsStored: it changes no setting, so leave the settings out")
 	check(inRange(s.Expire), "ExpireAfter: %v is out of range", s.Expire)
 	if kind == wire.KindQueue {

@@ -23,26 +23,26 @@ const commitInterval = 200 * time.Millisecond
 // The records of one partition come in order. After a failure some records may be redelivered, and then so are all
 // later ones of their partition.
 type Consumer struct {
-	m        *member
-	manual   bool
-	overtime func() (stop func() bool) // begins to measure the time for a record; nil: there is no limit
+	m                *member
+	manual           bool
+	startRecordTimer func() (stop func() bool) // starts the RecordTimeout for one record; nil if there is no limit
 
 	reading sync.Mutex // held by the goroutine that iterates
 	records deliveredRecords
 	damage  damage
 
-	// The frame that the application reads. The iterating goroutine changes part and turn with the lock of the member.
-	part     *consumerPart // nil: none
-	turn     uint64        // of part, when the frame began
-	next     atomic.Uint64 // offset after the last record that the application got
-	finished atomic.Uint64 // offset after the last record that the application has finished
-	void     atomic.Bool   // the application must not get the rest of the frame
+	// The frame that the application reads. The iterating goroutine holds member.mu to change part and assignmentSeq.
+	part          *consumerPart // nil: none
+	assignmentSeq uint64        // of part, when the frame began
+	next          atomic.Uint64 // offset after the last record that the application got
+	finished      atomic.Uint64 // offset after the last record that the application has finished
+	skipFrame     atomic.Bool   // the application must not get the rest of the frame
 
 	// Guarded by the lock of the member.
 	timer       *time.Timer  // commits positions; nil: there are none
-	interrupted *interrupted // in the frame above; nil: none
+	interrupted *interrupted // the record of that frame at which the last iteration ended; nil: none
 	paused      pauses
-	batch       *recordBatch // that EachBatch collects, or has passed to its handler; nil: none
+	batch       *recordBatch // the batch that EachBatch collects, or has passed to its handler; nil: none
 
 	rebalance
 }
@@ -86,9 +86,10 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 	out.rebalanceFuncs = cfg.rebalance
 	out.reported = make(map[*consumerPart]uint64)
 	if d := cfg.recordTime; d > 0 {
-		out.overtime = func() func() bool {
+		out.startRecordTimer = func() func() bool {
 			return time.AfterFunc(d, func() {
-				m.end(notHeld(About{Consumer: name}, "the application has worked on a record for %s, so it has left consumer %s", d, name))
+				m.end(notHeld(About{Consumer: name},
+					"the application has worked on a record for %s, so it has left consumer %s", d, name))
 			}).Stop
 		}
 	}
@@ -111,10 +112,11 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 // An error comes with an empty Record. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and
 // ErrMalformed the application can continue the loop, as with Subscription.All. Any other error ends the iteration.
 func (c *Consumer) All(ctx context.Context) iter.Seq2[Record, error] {
-	return func(yield func(Record, error) bool) { c.iterate(ctx, false, yield) }
+	const stopFails = false // leaving the loop does not fail the last record
+	return func(yield func(Record, error) bool) { c.iterate(ctx, stopFails, yield) }
 }
 
-// iterate yields records. With stopFails, a record for which yield returns false has failed.
+// iterate yields records. If stopFails is set, a record for which yield returns false counts as failed.
 func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Record, error) bool) {
 	if !c.reading.TryLock() {
 		yield(Record{}, errIterating)
@@ -122,7 +124,8 @@ func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Recor
 	}
 	defer c.reading.Unlock()
 	var r Record
-	processing, failed := false, true // a panic leaves failed set
+	processing := false // the application has r, and has not finished it
+	failed := true      // stays set if the application panics
 	defer func() {
 		if processing {
 			c.interrupt(r, failed)
@@ -161,8 +164,9 @@ func (c *Consumer) iterate(ctx context.Context, stopFails bool, yield func(Recor
 
 // advance sets r to the next record of the frame. If there is none, ok is false, and it waits for the next frame.
 func (c *Consumer) advance(ctx context.Context, r *Record) (ok, final bool, err error) {
-	if c.part != nil && !c.void.Load() {
-		if ok, err = c.records.next(r); err != nil {
+	if c.part != nil && !c.skipFrame.Load() {
+		ok, err = c.records.next(r)
+		if err != nil {
 			return false, false, c.damage.check(&c.records, err)
 		}
 	}
@@ -172,18 +176,18 @@ func (c *Consumer) advance(ctx context.Context, r *Record) (ok, final bool, err 
 		return false, final, err
 	}
 	before := c.next.Swap(r.Offset + 1)
-	if c.void.Load() { // after next was set: owner either sees this, or has set void before
+	if c.skipFrame.Load() { // check again after setting next: a recall either sees the new next, or is seen here
 		c.next.Store(before)
 		return false, false, nil
 	}
-	r.turn = c.turn + 1
+	r.assignmentSeq = c.assignmentSeq + 1
 	return true, false, nil
 }
 
 // yield gives a record to the application.
 func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
-	if c.overtime != nil {
-		defer c.overtime()()
+	if c.startRecordTimer != nil {
+		defer c.startRecordTimer()()
 	}
 	c.m.c.stats.received.Add(1)
 	return yield(r, nil)
@@ -194,7 +198,8 @@ func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
 // If f returns an error or panics, its record has failed, also with ManualCommit. Neither CommitAll nor Close commits
 // it, and a later Each or All begins with it. To skip the record, pass it to CommitRecords.
 func (c *Consumer) Each(ctx context.Context, f func(Record) error) (failed error) {
-	c.iterate(ctx, true, func(r Record, err error) bool {
+	const stopFails = true
+	c.iterate(ctx, stopFails, func(r Record, err error) bool {
 		failed = err
 		if err == nil {
 			failed = f(r)
@@ -241,33 +246,34 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 	}
 }
 
+// beginFrameLocked makes d the frame that the application reads.
 func (c *Consumer) beginFrameLocked(d delivered) {
 	p := d.session.p.kind.(*consumerPart)
 	c.part = p
-	c.turn = p.turn
+	c.assignmentSeq = p.assignmentSeq
 	p.dropped = 0
 	if p.unconfirmed > p.next && !c.m.closing { // the application gets those records again, and Close commits them then
 		p.unconfirmed = 0
 	}
 	c.next.Store(p.next)
 	c.finished.Store(p.finished)
-	c.void.Store(false)
+	c.skipFrame.Store(false)
 	c.records.begin(d, max(p.next, d.header.First))
 	c.batch.beginFrameLocked(p, d)
 	c.commitSoonLocked()
 }
 
-// endFrameLocked adds what the application did with the frame to the partition.
+// endFrameLocked ends the current frame, and transfers the application's progress in it to the partition.
 func (c *Consumer) endFrameLocked() {
 	p := c.part
 	if p == nil {
 		return
 	}
 	d := &c.records.d
-	if c.turn == p.turn {
+	if c.assignmentSeq == p.assignmentSeq {
 		p.yielded = p.yieldedLocked()
 		next := c.next.Load()
-		if !c.void.Load() {
+		if !c.skipFrame.Load() {
 			next = max(next, d.header.Next) // the filter may have left out the last records
 		}
 		p.next = max(p.next, next)
@@ -306,7 +312,8 @@ func (c *Consumer) commitLocked() {
 }
 
 func (p *consumerPart) lostError() error {
-	return notHeld(p.about(), "this member has lost its place in %s: the records that were not committed are redelivered", p)
+	return notHeld(p.about(),
+		"this member has lost its place in %s: the records that were not committed are redelivered", p)
 }
 
 func notHeld(about About, format string, args ...any) error {

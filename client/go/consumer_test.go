@@ -338,7 +338,7 @@ func TestConsumerReturnsPartition(t *testing.T) {
 	want(t, records, "0/0=a")
 	recall := wire.Ownership{Change: wire.OwnershipRecalled}.AppendTo(nil, corr)
 	p.send(recall)
-	eventually(t, "the frame is void", c.void.Load)
+	eventually(t, "the frame is void", c.skipFrame.Load)
 	goOn <- true
 	p.wantConsumed("0/0+1")
 	p.await(wire.OpOwner)

@@ -6,35 +6,40 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// consumerPart is what a consumer knows of one partition.
+// consumerPart is the state of one partition in a member of a consumer group.
+//
+// The member "loses its place" when it may not continue where it was, for example because another member may have had
+// the partition. It then restarts at the committed offset, so uncommitted records are redelivered.
 type consumerPart struct {
 	*memberPart
-	c         *Consumer
-	known     bool     // the fields below are set
-	owned     bool     // the partition belongs to this member
-	recalled  bool     // the node wants it back
-	fenced    bool     // another member may have had it since this one did, so this one begins where the node says
-	turn      uint64   // counts how often the member lost its place, so that it does not continue where it was
-	next      uint64   // offset after the last record that the application got
-	finished  uint64   // offset after the last record that the application has finished
-	yielded   uint64   // as next, but without the records that the filter left out after the last one
-	dropped   uint64   // what yielded was when the member lost its place, until CommitAll has reported it
-	unsent    uint64   // offset after the last record whose results Forward could not publish
-	received  uint64   // the node accepts positions up to this offset
-	asked     uint64   // the last position in a CONSUMED of this session
-	commits   []uint64 // the positions in CONSUMED frames that are not settled
-	answered  uint64   // how many CONSUMED of this session are settled
-	committed uint64   // the last position that is on stable storage
+	c             *Consumer
+	known         bool     // the partition was granted at least once, so the offsets below are set
+	owned         bool     // the partition belongs to this member
+	recalled      bool     // the node has asked for the partition back
+	fenced        bool     // another member may have had it since, so this one restarts where the node says
+	assignmentSeq uint64   // increases each time that the member loses its place
+	next          uint64   // offset after the last record that the application got
+	finished      uint64   // offset after the last record that the application has finished
+	yielded       uint64   // like next, but not advanced over records that the filter skipped
+	dropped       uint64   // the value of yielded when the member lost its place, until CommitAll reports that
+	unsent        uint64   // offset after the last record whose results Forward could not publish
+	received      uint64   // the node accepts positions up to this offset
+	asked         uint64   // the last position that this session has sent in a CONSUMED
+	commits       []uint64 // the positions in CONSUMED frames that the node has not confirmed (settled) yet
+	answered      uint64   // how many CONSUMED of this session are settled
+	committed     uint64   // the last position that is on stable storage
 
-	expiry *time.Timer // see expireLocked
+	expiry *time.Timer // reports the partition as lost if the member does not get it back; see expireLocked
 }
 
 // progressLocked returns how far the application is: the offsets after the last record that it got, and after the last
 // one that it has finished.
 func (p *consumerPart) progressLocked() (next, finished uint64) {
-	next, finished = p.next, p.finished
-	if p.c.part == p && p.c.turn == p.turn {
-		next, finished = max(next, p.c.next.Load()), max(finished, p.c.finished.Load())
+	next = p.next
+	finished = p.finished
+	if p.c.part == p && p.c.assignmentSeq == p.assignmentSeq {
+		next = max(next, p.c.next.Load())
+		finished = max(finished, p.c.finished.Load())
 	}
 	if finished >= p.yieldedLocked() { // the filter has left out the rest
 		finished = max(finished, p.next)
@@ -44,7 +49,7 @@ func (p *consumerPart) progressLocked() (next, finished uint64) {
 
 // yieldedLocked returns the offset after the last record that the application got.
 func (p *consumerPart) yieldedLocked() uint64 {
-	if next := p.c.next.Load(); p.c.part == p && p.c.turn == p.turn && next > p.next {
+	if next := p.c.next.Load(); p.c.part == p && p.c.assignmentSeq == p.assignmentSeq && next > p.next {
 		return next
 	}
 	return p.yielded
@@ -62,7 +67,7 @@ func (p *consumerPart) fenceLocked() {
 	p.finished = p.committed
 	p.yielded = p.committed
 	p.fenced = true
-	p.turn++
+	p.assignmentSeq++
 	p.c.noteChangeLocked()
 }
 
@@ -97,21 +102,25 @@ func (p *consumerPart) returnLocked() {
 	p.session.cn.out.writeSoon()
 }
 
-func (p *consumerPart) ask(*wire.Consume) {}
+// The methods from here to onSessionEnd implement partKind, which documents them.
 
-func (p *consumerPart) resends() bool { return p.unconfirmed > p.floor && !p.owned && !p.fenced }
+func (p *consumerPart) completeConsume(*wire.Consume) {}
 
-func (p *consumerPart) joined(s *memberSession) {
+func (p *consumerPart) willResend() bool {
+	return p.unconfirmed > p.leaderCommitted && !p.owned && !p.fenced
+}
+
+func (p *consumerPart) onJoined(s *memberSession) {
 	s.tellPausedLocked(p.c.paused.has(p))
 	p.answered = 0
 }
 
-func (p *consumerPart) noted(s *memberSession, c wire.Consumed) {
+func (p *consumerPart) confirmLoss(s *memberSession, c wire.Consumed) {
 	s.consumedLocked(c)
 	p.commits = append(p.commits, p.asked)
 }
 
-func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
+func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 	switch {
 	case o.Change == wire.OwnershipGranted && !p.owned:
 		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the application continues where it was
@@ -119,17 +128,18 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 			p.finished = o.Offset
 			p.yielded = o.Offset
 			if p.known {
-				p.turn++
+				p.assignmentSeq++
 			}
 		}
-		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
+		p.next = max(p.next, o.Offset)
+		p.finished = max(p.finished, o.Offset)
 		p.known = true
 		p.owned = true
 		p.fenced = false
 		p.received, _ = p.progressLocked()
 		p.asked = o.Offset
 		p.committed = o.Offset
-		p.floor = o.Offset
+		p.leaderCommitted = o.Offset
 		p.expiry = nil
 		p.commitLocked()
 		p.m.changedLocked()
@@ -147,7 +157,7 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 		p.stopLocked()
 		s.dropLocked()
 		p.c.noteChangeLocked()
-		if p.c.revoked == nil && p.c.reported[p] == p.turn {
+		if p.c.revoked == nil && p.c.reported[p] == p.assignmentSeq {
 			delete(p.c.reported, p)
 		}
 		p.releaseLocked()
@@ -159,11 +169,11 @@ func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 // stopLocked keeps the application from getting the rest of the frame that it reads.
 func (p *consumerPart) stopLocked() {
 	if p.c.part == p {
-		p.c.void.Store(true)
+		p.c.skipFrame.Store(true)
 	}
 }
 
-func (p *consumerPart) records(s *memberSession, f wire.Frame) (*delivered, error) {
+func (p *consumerPart) onRecords(s *memberSession, f wire.Frame) (*delivered, error) {
 	d := new(delivered)
 	var err error
 	d.runs, err = d.header.Decode(f.Body)
@@ -184,18 +194,19 @@ func (p *consumerPart) records(s *memberSession, f wire.Frame) (*delivered, erro
 	return d, nil
 }
 
-func (p *consumerPart) settled(_ *memberSession, count uint64) {
+func (p *consumerPart) onSettled(_ *memberSession, count uint64) {
 	n := count - p.answered
 	p.committed = max(p.committed, p.commits[n-1])
-	p.floor = p.committed
+	p.leaderCommitted = p.committed
 	p.commits = p.commits[n:]
 	p.answered = count
 }
 
-// refused handles a position that the node did not accept. The member may have lost its place, so it begins again where the node says.
-func (p *consumerPart) refused(s *memberSession, _ uint64) { s.restartLocked(true) }
+// onRefused handles a position that the node did not accept. The member may have lost its place, so it begins again
+// where the node says.
+func (p *consumerPart) onRefused(s *memberSession, _ uint64) { s.restartLocked(true) }
 
-func (p *consumerPart) left(s *memberSession, fenced bool) {
+func (p *consumerPart) onSessionEnd(s *memberSession, fenced bool) {
 	p.stopLocked()
 	// The node may have granted the partition, and would then take the member for its last holder.
 	maybeGranted := s.ready && !p.owned
@@ -212,9 +223,9 @@ func (p *consumerPart) left(s *memberSession, fenced bool) {
 // readsLocked reports whether the application may get more records of the partition.
 func (p *consumerPart) readsLocked() bool { return p.owned && !p.recalled }
 
-// rewindLocked makes the iteration yield the partition's records from an offset on again, as if it had never yielded
-// them. frames has those records. yielded is the offset after the record before them.
-// Only the iterating goroutine calls it.
+// rewindLocked makes the iteration yield the partition's records again from offset on, as if it had never yielded them.
+// frames holds these records, and yielded is the value that p.yielded had before them. Only the iterating goroutine
+// calls it.
 func (p *consumerPart) rewindLocked(offset, yielded uint64, frames []delivered) {
 	c := p.c
 	if c.part == p {
@@ -222,7 +233,8 @@ func (p *consumerPart) rewindLocked(offset, yielded uint64, frames []delivered) 
 		c.records.endLocked()
 	}
 	offset = max(offset, p.finished)
-	p.next, p.yielded = offset, yielded
+	p.next = offset
+	p.yielded = yielded
 	if !c.manual {
 		p.finished = offset
 		c.commitSoonLocked()

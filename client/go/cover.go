@@ -23,7 +23,8 @@ func (s *Subscription) chooseNode(ctx context.Context) (*conn, error) {
 	if _, err := c.main(ctx); err != nil {
 		return nil, err
 	}
-	if _, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter}); err != nil && !errors.Is(err, ErrUnknownStream) {
+	_, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
+	if err != nil && !errors.Is(err, ErrUnknownStream) {
 		return nil, err
 	}
 	nodes := c.rankNodes(s.places())
@@ -39,7 +40,8 @@ func (s *Subscription) chooseNode(ctx context.Context) (*conn, error) {
 
 // rankNodes returns the nodes that have any of the partitions. The best node to read from comes first.
 func (c *Client) rankNodes(places map[partitionKey]place) []uint64 {
-	has, leads := make(map[uint64]int), make(map[uint64]int)
+	has := make(map[uint64]int)   // by node: how many of the partitions it has
+	leads := make(map[uint64]int) // by node: 1 if it leads any of them
 	for _, at := range places {
 		for _, node := range at.replicas {
 			has[node]++
@@ -52,7 +54,7 @@ func (c *Client) rankNodes(places map[partitionKey]place) []uint64 {
 	}
 	slices.Sort(nodes)
 	if len(nodes) > 1 {
-		turn := int(c.turn.Add(1) % uint64(len(nodes)))
+		turn := int(c.rotation.Add(1) % uint64(len(nodes)))
 		nodes = append(nodes[turn:len(nodes):len(nodes)], nodes[:turn]...)
 	}
 	slices.SortStableFunc(nodes, func(a, b uint64) int { return cmp.Or(has[b]-has[a], leads[a]-leads[b]) })
@@ -66,7 +68,7 @@ func (t *topology) matchingPlaces(filter string) map[partitionKey]place {
 	defer t.mu.RUnlock()
 	places := make(map[partitionKey]place)
 	for _, st := range t.streams {
-		if !st.meets(filter) {
+		if !st.mayMatch(filter) {
 			continue
 		}
 		st.mu.Lock()
@@ -91,6 +93,7 @@ func (s *Subscription) readMissingLocked(delay time.Duration) {
 	s.findingMissing = s.c.spawn(s.readMissing)
 }
 
+// readMissing opens extra sessions until the subscription reads every partition. It runs in its own goroutine.
 func (s *Subscription) readMissing() {
 	for attempt := 0; ; attempt++ {
 		s.mu.Lock()
@@ -105,7 +108,8 @@ func (s *Subscription) readMissing() {
 		s.keepMissingLocked(places)
 		if len(places) == 0 {
 			again := s.findAgain
-			s.findAgain, s.findingMissing = false, again
+			s.findAgain = false
+			s.findingMissing = again
 			s.mu.Unlock()
 			if again {
 				continue
@@ -128,7 +132,7 @@ func (s *Subscription) readMissing() {
 			}
 			err = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, RetryAfter: e.RetryAfter}
 		}
-		if err = s.c.retry(s.c.ctx, attempt, false, err); err != nil {
+		if err = s.c.retry(s.c.ctx, attempt, repeatable, err); err != nil {
 			s.end(err)
 			return
 		}

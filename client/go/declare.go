@@ -9,30 +9,32 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// declaration is what a member knows of its consumer. member.mu guards it.
+// declaration is what a member knows of its consumer's definition. A member declares the consumer when it joins: it
+// sends its filters and settings, with which the cluster creates or changes the consumer. member.mu guards it.
 type declaration struct {
-	stored       wire.ConsumerConfig // as a leader has last told it; until then, as declared
-	id, revision uint64              // likewise; 0 unless the catalog has the consumer
-	start        *wire.Start         // that the application has asked for; nil if the member has begun without a stream
-	told         bool                // STORED has come
+	stored       wire.ConsumerConfig // the definition from the last STORED; until then, the member's own
+	id, revision uint64              // from the last STORED; 0 unless the catalog has the consumer
+	start        *wire.Start         // the start that the application asked for; nil if no stream matched when it joined
+	gotStored    bool                // a leader has sent STORED
 	overruled    bool                // somebody has changed a setting that this member declared
 
-	declaring []*memberSession // have sent their CONSUME before told
-	declared  time.Time        // when the last of them has
+	declaring []*memberSession // the sessions that have sent CONSUME before the first STORED
+	declared  time.Time        // when the last of them sent it
 }
 
-// declarePatience is how long a member waits for the answer to its declaration, before it tries another node too.
-const declarePatience = 3 * time.Second
+// declareTimeout is how long a member waits for the answer to its declaration, before it also tries another node.
+const declareTimeout = 3 * time.Second
 
-// awaitTurnLocked returns when a session may send its CONSUME. Only one at a time declares the consumer, and the others
-// join by its ID. A second declaration could arrive after an operator's change, and undo it. It releases mu while it waits.
-func (s *memberSession) awaitTurnLocked() {
+// awaitDeclarationLocked blocks until the session may send its CONSUME. Only one session at a time declares the
+// consumer, and the others then join by its ID: a second declaration could arrive after an operator's change, and undo
+// it. The function releases member.mu while it waits.
+func (s *memberSession) awaitDeclarationLocked() {
 	m := s.p.m
-	for m.err == nil && !m.told {
+	for m.err == nil && !m.gotStored {
 		m.declaring = slices.DeleteFunc(m.declaring, func(other *memberSession) bool { return !other.live })
-		wait := declarePatience - time.Since(m.declared)
+		wait := declareTimeout - time.Since(m.declared)
 		if slices.ContainsFunc(m.declaring, func(other *memberSession) bool { return other.cn == s.cn }) {
-			wait = declarePatience
+			wait = declareTimeout
 		} else if len(m.declaring) == 0 || wait <= 0 {
 			m.declaring = append(m.declaring, s)
 			m.declared = time.Now()
@@ -53,14 +55,15 @@ func isChangeNotice(e *wire.Error) bool {
 	return e.Code == wire.CodeConsumerExists && e.Bits&(wire.ErrorEndsCorr|wire.ErrorEndsConnection) == 0
 }
 
+// noteChangeLocked records and logs how joining has changed the consumer.
 func (m *member) noteChangeLocked(how string) {
-	if m.reconfigured != how { // each partition says it
+	if m.reconfigured != how { // every partition sends the same notice
 		m.reconfigured = how
 		m.c.cfg.logger.Warn(how)
 	}
 }
 
-// adoptLocked takes the definition of the consumer from a STORED.
+// adoptLocked updates the member's definition of the consumer from a STORED.
 func (m *member) adoptLocked(stored *wire.Stored) {
 	if stored.Revision >= m.revision { // partitions follow a change at different times
 		m.stored = stored.Config
@@ -69,16 +72,17 @@ func (m *member) adoptLocked(stored *wire.Stored) {
 	}
 }
 
-// storedLocked takes a STORED.
+// storedLocked handles STORED, in which the leader sends the consumer's definition and committed offset.
 func (s *memberSession) storedLocked(stored *wire.Stored) {
 	m := s.p.m
 	m.adoptLocked(stored)
 	s.p.consumerID = stored.ID
-	s.p.floor = stored.Committed
+	s.p.leaderCommitted = stored.Committed
 	s.p.valid = stored.Time
-	s.told, m.overruled = true, m.overruled || overrules(&stored.Config, &m.ask)
-	if !m.told {
-		m.told = true
+	s.gotStored = true
+	m.overruled = m.overruled || overrules(&stored.Config, &m.ask)
+	if !m.gotStored {
+		m.gotStored = true
 		m.declaring = nil
 		m.changedLocked()
 	}
@@ -103,22 +107,25 @@ func (p *memberPart) consumeLocked(credit uint64) wire.Consume {
 		q.Config.Filters = m.ask.Config.Filters
 		q.Keep = 0
 		q.Join = p.join
-		q.Committed = p.floor
+		q.Committed = p.leaderCommitted
 		q.Time = p.valid
 		q.ID = cmp.Or(p.consumerID, m.id)
 		q.Revision = m.revision
 	}
 	p.afterWaiting = q.ID != 0 && !m.joined
-	p.kind.ask(&q)
+	p.kind.completeConsume(&q)
 	return q
 }
 
 var errStoredUnknown = errors.New("no other partition has told yet whether the consumer has changed")
 
-// mayJoinLocked decides about a partition that has never accepted the member, for example because it was down. If the
-// catalog has the consumer, the member only joins it. If only partitions have it (see wire.Stored), the member declares
-// it there only while another partition shows that the declaration still holds. It waits for that up to its session
-// time, and otherwise joins without a change.
+// mayJoinLocked reports whether the member may send its CONSUME now, and sets p.join. It matters for a partition that
+// has never accepted the member, for example because it was down:
+//
+//   - If the catalog has the consumer, the member only joins it.
+//   - If only partitions have the consumer (see wire.Stored), the member declares it here too, but only while another
+//     partition shows that the declaration still holds. It waits up to its session time for that evidence, and
+//     otherwise joins without changing the consumer.
 func (p *memberPart) mayJoinLocked() bool {
 	m := p.m
 	if p.join == wire.JoinDeclare && m.id != 0 {
@@ -127,10 +134,11 @@ func (p *memberPart) mayJoinLocked() bool {
 	if p.join != wire.JoinDeclare || !m.joined {
 		return true
 	}
-	current, expected := false, false
+	current := false  // another partition has a live session that has received the definition
+	expected := false // another partition has accepted the member before, and may do so again
 	for _, other := range m.parts {
 		s := other.session
-		current = s != nil && s.ready && s.told
+		current = s != nil && s.ready && s.gotStored
 		if current {
 			break
 		}
@@ -157,9 +165,11 @@ func overrules(stored *wire.ConsumerConfig, q *wire.Consume) bool {
 	for bit, same := range map[wire.SettingBits]bool{
 		wire.SettingAckWait:       stored.AckWait == wholeMs(c.AckWait),
 		wire.SettingMaxDeliveries: stored.MaxDeliveries == c.MaxDeliveries,
-		wire.SettingBackoff:       slices.EqualFunc(stored.Backoff, c.Backoff, func(a, b time.Duration) bool { return a == wholeMs(b) }),
-		wire.SettingDeadLetter:    stored.DeadLetter == c.DeadLetter,
-		wire.SettingExpire:        stored.Expire == wholeMs(c.Expire),
+		wire.SettingBackoff: slices.EqualFunc(stored.Backoff, c.Backoff, func(a, b time.Duration) bool {
+			return a == wholeMs(b)
+		}),
+		wire.SettingDeadLetter: stored.DeadLetter == c.DeadLetter,
+		wire.SettingExpire:     stored.Expire == wholeMs(c.Expire),
 	} {
 		if !same && q.Keep&bit == 0 {
 			return c.Unset() != new(wire.ConsumerConfig).Unset() // a join without any setting declares none

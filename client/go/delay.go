@@ -6,10 +6,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// doubtsDelay reports whether the node will probably refuse the delay of a record with these headers. A refusal is for a
-// whole batch, so such a record needs one of its own. The node decides, because the client may not know the current
-// retention of the stream.
-func (p *producer) doubtsDelay(headers []wire.Header) bool {
+// delayMayBeRefused reports whether the node will probably refuse a record with these headers, because the record would
+// be deleted before its delay ends. A refusal fails a whole batch, so the producer sends such a record alone. The client
+// does not refuse the record itself, because it may not know the stream's current retention.
+func (p *producer) delayMayBeRefused(headers []wire.Header) bool {
 	if len(headers) == 0 {
 		return false
 	}

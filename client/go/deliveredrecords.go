@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// deliveredRecords yields the records of one frame that a member got.
+// deliveredRecords iterates over the records in one frame that a member of a consumer has received.
 type deliveredRecords struct {
 	d       delivered
 	from    uint64 // records below this offset are not wanted
@@ -31,7 +31,7 @@ func (c *deliveredRecords) begin(d delivered, from uint64) {
 	c.inBatch = false
 }
 
-// endLocked ends the frame. An idle member does not keep it alive.
+// endLocked ends the frame, and drops all references to it, so that an idle member does not keep its memory.
 func (c *deliveredRecords) endLocked() {
 	c.d.doneLocked()
 	if c.d.cost > 0 {
@@ -40,8 +40,8 @@ func (c *deliveredRecords) endLocked() {
 	*c = deliveredRecords{subject: c.subject}
 }
 
-// next sets r to the next record. ok is false after the last one. After an error that matches ErrMalformed, next continues after the
-// records that do not decode. After ErrChecksum, the frame is of no use.
+// next sets r to the next record. ok is false after the last one. After an error that matches ErrMalformed, next
+// continues after the records that do not decode. After ErrChecksum, the frame is of no use.
 func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 	for {
 		for c.inBatch && c.it.Next(&c.record) {
@@ -110,15 +110,26 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 	}
 }
 
+// damaged abandons the rest of the frame, and returns the error for bytes that were corrupted.
 func (c *deliveredRecords) damaged(err error) error {
-	c.runs, c.batches = nil, nil
-	return &Error{Code: wire.CodeBadChecksum, About: c.d.session.p.about(),
-		Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", c.d.session.p, c.base), Err: err}
+	c.runs = nil
+	c.batches = nil
+	return &Error{
+		Code:    wire.CodeBadChecksum,
+		About:   c.d.session.p.about(),
+		Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", c.d.session.p, c.base),
+		Err:     err,
+	}
 }
 
+// unreadable returns the error for an intact batch, beginning at offset first, whose records do not decode.
 func (c *deliveredRecords) unreadable(first uint64, err error) error {
-	return &Error{Code: wire.CodeMalformed, Err: err,
-		Message: fmt.Sprintf("the records of %s from offset %d to %d were published malformed", c.d.session.p, max(first, c.from), c.base-1)}
+	return &Error{
+		Code: wire.CodeMalformed,
+		Err:  err,
+		Message: fmt.Sprintf("the records of %s from offset %d to %d were published malformed",
+			c.d.session.p, max(first, c.from), c.base-1),
+	}
 }
 
 // damage remembers where a frame arrived corrupt.
@@ -127,8 +138,8 @@ type damage struct {
 	offset uint64
 }
 
-// check handles an error of deliveredRecords.next. If records arrived corrupt, the node sends them again. check returns
-// the error that the application must get: for corrupt records only if the same place was corrupt before.
+// check handles an error of deliveredRecords.next, and returns the error for the application. If records arrived corrupt,
+// it restarts the session so that the node sends them again, and returns nil unless the same place was corrupt before.
 func (d *damage) check(c *deliveredRecords, err error) error {
 	if !errors.Is(err, ErrChecksum) {
 		return err

@@ -12,8 +12,8 @@ import (
 // counts.
 type Delivery struct {
 	Record
-	// Deliveries says how often the queue has delivered the record, with this time. The first delivery has 1. After a failure of a node it
-	// can be too low.
+	// Deliveries says how often the queue has delivered the record, including this time, so it is at least 1. After a
+	// failure of a node it can be too low.
 	Deliveries int
 
 	session  *memberSession
@@ -24,18 +24,18 @@ type Delivery struct {
 // Ack tells the queue that the record is done. Nobody gets it again.
 func (d Delivery) Ack() { d.answer(wire.Consumed{Outcome: wire.OutcomeDone}) }
 
-// Nak tells the queue that processing the record has failed. Any worker gets it again after delay, or after the Backoff of the queue if delay is 0.
-// After MaxDeliveries it becomes a dead letter.
+// Nak tells the queue that processing the record has failed. Any worker gets it again after delay, or after the Backoff
+// of the queue if delay is 0. After MaxDeliveries it becomes a dead letter.
 func (d Delivery) Nak(delay time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Delay: wholeMs(delay)})
 }
 
-// Fail is Nak(0) with a reason, which `tidewire consumer show` and a dead letter have.
+// Fail is Nak(0) with a reason. The reason appears in `tidewire consumer show` and in a dead letter.
 func (d Delivery) Fail(reason string) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Reason: reason})
 }
 
-// Extend tells the queue that the application needs more time: until d from now, or for another AckWait if d is 0.
+// Extend tells the queue that the application needs more time: more from now on, or another AckWait if more is 0.
 func (d Delivery) Extend(more time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeExtend, Delay: wholeMs(more)})
 }
@@ -68,17 +68,19 @@ func (d Delivery) KeepAlive() (stop func()) {
 	}
 }
 
-// Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its headers. A queue
-// without DeadLetter drops it, and only the log of the node says so.
+// Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its
+// headers. A queue without DeadLetter drops it, and only the log of the node says so.
 func (d Delivery) Reject(reason string) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeReject, Reason: reason})
 }
 
-// wholeMs rounds up, because 0 has a meaning of its own.
+// wholeMs rounds d up to whole milliseconds, so that a short time does not become 0, which selects a default.
 func wholeMs(d time.Duration) time.Duration {
 	return max(0, d+time.Millisecond-1).Truncate(time.Millisecond)
 }
 
+// answer sends the outcome c for this record, or keeps it for the next leader. After any outcome but Extend, later
+// calls do nothing.
 func (d Delivery) answer(c wire.Consumed) {
 	if d.session == nil {
 		return // the application has ignored an error of the iteration
@@ -90,7 +92,8 @@ func (d Delivery) answer(c wire.Consumed) {
 		return
 	}
 	*d.answered = c.Outcome != wire.OutcomeExtend
-	c.Offset, c.Count = d.Offset, 1
+	c.Offset = d.Offset
+	c.Count = 1
 	j := p.jobs.of(&d)
 	if j != nil && *d.answered {
 		p.jobs.remove(d.slot)
@@ -101,7 +104,7 @@ func (d Delivery) answer(c wire.Consumed) {
 	}
 	a := answerOf(c)
 	if c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject {
-		a.failure = &jobFailure{c, uint32(d.Deliveries)}
+		a.failure = &jobFailure{Consumed: c, deliveries: uint32(d.Deliveries)}
 	}
 	switch {
 	case j == nil && !d.session.live:

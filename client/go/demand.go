@@ -8,10 +8,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file implements the queue option OnDemand, with which nodes send only as many records as the application waits
+// for. A paused queue uses the same means to get none.
+
 // next waits for a record. With OnDemand it first asks for one.
 func (q *Queue) next(ctx context.Context) (d Delivery, final bool, err error) {
 	q.want(1)
-	d, final, err = q.receive(ctx, true)
+	const atOnce = true
+	d, final, err = q.receive(ctx, atOnce)
 	if err != nil {
 		q.stopWanting(1)
 	} else {
@@ -31,8 +35,8 @@ func (q *Queue) want(n int) {
 	q.askLocked()
 }
 
-// stopWanting notes that the application waits for n records less. If it waits for none, other workers get what is on
-// its way.
+// stopWanting notes that the application waits for n fewer records. If it then waits for none, the client cancels its
+// demand and hands the prefetched records back, for other workers.
 func (q *Queue) stopWanting(n int) {
 	if !q.onDemand {
 		return
@@ -75,8 +79,8 @@ func (q *Queue) returnAllLocked() {
 	}
 }
 
-// askLocked asks the nodes for the records that the application waits for and that have not arrived. Nobody knows
-// which node has records, so each gets an equal part of the question, and at least 1.
+// askLocked asks the nodes for the records that the application waits for and that have not arrived. The client cannot
+// know which node has records, so it asks each for an equal share, and for at least 1.
 func (q *Queue) askLocked() {
 	missing := q.wanted - q.left
 	for i := range q.m.queue {
@@ -99,8 +103,8 @@ func (q *Queue) askLocked() {
 }
 
 const (
-	// mostUnused is how many frames of a node may come too late in a row, before the worker favors that node.
-	mostUnused = 4
+	// maxUnusedFrames is how many frames of a node may arrive too late to be used, in a row, before the worker favors it.
+	maxUnusedFrames = 4
 	// headStart is how long a favored node may take to answer, besides two round trips.
 	headStart = 10 * time.Millisecond
 )
@@ -113,7 +117,7 @@ func (q *Queue) favorLocked() {
 	}
 	q.favored = nil
 	a := slices.MaxFunc(q.m.allowances, func(a, b *allowance) int { return a.unused - b.unused })
-	if a.unused < mostUnused {
+	if a.unused < maxUnusedFrames {
 		return
 	}
 	q.favored = a
@@ -128,7 +132,7 @@ func (q *Queue) favorLocked() {
 	})
 }
 
-// restateDemandLocked tells a node what the worker wants, whatever it was asked for before.
+// restateDemandLocked sends a node the worker's current demand, which replaces all earlier requests.
 func (q *Queue) restateDemandLocked(a *allowance) {
 	if !q.onDemand && !q.paused {
 		a.askForLocked(wire.NoDemandLimit)
@@ -140,7 +144,7 @@ func (q *Queue) restateDemandLocked(a *allowance) {
 	}
 }
 
-// askForLocked asks for n more records. With 0, the node sends none of those that it was asked for.
+// askForLocked asks the node for n more records. With 0, it cancels all earlier requests.
 func (a *allowance) askForLocked(n int) {
 	a.sendLocked(wire.Credit{OnDemand: true, Records: uint32(n)})
 	if n == 0 {
@@ -152,9 +156,11 @@ func (a *allowance) askForLocked(n int) {
 // demandedLocked handles a frame of a queue that has OnDemand or is paused. If the application does not wait for the
 // records, it hands them back and returns nothing.
 func (p *queuePart) demandedLocked(s *memberSession, d *delivered) (*delivered, error) {
-	for runs := d.runs; len(runs) > 0; {
+	runs := d.runs
+	for len(runs) > 0 {
 		run, rest, err := wire.NextRun(runs)
-		for runs = rest; err == nil && len(run.Batches) > 0; {
+		runs = rest
+		for err == nil && len(run.Batches) > 0 {
 			var b wire.Batch
 			b, run.Batches, err = wire.NextBatch(run.Batches)
 			d.count += int(b.Count)
@@ -164,7 +170,8 @@ func (p *queuePart) demandedLocked(s *memberSession, d *delivered) (*delivered, 
 		}
 	}
 	a := s.allowance
-	a.asked, a.unused = max(0, a.asked-d.count), a.unused+1
+	a.asked = max(0, a.asked-d.count)
+	a.unused++
 	if p.q.favored == a {
 		p.q.favored = nil
 	}

@@ -6,9 +6,10 @@
 //	ack, err := c.Publish(ctx, client.Message{Subject: "orders.new", Value: value})
 //	fmt.Println(ack) // orders/0 offset 41, epoch 1, durable on 2 of 3
 //
-// When Publish returns without an error, the record is on stable storage on a majority of its partition's replicas. Calls
-// that run at the same time share batches and disk syncs, so Publish is fast when many goroutines call it. A single goroutine
-// is fast with PublishAsync, which does not wait for the acknowledgement. It waits only while too many bytes are in flight:
+// When Publish returns without an error, the record is on stable storage on a majority of its partition's replicas.
+// Calls that run at the same time share batches and disk syncs, so Publish is fast when many goroutines call it. A
+// single goroutine is fast with PublishAsync, which does not wait for the acknowledgement. It waits only while too many
+// bytes are in flight:
 //
 //	for _, o := range orders {
 //		if err := c.PublishAsync(ctx, client.Message{Subject: "orders.new", Key: o.Customer, Value: o.JSON}, nil); err != nil {
@@ -19,17 +20,17 @@
 //		return err
 //	}
 //
-// Records with the same key stay in order. Records without a key stay in order if they have the same subject. If the stream gets more
-// partitions, this order is interrupted once, because the later records of a key may go to another partition.
-// Message.Placement names a partition, or spreads records over all of them.
+// Records with the same key stay in order. Records without a key stay in order if they have the same subject. If the
+// stream gets more partitions, this order is interrupted once, because the later records of a key may go to another
+// partition. Message.Placement names a partition, or spreads records over all of them.
 //
 // To publish a message again after the application was restarted, give it an ID. The cluster then stores it once:
 //
 //	ack, err := c.Publish(ctx, client.Message{ID: "payment-815", Subject: "payments.new", Value: value})
 //	if ack.Duplicate { // it was stored before, at ack.Offset
 //
-// PublishAt publishes only if nobody else has published to the partition in between. PublishAll stores several messages of one partition, all
-// or none.
+// PublishAt publishes only if nobody else has published to the partition in between. PublishAll stores several messages
+// of one partition, all or none.
 //
 // There is nothing to tune. If nothing is in flight, the client sends a batch at once. Otherwise it collects records until
 // the next answer comes, so batches grow with the load. If the answer takes long, it sends a large batch earlier.
@@ -92,9 +93,9 @@
 // The client sends records to the leader of their partition. It reads from the replicas in turn, and prefers followers. A
 // follower may not have the newest records yet, but the client still guarantees:
 //
-//   - Fetch returns records that this client has published or fetched before, and those below a HighWatermark that the client
-//     has returned, whichever node answers. To also see what another application has published, use ReadYourWrites with the Ack of that
-//     application, or Linearizable.
+//   - Fetch returns records that this client has published or fetched before, and those below a HighWatermark that the
+//     client has returned, whichever node answers. To also see what another application has published, use
+//     ReadYourWrites with the Ack of that application, or Linearizable.
 //   - An application that calls Fetch in a loop with FromOffset(Next) reads every record once and in order.
 //   - A subscription delivers each record of a partition once and in order, even if the node that it reads from fails.
 //
@@ -107,8 +108,8 @@
 //	c, err := client.Connect(ctx, "a.example.org", client.WithCertificates("/etc/shop/certs"))
 //	c, err := client.Connect(ctx, "a.example.org", client.WithToken(os.Getenv("TIDEWIRE_TOKEN")))
 //
-// `tidewire cert client shop` makes the directory of certificates, and `tidewire token create` a token. Both also let the client recognise
-// the cluster. The client never sends a token without TLS. WithTLS takes any other configuration.
+// `tidewire cert client shop` makes the directory of certificates, and `tidewire token create` a token. Both also let
+// the client recognise the cluster. The client never sends a token without TLS. WithTLS takes any other configuration.
 //
 // If the cluster trusts an OIDC issuer, a JWT of that issuer works too. The client renews it without a disturbance:
 //
@@ -122,8 +123,8 @@
 //
 // These are not errors. A call waits until the client has dealt with them, or until its context ends.
 //
-//   - A lost connection: the client connects to another node, or to the same one if there is no other. It waits for a random
-//     time between attempts. Subscriptions continue with exactly the next record.
+//   - A lost connection: the client connects to another node, or to the same one if there is no other. It waits for a
+//     random time between attempts. Subscriptions continue with exactly the next record.
 //   - A silent node: if the cluster has several nodes, the client leaves a node that owes an answer and sends nothing.
 //   - A missing acknowledgement: the client sends the batch again with the same bytes. The cluster recognises the batch and
 //     stores it once.
@@ -134,9 +135,9 @@
 //
 // # Errors
 //
-// Use errors.Is to compare an error with ErrUnknownStream, ErrTooLarge, ErrOffsetRange and so on. Use errors.As to get an *Error,
-// which has the code and message of the node, and numbers where they help. The client checks names and sizes before it sends
-// anything, and returns the same errors as a node.
+// Use errors.Is to compare an error with ErrUnknownStream, ErrTooLarge, ErrOffsetRange and so on. Use errors.As to get
+// an *Error, which has the code and message of the node, and numbers where they help. The client checks names and sizes
+// before it sends anything, and returns the same errors as a node.
 //
 // ErrUnknownOutcome needs a decision by the application: the record may or may not be stored. The client returns it in
 // these cases:
@@ -148,7 +149,7 @@
 //
 // # Concurrency and memory
 //
-// All methods are safe for concurrent use, but only one goroutine at a time can iterate over a subscription. PublishAsync keeps
-// the order of each goroutine within a partition. Publish and PublishAsync copy the message before they return. Close waits for
-// every goroutine that the client started.
+// All methods are safe for concurrent use, but only one goroutine at a time can iterate over a subscription.
+// PublishAsync keeps the order of each goroutine within a partition. Publish and PublishAsync copy the message before
+// they return. Close waits for every goroutine that the client started.
 package client

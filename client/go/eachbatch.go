@@ -20,7 +20,8 @@ import (
 // the next iteration yields them again. The same holds for an incomplete batch when ctx ends.
 func (c *Consumer) EachBatch(ctx context.Context, n int, wait time.Duration, f func([]Record) error) error {
 	if n < 1 || wait < 0 {
-		return fmt.Errorf("tidewire: EachBatch: n is %d and wait is %v: n must be at least 1, and wait not negative", n, wait)
+		return fmt.Errorf("tidewire: EachBatch: n is %d and wait is %v: n must be at least 1, and wait not negative",
+			n, wait)
 	}
 	if !c.reading.TryLock() {
 		return errIterating
@@ -46,21 +47,21 @@ type recordBatch struct {
 	records []Record
 	parts   map[*consumerPart]*batchPart
 
-	// It changes these with member.mu.
+	// The iterating goroutine holds member.mu to change these.
 	before    map[*consumerPart]uint64 // consumerPart.yielded before the batch began to read the partition
-	delivered bool                     // the handler has got it
+	delivered bool                     // the batch was passed to the handler
 }
 
 // batchPart is the share of one partition in a batch.
 type batchPart struct {
-	turn       uint64
-	start, end uint64      // the offset of the first record, and the one after the last
-	frames     []delivered // have the records
+	assignmentSeq uint64
+	start, end    uint64      // the offset of the first record, and the one after the last
+	frames        []delivered // the frames that hold the records
 }
 
 func (b *recordBatch) has(p *consumerPart) bool { return b != nil && b.parts[p] != nil }
 
-// beginFrameLocked notes a frame that begins. b may be nil.
+// beginFrameLocked notes that the iteration begins the frame d of partition p. b may be nil.
 func (b *recordBatch) beginFrameLocked(p *consumerPart, d delivered) {
 	if b.has(p) {
 		b.parts[p].frames = append(b.parts[p].frames, d)
@@ -80,6 +81,7 @@ func (b *recordBatch) limitLocked(p *consumerPart, next uint64) uint64 {
 	return next
 }
 
+// rewindLocked makes a later iteration yield the batch's records of partition p again.
 func (b *recordBatch) rewindLocked(p *consumerPart, part *batchPart) {
 	p.rewindLocked(part.start, b.before[p], part.frames)
 }
@@ -101,7 +103,7 @@ func (c *Consumer) addToBatch(r *Record) {
 	b := c.batch
 	part := b.parts[c.part]
 	if part == nil {
-		part = &batchPart{turn: c.turn, start: r.Offset, frames: []delivered{c.records.d}}
+		part = &batchPart{assignmentSeq: c.assignmentSeq, start: r.Offset, frames: []delivered{c.records.d}}
 		b.parts[c.part] = part
 	}
 	part.end = r.Offset + 1
@@ -117,8 +119,8 @@ func (c *Consumer) oneBatch(ctx context.Context, n int, wait time.Duration, f fu
 	if ctx.Err() != nil || !c.deliverBatch() {
 		return readErr
 	}
-	if c.overtime != nil {
-		defer c.overtime()()
+	if c.startRecordTimer != nil {
+		defer c.startRecordTimer()()
 	}
 	c.m.c.stats.received.Add(uint64(len(c.batch.records)))
 	err := f(c.batch.records)
@@ -129,7 +131,8 @@ func (c *Consumer) oneBatch(ctx context.Context, n int, wait time.Duration, f fu
 	return cmp.Or(err, readErr)
 }
 
-// collect fills the batch. It stops at any change of the assignment, so the records of a partition have one turn.
+// collect fills the batch. It stops at any change of the assignment, so all records of a partition have the same
+// assignmentSeq.
 func (c *Consumer) collect(ctx context.Context, n int, wait time.Duration) (err error) {
 	var r Record
 	ok := c.resume(&r)
@@ -143,7 +146,8 @@ func (c *Consumer) collect(ctx context.Context, n int, wait time.Duration) (err 
 	ctx, cancel := context.WithTimeoutCause(ctx, wait, errBatchEnds)
 	defer cancel()
 	for len(c.batch.records) < n && err == nil && !c.changed.Load() {
-		if ok, _, err = c.advance(ctx, &r); ok {
+		ok, _, err = c.advance(ctx, &r)
+		if ok {
 			c.addToBatch(&r)
 		}
 	}
@@ -153,21 +157,23 @@ func (c *Consumer) collect(ctx context.Context, n int, wait time.Duration) (err 
 	return err
 }
 
-// deliverBatch takes the partitions out of the batch that were paused, revoked or lost while it was collected. It reports
-// whether records are left, which the handler must then get.
+// deliverBatch removes the records of partitions that were paused, revoked or lost while the batch was collected. It
+// reports whether any records are left. If so, the caller must pass them to the handler.
 func (c *Consumer) deliverBatch() bool {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
 	b := c.batch
 	for p, part := range b.parts {
-		if part.turn == p.turn && p.readsLocked() && !c.paused.has(p) {
+		if part.assignmentSeq == p.assignmentSeq && p.readsLocked() && !c.paused.has(p) {
 			continue
 		}
 		delete(b.parts, p)
-		if part.turn == p.turn {
+		if part.assignmentSeq == p.assignmentSeq {
 			c.batch.rewindLocked(p, part)
 		}
-		b.records = slices.DeleteFunc(b.records, func(r Record) bool { return r.streamID == p.stream.id && r.Partition == p.number })
+		b.records = slices.DeleteFunc(b.records, func(r Record) bool {
+			return r.streamID == p.stream.id && r.Partition == p.number
+		})
 	}
 	b.delivered = len(b.records) > 0
 	return b.delivered
@@ -179,7 +185,7 @@ func (c *Consumer) endBatch(processed bool) {
 	defer c.m.mu.Unlock()
 	for p, part := range c.batch.parts {
 		switch {
-		case part.turn != p.turn: // the node redelivers the records
+		case part.assignmentSeq != p.assignmentSeq: // the node redelivers the records
 		case !processed:
 			c.batch.rewindLocked(p, part)
 		case !c.manual:

@@ -24,8 +24,9 @@ type Error struct {
 	Message    string        // what happened and what to do, in words
 	Retriable  bool          // the same call may succeed later
 	RetryAfter time.Duration // how long to wait before trying again; 0: the node did not say
-	Value      uint64        // depends on the code: the limit that was exceeded, the log start, or the first offset after a loss
-	Err        error         // the cause, or nil
+	// Depends on the code: the limit that was exceeded, the log start, or the first offset after a loss.
+	Value uint64
+	Err   error // the cause, or nil
 
 	// Transient says to wait and repeat the call: the cause passes by itself, as the start of a node does. A full disk
 	// and a connection quota are Retriable, but not Transient.
@@ -52,7 +53,7 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Is reports whether target is an *Error with the same code.
 func (e *Error) Is(target error) bool {
-	if target == bearer.ErrLate { // for the commands
+	if target == bearer.ErrLate { // the command-line tool checks for this: a later token may be accepted
 		return e.Code == wire.CodeAuth && e.Retriable
 	}
 	t, ok := target.(*Error)
@@ -63,33 +64,39 @@ func sentinel(c Code) error { return &Error{Code: c} }
 
 // The kinds of error that an application may need to tell apart, for errors.Is.
 var (
-	ErrUnknownStream    = sentinel(wire.CodeUnknownStream)   // no stream captures the subject or has the name
-	ErrUnknownPartition = sentinel(wire.CodeUnknownPart)     // the stream has no such partition
-	ErrStreamExists     = sentinel(wire.CodeStreamExists)    // CreateStream: the name is taken
-	ErrSubjectOverlap   = sentinel(wire.CodeSubjectOverlap)  // CreateStream: another stream captures one of the subjects
-	ErrBadName          = sentinel(wire.CodeBadName)         // the subject, filter or stream name is not valid
-	ErrTooLarge         = sentinel(wire.CodeTooLarge)        // a record or header exceeds a limit; Value is the limit
-	ErrOverloaded       = sentinel(wire.CodeOverloaded)      // the node has no room at the moment; RetryAfter says when to try again
-	ErrLimit            = sentinel(wire.CodeLimit)           // a configured limit is reached; Value is the limit
-	ErrAuth             = sentinel(wire.CodeAuth)            // the node does not know the identity of the client
-	ErrDenied           = sentinel(wire.CodeDenied)          // the client is not allowed to do this
-	ErrWrongCluster     = sentinel(wire.CodeWrongCluster)    // the node belongs to another cluster
-	ErrNotLeader        = sentinel(wire.CodeNotLeader)       // the partition has no leader at the moment
-	ErrOffsetRange      = sentinel(wire.CodeOffsetRange)     // no record has this offset; Value is the log start or the high watermark
-	ErrDataLoss         = sentinel(wire.CodeDataLoss)        // records are corrupt in every copy, or lost in a recovery; Value is the first offset after them
-	ErrChecksum         = sentinel(wire.CodeBadChecksum)     // a batch arrived corrupt
-	ErrMalformed        = sentinel(wire.CodeMalformed)       // the bytes do not decode
-	ErrUnsupported      = sentinel(wire.CodeUnsupported)     // the node does not support this
-	ErrProducerExpired  = sentinel(wire.CodeProducerExpired) // the records were unacknowledged for so long that the node forgot the producer
-	ErrProducerFenced   = sentinel(wire.CodeProducerFenced)  // another producer took over the producer id
-	ErrConsumerExists   = sentinel(wire.CodeConsumerExists)  // the name belongs to a consumer of the other kind
-	ErrNoDeadLetters    = sentinel(wire.CodeNoDeadLetters)   // no stream captures the subject of DeadLetter: create one first
-	ErrFenced           = sentinel(wire.CodeFenced)          // the consumer was removed
-	ErrNotHeld          = sentinel(wire.CodeNotHeld)         // another member of the consumer has the records by now, and repeats them
-	ErrUnknownOutcome   = sentinel(wire.CodeUnknownOutcome)  // the record may or may not be stored
+	ErrUnknownStream    = sentinel(wire.CodeUnknownStream)  // no stream captures the subject or has the name
+	ErrUnknownPartition = sentinel(wire.CodeUnknownPart)    // the stream has no such partition
+	ErrStreamExists     = sentinel(wire.CodeStreamExists)   // CreateStream: the name is taken
+	ErrSubjectOverlap   = sentinel(wire.CodeSubjectOverlap) // CreateStream: another stream captures one of the subjects
+	ErrBadName          = sentinel(wire.CodeBadName)        // the subject, filter or stream name is not valid
+	ErrTooLarge         = sentinel(wire.CodeTooLarge)       // a record or header exceeds a limit; Value is the limit
+	// ErrOverloaded: the node has no room at the moment; RetryAfter says when to try again.
+	ErrOverloaded   = sentinel(wire.CodeOverloaded)
+	ErrLimit        = sentinel(wire.CodeLimit)        // a configured limit is reached; Value is the limit
+	ErrAuth         = sentinel(wire.CodeAuth)         // the node does not know the identity of the client
+	ErrDenied       = sentinel(wire.CodeDenied)       // the client is not allowed to do this
+	ErrWrongCluster = sentinel(wire.CodeWrongCluster) // the node belongs to another cluster
+	ErrNotLeader    = sentinel(wire.CodeNotLeader)    // the partition has no leader at the moment
+	// ErrOffsetRange: no record has this offset; Value is the log start or the high watermark.
+	ErrOffsetRange = sentinel(wire.CodeOffsetRange)
+	// ErrDataLoss: records are corrupt in every copy, or lost in a recovery; Value is the first offset after them.
+	ErrDataLoss    = sentinel(wire.CodeDataLoss)
+	ErrChecksum    = sentinel(wire.CodeBadChecksum) // a batch arrived corrupt
+	ErrMalformed   = sentinel(wire.CodeMalformed)   // the bytes do not decode
+	ErrUnsupported = sentinel(wire.CodeUnsupported) // the node does not support this
+	// ErrProducerExpired: the records were unacknowledged for so long that the node forgot the producer.
+	ErrProducerExpired = sentinel(wire.CodeProducerExpired)
+	ErrProducerFenced  = sentinel(wire.CodeProducerFenced) // another producer took over the producer id
+	ErrConsumerExists  = sentinel(wire.CodeConsumerExists) // the name belongs to a consumer of the other kind
+	ErrNoDeadLetters   = sentinel(wire.CodeNoDeadLetters)  // no stream captures the subject of DeadLetter: create one first
+	ErrFenced          = sentinel(wire.CodeFenced)         // the consumer was removed
+	// ErrNotHeld: another member of the consumer has the records by now, and repeats them.
+	ErrNotHeld        = sentinel(wire.CodeNotHeld)
+	ErrUnknownOutcome = sentinel(wire.CodeUnknownOutcome) // the record may or may not be stored
 	// ErrUnexpectedOffset is the error of PublishAt if the record would get another offset. Value is that offset.
 	ErrUnexpectedOffset = sentinel(wire.CodeWrongOffset)
-	// ErrNewerRecord is the error of PublishIf if the newest record of the key is another one. Value is the offset after it, or 0 if there is none.
+	// ErrNewerRecord is the error of PublishIf if the newest record of the key is another one. Value is the offset
+	// after it, or 0 if there is none.
 	ErrNewerRecord = sentinel(wire.CodeKeyChanged)
 )
 
@@ -98,8 +105,9 @@ var (
 	ErrClosed = errors.New("tidewire: the client is closed")
 	// ErrSubscriptionClosed ends the iteration over a subscription that was closed.
 	ErrSubscriptionClosed = errors.New("tidewire: the subscription is closed")
-	// ErrOtherRecords is the error of Subscribe or All if a stream was restored from a backup without the records before a saved position. It is also an
-	// ErrOffsetRange. To continue, set the Offset of the position to Value, and Seen and SeenTime to 0.
+	// ErrOtherRecords is the error of Subscribe or All if a stream was restored from a backup without the records
+	// before a saved position. It is also an ErrOffsetRange. To continue, set the Offset of the position to Value, and
+	// Seen and SeenTime to 0.
 	ErrOtherRecords = errors.New("the stream has other records there than the application had")
 	// ErrDisconnected means that the connection was lost before the answer came.
 	ErrDisconnected = errors.New("tidewire: the connection was lost")
@@ -118,15 +126,17 @@ func fromWire(e *wire.Error) *Error {
 	}
 }
 
-// publicError converts an error of proto/wire into the public type. The error comes from a check by the client, not from a node.
+// publicError converts an error of proto/wire into the public type. The error comes from a check by the client, not
+// from a node.
 func publicError(err error) error {
 	var large *wire.TooLargeError
 	switch {
 	case errors.As(err, &large):
 		return &Error{
-			Code:    wire.CodeTooLarge,
-			Message: fmt.Sprintf("%s of %d bytes, limit %d: split it, or store it elsewhere and publish a reference", large.What, large.Size, large.Limit),
-			Value:   large.Limit,
+			Code: wire.CodeTooLarge,
+			Message: fmt.Sprintf("%s of %d bytes, limit %d: split it, or store it elsewhere and publish a reference",
+				large.What, large.Size, large.Limit),
+			Value: large.Limit,
 		}
 	case errors.Is(err, wire.ErrName):
 		return &Error{Code: wire.CodeBadName, Err: err}

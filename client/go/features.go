@@ -26,12 +26,17 @@ const optionalFeatures = wire.FeatureBuckets
 // checkWelcome returns an error if the client cannot work with the node. asked has the features of the client's HELLO.
 func checkWelcome(w *wire.Welcome, asked wire.Features) error {
 	if w.Version != wire.Version {
-		return &Error{Code: wire.CodeUnsupported,
-			Message: fmt.Sprintf("the node chose protocol version %d, this client speaks %d", w.Version, wire.Version)}
+		return &Error{
+			Code:    wire.CodeUnsupported,
+			Message: fmt.Sprintf("the node chose protocol version %d, this client speaks %d", w.Version, wire.Version),
+		}
 	}
 	if missing := asked &^ optionalFeatures &^ w.Features; missing != 0 {
-		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
-			"node %d (%s) is too old for this client: upgrade it to %s or later", w.Node, w.Server, oldestRelease)}
+		return &Error{
+			Code: wire.CodeUnsupported,
+			Message: fmt.Sprintf(
+				"node %d (%s) is too old for this client: upgrade it to %s or later", w.Node, w.Server, oldestRelease),
+		}
 	}
 	return nil
 }

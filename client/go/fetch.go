@@ -93,9 +93,9 @@ type part struct {
 	wire.RecordsHeader
 	runs       []byte
 	scattered  bool // see wire.NextScattered
-	oneSubject bool // the node lacks wire.FeatureBuckets, and has not got wire.Fetch.Bucket
+	oneSubject bool // Fetch.Bucket was not sent, because the node lacks wire.FeatureBuckets
 
-	// The last frame with records begins at this position of runs, and at this offset.
+	// Where the last frame with records begins: its byte position in runs, and its first offset.
 	lastAt    int
 	lastFirst uint64
 }
@@ -108,12 +108,14 @@ func (p *part) limit(maxBytes int) {
 	}
 }
 
-// readNamed is read for the stream that has the name of st now, which may be another one.
+// readNamed calls read. If the stream was deleted, it looks the name up again, and reads from the stream that has the
+// name now. It returns the stream that it has read.
 func (c *Client) readNamed(ctx context.Context, st *stream, m *wire.Fetch) (*stream, *part, error) {
 	got, err := c.read(ctx, st, m)
 	if errors.Is(err, ErrUnknownStream) {
 		c.topology.forget(st.id)
-		if st, err = c.streamByName(ctx, st.name); err == nil {
+		st, err = c.streamByName(ctx, st.name)
+		if err == nil {
 			m.Stream = st.id
 			got, err = c.read(ctx, st, m)
 		}
@@ -141,7 +143,7 @@ func (c *Client) read(ctx context.Context, st *stream, m *wire.Fetch) (*part, er
 			}
 			fallthrough
 		default:
-			err = c.retry(ctx, attempt, false, err)
+			err = c.retry(ctx, attempt, repeatable, err)
 		}
 		if err != nil {
 			return nil, err
@@ -165,7 +167,8 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 		}
 		return out, false, err
 	}
-	needsEnd := m.Start.From == wire.FromNext || m.Latest > 0 // a replica that is behind would return records that exist already
+	// A replica that is behind would return records that exist already.
+	needsEnd := m.Start.From == wire.FromNext || m.Latest > 0
 	if needsEnd && at.leader != 0 {
 		nodes = append([]uint64{at.leader}, nodes...)
 	}
@@ -219,7 +222,7 @@ func anotherMayAnswer(err error) bool {
 	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrNotLeader) || errors.Is(err, sentinel(wire.CodeShutdown))
 }
 
-// fetchFrom asks one node. If that node names another one, it asks that.
+// fetchFrom sends the FETCH to one node, and follows up to three redirects.
 func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part, error) {
 	for attempt := 0; ; attempt++ {
 		ask := *m
@@ -230,7 +233,7 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 		frames, err := cn.call(ctx, ask.AppendTo)
 		pageBegun := ask.PageBytes > 0 && len(frames) > 0 // a page ends at an error, which the next fetch gets if it lasts
 		if err == nil || pageBegun {
-			got, err := answered(m, frames)
+			got, err := joinFrames(m, frames)
 			if err == nil {
 				got.oneSubject = m.Bucket && !ask.Bucket
 			}
@@ -240,25 +243,29 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 		if !errors.As(err, &r) || attempt == 3 {
 			return nil, err
 		}
-		if cn, err = c.connWithTimeout(ctx, r.leader); err != nil {
+		cn, err = c.connWithTimeout(ctx, r.leader)
+		if err != nil {
 			return nil, err
 		}
 	}
 }
 
-func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
+// joinFrames combines the RECORDS frames that answer the FETCH m.
+func joinFrames(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 	if err := expect(frames, wire.OpRecords); err != nil {
 		return nil, err
 	}
 	p := new(part)
 	var runs [][]byte
-	for i, size := 0, 0; i < len(frames); i++ {
+	size := 0
+	for i := range frames {
 		some, err := p.Decode(frames[i].Body)
 		if err != nil {
 			return nil, publicError(err)
 		}
 		if p.Stream != m.Stream || p.Partition != m.Partition {
-			return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", p.Stream, p.Partition, m.Stream, m.Partition)
+			return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d",
+				p.Stream, p.Partition, m.Stream, m.Partition)
 		}
 		if len(some) > 0 {
 			runs = append(runs, some)
@@ -278,7 +285,8 @@ func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
 	return p, nil
 }
 
-// lastOf returns where the last n records begin. Only across skipped offsets does it have to read them.
+// lastOf returns the offset at which the last n records begin. It computes that from the high watermark, and reads
+// records only if the range may include offsets that a recovery has skipped.
 func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filter string, n uint64) (wire.Start, error) {
 	s, err := c.Stream(ctx, name)
 	if err != nil {
@@ -286,17 +294,21 @@ func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filt
 	}
 	if int64(partition) >= int64(len(s.Partitions)) {
 		return wire.Start{}, &Error{
-			Code:   wire.CodeUnknownPart,
-			Stream: name, Partition: partition, HasPartition: true,
-			Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", name, len(s.Partitions), partition),
-			Value:   uint64(len(s.Partitions)),
+			Code:         wire.CodeUnknownPart,
+			Stream:       name,
+			Partition:    partition,
+			HasPartition: true,
+			Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d",
+				name, len(s.Partitions), partition),
+			Value: uint64(len(s.Partitions)),
 		}
 	}
 	p := s.Partitions[partition]
 	from := p.HighWatermark - min(n, p.HighWatermark-p.LogStart)
 	if from/offsets.RecoveryStep < p.HighWatermark/offsets.RecoveryStep {
 		var st *stream
-		if st, err = c.streamByName(ctx, name); err == nil {
+		st, err = c.streamByName(ctx, name)
+		if err == nil {
 			from, err = c.startOfLast(ctx, st, partition, filter, n, p.LogStart, p.HighWatermark)
 		}
 	}

@@ -9,14 +9,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Forward publishes the results of a record, waits until all are stored, and then acknowledges the record. The results may belong to any streams.
+// Forward publishes the results of a record, waits until all are stored, and then acknowledges the record. The results
+// may belong to any streams.
 //
 // If the application is killed in between, the record is redelivered. Forward then stores only the results that are
 // missing, so each is stored exactly once. For that it gives each message without an ID one that is made of the name of
 // the queue, the place of the record and the index of the message. This has two limits:
 //
-//   - For the same record, the application must give the same subjects and keys, in the same order. If the values differ, the first one stays.
-//   - The partition of a result must still remember its ID (see Message.ID). `tidewire stream edit --id-window` makes that time longer.
+//   - For the same record, the application must give the same subjects and keys, in the same order. If the values
+//     differ, the first one stays.
+//   - The partition of a result must still remember its ID (see Message.ID). `tidewire stream edit --id-window` makes
+//     that time longer.
 //
 // The results are no transaction: readers see them one after the other. After an error, some may be stored, and the
 // record has no answer. The application should then have it delivered again, as Queue.Each does.

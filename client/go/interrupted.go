@@ -1,7 +1,7 @@
 package client
 
-// interrupted is the record at which an iteration of a Consumer has ended. Until the next iteration,
-// its frame stays open, so no automatic commit passes it.
+// interrupted is the record that the application had when an iteration of a Consumer ended: by a break, an error or a
+// panic. Its frame stays open until the next iteration, so that no automatic commit passes the record.
 type interrupted struct {
 	Record
 	failed bool // false: the application has left the loop, and may have processed the record
@@ -11,7 +11,8 @@ type interrupted struct {
 func (c *Consumer) interrupt(r Record, failed bool) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	c.interrupted = &interrupted{r, failed || c.part.unsent == r.Offset+1}
+	forwardFailed := c.part.unsent == r.Offset+1
+	c.interrupted = &interrupted{Record: r, failed: failed || forwardFailed}
 	c.part.unsent = 0
 }
 
@@ -32,7 +33,7 @@ func (c *Consumer) failInterrupted() {
 	}
 }
 
-// noteUnforwarded makes r a failed record if the iteration ends at it.
+// noteUnforwarded notes that Forward has failed for r. If the iteration then ends at r, the record counts as failed.
 func (c *Consumer) noteUnforwarded(r *Record) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
@@ -70,7 +71,7 @@ func (c *Consumer) resume(r *Record) bool {
 // record, or if the member has lost its place, because the node then redelivers it.
 func (p *consumerPart) interruptedLocked() *interrupted {
 	c := p.c
-	current := c.part == p && c.turn == p.turn
+	current := c.part == p && c.assignmentSeq == p.assignmentSeq
 	if c.interrupted == nil || !current || p.finished > c.interrupted.Offset {
 		return nil
 	}

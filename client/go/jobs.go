@@ -6,15 +6,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// job is a record that the application has got and has not answered.
+// job is a record of a queue that the application has received and has not answered yet.
 type job struct {
-	answered   *bool // of its Delivery; nil: the slot is free
+	answered   *bool // shared with its Delivery; nil if the slot is free
 	offset     uint64
 	key        uint64        // see wire.KeyHash
 	since      time.Time     // when it arrived, or was last extended
-	wait       time.Duration // for how long after that the worker holds it
+	wait       time.Duration // the ack wait, counted from since
 	deliveries uint32
-	extended   bool // since the last CONSUME
+	extended   bool // Extend was called since the last CONSUME
 }
 
 // left returns what is left of the ack wait.
@@ -37,11 +37,17 @@ func (t *jobTable) add(d *Delivery, since time.Time, wait time.Duration) {
 	last := len(t.free) - 1
 	d.slot = t.free[last]
 	t.free = t.free[:last]
-	t.slots[d.slot] = job{answered: d.answered, offset: d.Offset, key: wire.KeyHash(d.Key), since: since, wait: wait,
-		deliveries: uint32(d.Deliveries)}
+	t.slots[d.slot] = job{
+		answered:   d.answered,
+		offset:     d.Offset,
+		key:        wire.KeyHash(d.Key),
+		since:      since,
+		wait:       wait,
+		deliveries: uint32(d.Deliveries),
+	}
 }
 
-// makeRoom leaves more than half of the slots free.
+// makeRoom drops long-expired jobs, and then adds slots until more than half of them are free.
 func (t *jobTable) makeRoom() {
 	t.removeFunc(func(j *job) bool { return j.left() < -forgetAfter })
 	for 2*len(t.free) <= len(t.slots) {

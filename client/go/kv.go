@@ -18,7 +18,8 @@ import (
 var (
 	// ErrUnknownKey is the error of KV.Get if the key has no value.
 	ErrUnknownKey = errors.New("tidewire: the key has no value")
-	// ErrKeyChanged is the error of KV.Create if the key has a value, and of KV.Update if it has another revision. Nothing is stored.
+	// ErrKeyChanged is the error of KV.Create if the key has a value, and of KV.Update if it has another revision.
+	// Nothing is stored.
 	ErrKeyChanged = errors.New("tidewire: the key has changed")
 )
 
@@ -77,8 +78,8 @@ func (kv *KV) Get(ctx context.Context, key string) (KVEntry, error) {
 	return *newest, nil
 }
 
-// History returns the newest values of a key, the oldest first, with its deletions. The stream keeps as many as its KeepLatest says. If the
-// key was never used, there are none.
+// History returns the newest values of a key, the oldest first, with its deletions. The stream keeps as many as its
+// KeepLatest says. If the key was never used, there are none.
 func (kv *KV) History(ctx context.Context, key string) ([]KVEntry, error) {
 	return kv.last(ctx, key, wire.MaxKeepLatest)
 }
@@ -142,21 +143,26 @@ func (kv *KV) Create(ctx context.Context, key string, value []byte, options ...P
 // stored meanwhile.
 //
 // After ErrUnknownOutcome, the value may or may not be stored. Get tells.
-func (kv *KV) Update(ctx context.Context, key string, value []byte, revision uint64, options ...PutOption) (next uint64, err error) {
-	return kv.putIf(ctx, kv.message(key, value, options), terms{key: wire.KeyAt, offset: revision}, func(newest *KVEntry) error {
-		switch {
-		case newest == nil:
-			return fmt.Errorf("%w: %q has no value, so its revision is not %d", ErrKeyChanged, key, revision)
-		case newest.Revision != revision:
-			return fmt.Errorf("%w: %q has revision %d, not %d", ErrKeyChanged, key, newest.Revision, revision)
-		}
-		return nil
-	})
+func (kv *KV) Update(
+	ctx context.Context, key string, value []byte, revision uint64, options ...PutOption,
+) (next uint64, err error) {
+	return kv.putIf(ctx, kv.message(key, value, options), terms{key: wire.KeyAt, offset: revision},
+		func(newest *KVEntry) error {
+			switch {
+			case newest == nil:
+				return fmt.Errorf("%w: %q has no value, so its revision is not %d", ErrKeyChanged, key, revision)
+			case newest.Revision != revision:
+				return fmt.Errorf("%w: %q has revision %d, not %d", ErrKeyChanged, key, newest.Revision, revision)
+			}
+			return nil
+		})
 }
 
-// putIf stores a value if the newest record of its key meets a condition. The node checks it in the form of given.
-// The client checks it with may, which returns the error for the caller.
-func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest *KVEntry) error) (revision uint64, err error) {
+// putIf stores a value if the newest record of its key meets a condition. The condition comes in two forms: given is
+// for the node to check, and may is the client's own check, which returns the error for the caller.
+func (kv *KV) putIf(
+	ctx context.Context, m Message, given terms, may func(newest *KVEntry) error,
+) (revision uint64, err error) {
 	if err := kv.check(ctx, string(m.Key)); err != nil {
 		return 0, err
 	}
@@ -182,8 +188,8 @@ func (kv *KV) putIf(ctx context.Context, m Message, given terms, may func(newest
 		if err := may(newest); err != nil {
 			return 0, err
 		}
-		// The node has refused the value because of a record that has expired or is no longer the newest, or it was a leader that lacks the newest
-		// ones. If no other record came since, the value is right after the one that the node knows.
+		// The condition holds, but the node has refused: its newest record has expired or was replaced since, or it was a
+		// leader that lacks the newest records. Try again, conditional on the record that the node has named.
 		t = terms{key: wire.KeyFree}
 		if refusal.Value > 0 {
 			t = terms{key: wire.KeyAt, offset: refusal.Value - 1}
@@ -224,7 +230,7 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, er
 			found, err = kv.pages(ctx, st, p.partition, key, n)
 		}
 		if st.scattered.Load() { // that answer may have said so
-			found, _, err = kv.everywhere(ctx, st, key, n)
+			found, _, err = kv.readAllPartitions(ctx, st, key, n)
 		}
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
@@ -238,7 +244,9 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, er
 }
 
 // pages reads up to n entries of a key in one partition. If they do not fit into a frame, the node sends the newest first.
-func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key string, n uint32) (all []placedEntry, err error) {
+func (kv *KV) pages(
+	ctx context.Context, st *stream, partition uint32, key string, n uint32,
+) (all []placedEntry, err error) {
 	m := wire.Fetch{Stream: st.id, Partition: partition, Read: wire.ReadLinearizable, Latest: n, Key: key}
 	for {
 		got, err := kv.c.read(ctx, st, &m)
@@ -257,7 +265,7 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 		var size int64
 		for i := range records.Records {
 			r := &records.Records[i]
-			page = append(page, placedEntry{st.entryOf(r), st.versionOf(r)})
+			page = append(page, placedEntry{KVEntry: st.entryOf(r), keyVersion: st.versionOf(r)})
 			size += int64(len(r.Value))
 		}
 		if err := link.TakePage(ctx, size); err != nil {
@@ -278,12 +286,16 @@ func (kv *KV) pages(ctx context.Context, st *stream, partition uint32, key strin
 func (kv *KV) stream(ctx context.Context) (*stream, error) {
 	st, err := kv.c.streamByName(ctx, kv.name)
 	if err == nil && !kv.c.topology.captures(st, kv.name) {
-		return nil, &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %s does not capture the subject %s, which a KV bucket needs", kv.name, kv.name)}
+		return nil, &Error{
+			Code:    wire.CodeUnsupported,
+			Message: fmt.Sprintf("stream %s does not capture the subject %s, which a KV bucket needs", kv.name, kv.name),
+		}
 	}
 	return st, err
 }
 
-// check returns an error if the key is empty, or if the stream does not keep the newest records of each key. Only the first call asks a node.
+// check returns an error if the key is empty, or if the stream does not keep the newest records of each key. Only the
+// first call asks a node.
 func (kv *KV) check(ctx context.Context, key string) error {
 	if key != "" {
 		if st, err := kv.stream(ctx); err != nil || st == kv.checked.Load() {
@@ -321,7 +333,8 @@ func (kv *KV) Keys(ctx context.Context) ([]string, error) {
 // such keys, it lists the partition when the node reports a removal. If that gets no answer for 5 seconds, it logs a
 // warning, continues, and tries again.
 //
-// The errors are those of Subscription.All, except for deleted records. If one comes before the current values, it is the last.
+// The errors are those of Subscription.All, except for deleted records. If one comes before the current values, it is
+// the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
 	if len(keys) > 0 {
 		return kv.WatchKeys(ctx, keys)
@@ -375,8 +388,14 @@ func (kv *KV) subscribe(ctx context.Context) (*stream, *Subscription, error) {
 }
 
 func (st *stream) entryOf(r *Record) KVEntry {
-	return KVEntry{Key: string(r.Key), Value: bytes.Clone(r.Value), Revision: st.revision(r.Key, r.Partition, r.Offset),
-		Time: r.Time(), Deleted: deletes(r), Partition: r.Partition}
+	return KVEntry{
+		Key:       string(r.Key),
+		Value:     bytes.Clone(r.Value),
+		Revision:  st.revision(r.Key, r.Partition, r.Offset),
+		Time:      r.Time(),
+		Deleted:   deletes(r),
+		Partition: r.Partition,
+	}
 }
 
 // deletes reports whether a record deletes its key.

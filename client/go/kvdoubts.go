@@ -7,28 +7,31 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The pauses between the comparisons of a running watch.
+// The pauses between the comparisons of a running watch with its bucket.
 const (
-	shortestRest = time.Second
-	longestRest  = 5 * time.Second
-	restFactor   = 4                // the rest is so many times as long as the comparison was
+	minPause     = time.Second
+	maxPause     = 5 * time.Second
+	pauseFactor  = 4                // a pause is this many times as long as the last comparison took
 	longestRetry = 30 * time.Second // after comparisons have failed
 
 	// recheckAfter is for nodes that send no REMOVALS: half the time for which a bucket keeps a tombstone.
 	recheckAfter = 12 * time.Hour
 )
 
-// doubts says in which partitions a watch may have keys that are gone, and when to compare them.
+// doubts tracks in which partitions a KV watch may be out of date, and schedules the comparisons that fix that.
+//
+// A key can vanish without a tombstone, for example by retention or a purge. The node then sends only a notice
+// (REMOVALS), and the partition is in doubt until the watch has listed its keys and compared them with its own.
 type doubts struct {
 	stream     uint64                   // the ID of the bucket
 	known      map[uint32]wire.Removals // the last notice of each partition
-	partitions map[uint32]bool
-	all        bool
-	scattered  bool          // a removal in one partition concerns all
-	maxAge     time.Duration // as in wire.Removals
-	blind      bool          // a node has sent no REMOVALS since the last comparison
+	partitions map[uint32]bool          // the partitions in doubt
+	all        bool                     // all partitions are in doubt
+	scattered  bool                     // a key may be in any partition, so a removal in one puts all in doubt
+	maxAge     time.Duration            // as in wire.Removals
+	blind      bool                     // the watch has read from a node that is too old to send REMOVALS
 
-	notBefore time.Time
+	notBefore time.Time     // the earliest time for the next comparison
 	retry     time.Duration // the last pause after a failure; 0 after a success
 	recheckAt time.Time     // by the wall clock, which also runs while the machine sleeps
 }
@@ -37,7 +40,7 @@ func newDoubts(stream uint64) *doubts {
 	return &doubts{stream: stream, known: make(map[uint32]wire.Removals), partitions: make(map[uint32]bool), all: true}
 }
 
-// note takes a notice. hasBelow reports whether the watch has a value below an offset of its partition.
+// note handles a REMOVALS notice. hasBelow reports whether the watch has a value below an offset of a partition.
 func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset uint64) bool) {
 	if r.Stream != d.stream { // the bucket was created again
 		d.stream = r.Stream
@@ -59,14 +62,16 @@ func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset ui
 		d.all = true
 	}
 	if d.blind {
-		d.blind, d.all = false, true
+		d.blind = false
+		d.all = true
 	}
 	if d.retry > 0 { // the partition may be back
-		d.notBefore = earlier(d.notBefore, time.Now().Add(shortestRest))
+		d.notBefore = earlier(d.notBefore, time.Now().Add(minPause))
 	}
 }
 
-// noteValue takes the place of a new value. A node may still send records that it has reported as deleted.
+// noteValue puts a partition in doubt if a new value lies below its log start: a node may still send records that it
+// has already reported as deleted.
 func (d *doubts) noteValue(partition uint32, offset uint64) {
 	if offset < d.known[partition].LogStart {
 		d.partitions[partition] = true
@@ -100,10 +105,10 @@ func (s scope) has(partition uint32) bool { return s.all || s.partitions[partiti
 
 // scope returns the partitions that are in doubt.
 func (d *doubts) scope() scope {
-	return scope{d.all || d.scattered, maps.Clone(d.partitions)}
+	return scope{all: d.all || d.scattered, partitions: maps.Clone(d.partitions)}
 }
 
-// settle ends the doubts that a listing of s answers, if it begins now.
+// settle clears the doubts about the partitions in s. Call it just before listing their keys.
 func (d *doubts) settle(s scope) {
 	maps.DeleteFunc(d.partitions, func(partition uint32, _ bool) bool { return s.has(partition) })
 	if s.all {
@@ -112,17 +117,17 @@ func (d *doubts) settle(s scope) {
 	}
 }
 
-// succeeded notes the end of a comparison, which has taken some time.
+// succeeded schedules the pause after a comparison that took the given time.
 func (d *doubts) succeeded(took time.Duration) {
 	d.retry = 0
-	d.notBefore = time.Now().Add(min(max(restFactor*took, shortestRest), longestRest))
+	d.notBefore = time.Now().Add(min(max(pauseFactor*took, minPause), maxPause))
 }
 
-// failed has the comparison of s repeated later.
+// failed puts the partitions in s back in doubt, and schedules a retry with backoff.
 func (d *doubts) failed(s scope) {
 	d.all = d.all || s.all
 	maps.Copy(d.partitions, s.partitions)
-	d.retry = min(max(2*d.retry, shortestRest), longestRetry)
+	d.retry = min(max(2*d.retry, minPause), longestRetry)
 	d.notBefore = time.Now().Add(d.retry)
 }
 

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// expiries has the values that a watch has yielded and that have a time to live. A node sends no record when such a time ends, so the watch
-// looks after it. It is a heap, with the next value to expire on top.
+// expiries tracks when the values that a KV watch has yielded expire, by their TTL or by retention. A node sends no
+// record at that moment, so the watch yields the deletion itself. It is a heap, with the next value to expire on top.
 type expiries struct {
 	all    []*expiry
 	byKey  map[string]*expiry
@@ -26,10 +26,11 @@ func newExpiries() *expiries {
 }
 
 const (
-	// expiryPause is how long a watch waits before it asks whether a value has expired. In a busy store, later records tell it meanwhile.
+	// expiryPause is how long after the expiry a watch asks the node about it. In a busy bucket, later records prove
+	// the expiry meanwhile, and save the request.
 	expiryPause = 100 * time.Millisecond
-	// expiryPatience is how long it waits for the answer. After that it believes the clock of this machine.
-	expiryPatience = 2 * time.Second
+	// expiryCheckTimeout is how long the watch waits for the answer. After that it trusts the clock of this machine.
+	expiryCheckTimeout = 2 * time.Second
 )
 
 func (x *expiries) Len() int           { return len(x.all) }
@@ -53,7 +54,8 @@ func (x *expiries) Pop() any {
 	return e
 }
 
-// note takes the next value of a key, which expires after its TTL or maxAge. It reports whether that is before all others.
+// note schedules the expiry of a key's new value, after its TTL or maxAge, whichever is shorter. It reports whether the
+// value is now the first to expire.
 func (x *expiries) note(key string, v watchedValue, maxAge time.Duration) (first bool) {
 	x.forget(key)
 	life := v.ttl
@@ -91,10 +93,11 @@ func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool)
 		return deletion, false
 	}
 	e := heap.Pop(x).(*expiry)
+	// If the partition already has a record from after the expiry, the cluster's clock has passed it. Otherwise ask.
 	if !e.deletion.Time.After(x.stored[e.deletion.Partition]) {
 		return e.deletion, true
 	}
-	asking, cancel := context.WithTimeout(ctx, expiryPatience)
+	asking, cancel := context.WithTimeout(ctx, expiryCheckTimeout)
 	defer cancel()
 	newest, err := kv.newest(asking, e.deletion.Key)
 	// If keys are scattered, the node returns an expired value as a tombstone with the same revision.

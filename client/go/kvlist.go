@@ -21,17 +21,21 @@ type listing struct {
 	oneSubject bool // a node without wire.FeatureBuckets has left out the other subjects of the bucket
 }
 
-var allKeys = keyChoice{func([]byte) bool { return true }, func(uint32) bool { return true }}
+var allKeys = keyChoice{
+	key:       func([]byte) bool { return true },
+	partition: func(uint32) bool { return true },
+}
 
 // liveKeys returns the chosen keys that have a value.
 func (kv *KV) liveKeys(ctx context.Context, chosen keyChoice) (listing, error) {
-	for again := false; ; again = true {
+	for again := false; ; again = true { // at most two attempts
 		st, err := kv.stream(ctx)
 		if err != nil {
 			return listing{}, err
 		}
 		keys := make(map[string]keyVersion)
-		oneSubject, err := kv.list(ctx, st, chosen, true, func(r *Record, v keyVersion) {
+		const keysOnly = true
+		oneSubject, err := kv.list(ctx, st, chosen, keysOnly, func(r *Record, v keyVersion) {
 			if known, is := keys[string(r.Key)]; !is || v.replaces(known) {
 				keys[string(r.Key)] = v
 			}
@@ -43,17 +47,27 @@ func (kv *KV) liveKeys(ctx context.Context, chosen keyChoice) (listing, error) {
 			return listing{}, err
 		}
 		maps.DeleteFunc(keys, func(_ string, v keyVersion) bool { return v.deleted })
-		return listing{keys, oneSubject}, nil
+		return listing{keys: keys, oneSubject: oneSubject}, nil
 	}
 }
 
-// list visits the newest record of each chosen key in each chosen partition, if the client may read its subject.
+// list calls visit with the newest record of each chosen key in each chosen partition, if the client may read its subject.
+// With keysOnly, the records have no values. For oneSubject, see listing.
 func (kv *KV) list(ctx context.Context, st *stream, chosen keyChoice, keysOnly bool,
 	visit func(*Record, keyVersion)) (oneSubject bool, err error) {
 	for partition := range uint32(len(*st.producers.Load())) {
-		m := wire.Fetch{Stream: st.id, Partition: partition, MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable,
-			Filter: kv.name, Newest: true, KeysOnly: keysOnly, Bucket: true}
-		for more := chosen.partition(partition); more; {
+		m := wire.Fetch{
+			Stream:    st.id,
+			Partition: partition,
+			MaxBytes:  wire.MaxBatch,
+			Read:      wire.ReadLinearizable,
+			Filter:    kv.name,
+			Newest:    true,
+			KeysOnly:  keysOnly,
+			Bucket:    true,
+		}
+		more := chosen.partition(partition)
+		for more {
 			got, err := kv.c.read(ctx, st, &m)
 			if err != nil {
 				return false, err

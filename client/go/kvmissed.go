@@ -7,22 +7,28 @@ import (
 	"time"
 )
 
-// watchedValues has the keys that have a value as far as a watch knows. A key can go without a tombstone that the watch
-// gets, so the watch compares them with those of the bucket.
+// watchedValues holds the keys that a KV watch believes to have a value. A key can vanish without the watch receiving a
+// tombstone, so the watch compares this set with a listing of the bucket, and yields the changes that it has missed.
 type watchedValues map[string]watchedValue
 
+// watchedValue identifies the record with a key's current value.
 type watchedValue struct {
 	revision     uint64
 	partition    uint32
 	offset       uint64
 	stored       int64 // Unix ms
 	ttl          time.Duration
-	otherSubject bool // not the name of the bucket
+	otherSubject bool // the record's subject is not the name of the bucket
 }
 
 func watchedValueOf(r *Record, revision uint64) watchedValue {
-	v := watchedValue{revision: revision, partition: r.Partition, offset: r.Offset, stored: r.stored,
-		otherSubject: r.Subject != r.Stream}
+	v := watchedValue{
+		revision:     revision,
+		partition:    r.Partition,
+		offset:       r.Offset,
+		stored:       r.stored,
+		otherSubject: r.Subject != r.Stream,
+	}
 	if r.raw != nil {
 		v.ttl = time.Duration(r.raw.TTL()) * time.Millisecond
 	}
@@ -47,13 +53,13 @@ func (w watchedValues) hasBelow(partition uint32, offset uint64) bool {
 // missedChange is a difference between a watch and a listing.
 type missedChange struct {
 	listed *keyVersion // the value that the watch lacks; nil if the key is gone
-	record *Record     // that value; nil until readValues, and if it is gone by then
+	record *Record     // the record of that value; nil until readValues, and if it is gone by then
 }
 
 // missedChanges has the differences by key.
 type missedChanges map[string]missedChange
 
-// differences lists the chosen keys of the bucket, and returns those that the watch has with another value or none.
+// differences lists the chosen keys of the bucket, and returns the keys that are gone, new or changed compared with w.
 func (w watchedValues) differences(ctx context.Context, kv *KV, chosen keyChoice) (missedChanges, error) {
 	listed, err := kv.liveKeys(ctx, chosen)
 	if errors.Is(err, ErrUnsupported) { // the stream is not compacted
@@ -89,7 +95,7 @@ func (m missedChanges) partitionsWithValues() map[uint32]bool {
 	return partitions
 }
 
-// readValues reads the values that the watch lacks, as after its client has got the permission for another subject.
+// readValues reads the values that the watch lacks, for example after its client got the permission for another subject.
 func (m missedChanges) readValues(ctx context.Context, kv *KV) error {
 	st, err := kv.stream(ctx)
 	if err != nil {
@@ -99,7 +105,8 @@ func (m missedChanges) readValues(ctx context.Context, kv *KV) error {
 		key:       func(key []byte) bool { return m[string(key)].listed != nil },
 		partition: scope{partitions: m.partitionsWithValues()}.has,
 	}
-	_, err = kv.list(ctx, st, chosen, false, func(r *Record, v keyVersion) {
+	const keysOnly = false
+	_, err = kv.list(ctx, st, chosen, keysOnly, func(r *Record, v keyVersion) {
 		if change := m[string(r.Key)]; v == *change.listed {
 			change.record = r
 			m[string(r.Key)] = change

@@ -10,7 +10,7 @@ import (
 // read. The node then sends REMOVALS to the subscription of a watch, after all records that it had read before. The
 // iteration yields it in the place of an error, and the watch compares its keys with those of the partition.
 
-// bucketOption makes a subscription that of a watch.
+// bucketOption is the internal option of Subscribe for a KV watch. It asks the nodes for REMOVALS.
 type bucketOption struct{}
 
 func (bucketOption) subscribe(c *subscribeConfig) { c.bucket = true }

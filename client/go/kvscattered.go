@@ -10,6 +10,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// Normally all records of a key are in the partition that its hash selects. Kafka clients use another hash, so after one
+// has written to a KV bucket, a key may have records in several partitions: the keys are "scattered". This file reads and
+// writes keys in such a bucket.
+
 // keyVersion orders the records of a key, which may be in several partitions if Kafka clients write to the stream.
 type keyVersion struct {
 	keyorder.Version
@@ -23,7 +27,7 @@ type placedEntry struct {
 	keyVersion
 }
 
-// rank is keyorder.Rank.
+// rank returns the keyorder.Rank of a partition for a key, which depends on the partition that the key's hash selects.
 func (st *stream) rank(key []byte, partition uint32) uint32 {
 	p, err := st.producer(st.name, key)
 	if err != nil {
@@ -32,13 +36,18 @@ func (st *stream) rank(key []byte, partition uint32) uint32 {
 	return keyorder.Rank(partition, p.partition)
 }
 
-// revision tells equal offsets of different partitions apart. It stays below 2^53, for readers of JSON.
+// revision returns the revision of a record: its offset, with the rank in the high bits, so that equal offsets in
+// different partitions differ. It stays below 2^53, for readers of JSON.
 func (st *stream) revision(key []byte, partition uint32, offset uint64) uint64 {
 	return uint64(st.rank(key, partition))<<40 + offset
 }
 
 func (st *stream) versionOf(r *Record) keyVersion {
-	v := keyVersion{keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset}, r.Partition, deletes(r)}
+	v := keyVersion{
+		Version:   keyorder.Version{Stored: r.stored, Rank: st.rank(r.Key, r.Partition), Offset: r.Offset},
+		partition: r.Partition,
+		deleted:   deletes(r),
+	}
 	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == keyorder.Replaced {
 		v.Stored = 0
 	}
@@ -67,9 +76,11 @@ func (kv *KV) forget(st *stream) {
 // lookupsAtOnce is how many partitions one call asks at the same time.
 const lookupsAtOnce = 16
 
-// everywhere returns up to n entries of a key from each partition, the oldest first. next is where a change of the key
-// belongs: the partition of the newest entry, or that of the error; nil if there is neither.
-func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) (all []placedEntry, next *producer, err error) {
+// readAllPartitions returns up to n entries of a key from each partition, the oldest first. next is the producer for the
+// key's next change: that of the partition with the newest entry, or with the error. It is nil if there is neither.
+func (kv *KV) readAllPartitions(
+	ctx context.Context, st *stream, key string, n uint32,
+) (all []placedEntry, next *producer, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var (
@@ -111,7 +122,7 @@ func (kv *KV) everywhere(ctx context.Context, st *stream, key string, n uint32) 
 // putScattered stores m after the newest record of its key. A tombstone also goes to the other partitions that have a
 // value, for Kafka consumers that read only one of them.
 func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision uint64, err error) {
-	all, next, err := kv.everywhere(ctx, st, string(m.Key), 1)
+	all, next, err := kv.readAllPartitions(ctx, st, string(m.Key), 1)
 	if errors.Is(err, ErrUnknownStream) {
 		kv.forget(st)
 		return kv.publish(ctx, m)
@@ -122,8 +133,16 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 	deleting := len(m.Value) == 0 && slices.ContainsFunc(m.Headers, func(h Header) bool { return h.Name == deletedHeader })
 	for _, e := range all {
 		if deleting && !e.Deleted && e.partition != next.partition {
-			tombstone := Message{Subject: m.Subject, Key: m.Key, Headers: []Header{{Name: deletedHeader, Value: []byte(keyorder.Replaced)}}}
-			_, err := kv.putIn(ctx, st, tombstone, terms{key: wire.KeyAt, offset: e.Offset, in: (*st.producers.Load())[e.partition]})
+			tombstone := Message{
+				Subject: m.Subject,
+				Key:     m.Key,
+				Headers: []Header{{Name: deletedHeader, Value: []byte(keyorder.Replaced)}},
+			}
+			_, err := kv.putIn(ctx, st, tombstone, terms{
+				key:    wire.KeyAt,
+				offset: e.Offset,
+				in:     (*st.producers.Load())[e.partition],
+			})
 			refusal, refused := errors.AsType[*Error](err)
 			changedMeanwhile := refused && refusal.Code == wire.CodeKeyChanged
 			if err != nil && !changedMeanwhile {
@@ -134,11 +153,14 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 	return kv.putIn(ctx, st, m, terms{in: next, id: wire.IDOf(m.ID)})
 }
 
-// putScatteredIf is putIf. The node checks the condition in the partition that has the newest record of the key.
-func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may func(*KVEntry) error) (revision uint64, err error) {
+// putScatteredIf does what putIf does, for scattered keys. The node checks the condition in the partition with the
+// key's newest record.
+func (kv *KV) putScatteredIf(
+	ctx context.Context, st *stream, m Message, may func(*KVEntry) error,
+) (revision uint64, err error) {
 	free := terms{key: wire.KeyFree}
 	for attempt := 0; ; attempt++ {
-		all, next, err := kv.everywhere(ctx, st, string(m.Key), 1)
+		all, next, err := kv.readAllPartitions(ctx, st, string(m.Key), 1)
 		if err != nil {
 			return 0, err
 		}
@@ -167,6 +189,7 @@ func (kv *KV) putScatteredIf(ctx context.Context, st *stream, m Message, may fun
 	}
 }
 
+// putIn publishes m to the partition t.in, or to that of its key if t.in is nil, and returns its revision.
 func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revision uint64, err error) {
 	if t.in == nil {
 		t.in, err = st.producer(kv.name, m.Key)
@@ -181,11 +204,13 @@ func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revisi
 	return st.revision(m.Key, ack.Partition, ack.Offset), nil
 }
 
-// keyOrder chooses the records of a watch. Partitions arrive in any order, so a record may follow a newer one of its key.
+// keyOrder drops the outdated records of a watch. Partitions arrive in any order, so a record may arrive after a newer
+// one of the same key.
 type keyOrder struct {
-	stream        *stream
-	wanted        func(key []byte) bool
-	live          bool // the watch has the current values
+	stream *stream
+	wanted func(key []byte) bool
+	live   bool // the watch has the current values
+	// recent, older: the newest version of each key; in a live watch, recent replaces older when it is full.
 	recent, older map[string]keyVersion
 }
 

@@ -25,14 +25,22 @@ type watcher struct {
 
 func newWatcher(kv *KV, st *stream, sub *Subscription, wanted func(key []byte) bool) *watcher {
 	order := &keyOrder{stream: st, wanted: wanted, recent: make(map[string]keyVersion)}
-	return &watcher{kv: kv, sub: sub, order: order, expiring: newExpiries(), values: make(watchedValues), doubts: newDoubts(st.id)}
+	return &watcher{
+		kv:       kv,
+		sub:      sub,
+		order:    order,
+		expiring: newExpiries(),
+		values:   make(watchedValues),
+		doubts:   newDoubts(st.id),
+	}
 }
 
 // present reads what the subscription has now, and returns the value of each wanted key.
 func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err error) {
 	present = make(map[string]KVEntry)
 	_, unanswered := w.compare(ctx, w.doubts.scope(), func(e KVEntry, failure error) bool {
-		if err = failure; e.Deleted {
+		err = failure
+		if e.Deleted {
 			delete(present, e.Key)
 		} else if err == nil {
 			present[e.Key] = e
@@ -61,7 +69,8 @@ func (w *watcher) follow(ctx context.Context, yield func(KVEntry, error) bool) {
 
 var errWatchDue = errors.New("tidewire: a watch has to look for values that are gone")
 
-// changes yields entries until follow may have work, or must wait for another time. It reports whether the watch continues.
+// changes yields entries until a value may have expired, a comparison may be due, or the time of either has changed. It
+// reports whether the watch continues.
 func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
 	due := earlier(w.expiring.next(), w.doubts.next())
 	if !due.IsZero() {
@@ -138,7 +147,7 @@ func (w *watcher) forget(key string) {
 	w.expiring.forget(key)
 }
 
-// recheck is compare for a running watch, which continues if that fails.
+// recheck runs compare for a watch that has already yielded its initial values. After a failure it schedules a retry.
 func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
 	began := time.Now()
 	doubted := w.doubts.scope()
@@ -148,7 +157,8 @@ func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) 
 		return more
 	}
 	if ctx.Err() == nil && w.doubts.retry == 0 {
-		w.kv.c.cfg.logger.Warn("a watch could not look for deletions that it has missed, and tries again later", "bucket", w.kv.name, "error", err)
+		w.kv.c.cfg.logger.Warn("a watch could not look for deletions that it has missed, and tries again later",
+			"bucket", w.kv.name, "error", err)
 	}
 	w.doubts.failed(doubted)
 	return more
@@ -165,8 +175,8 @@ func (w *watcher) compare(ctx context.Context, in scope, yield func(KVEntry, err
 	if !w.order.live && len(w.values) == 0 {
 		return true, nil
 	}
-	err = w.ask(ctx, func(ctx context.Context) (err error) {
-		w.missed, err = w.values.differences(ctx, w.kv, keyChoice{w.order.wanted, in.has})
+	err = w.withStallTimeout(ctx, func(ctx context.Context) (err error) {
+		w.missed, err = w.values.differences(ctx, w.kv, keyChoice{key: w.order.wanted, partition: in.has})
 		return err
 	})
 	if len(w.missed) == 0 {
@@ -177,7 +187,8 @@ func (w *watcher) compare(ctx context.Context, in scope, yield func(KVEntry, err
 		return more, err
 	}
 	if len(w.missed.partitionsWithValues()) > 0 {
-		if err := w.ask(ctx, func(ctx context.Context) error { return w.missed.readValues(ctx, w.kv) }); err != nil {
+		readValues := func(ctx context.Context) error { return w.missed.readValues(ctx, w.kv) }
+		if err := w.withStallTimeout(ctx, readValues); err != nil {
 			return true, err
 		}
 		if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
@@ -209,7 +220,7 @@ func (w *watcher) yieldMissed(yield func(KVEntry, error) bool) (more bool) {
 func (w *watcher) catchUp(ctx context.Context, in scope, yield func(KVEntry, error) bool) (more bool, err error) {
 	chosen := func(stream string, partition uint32) bool { return stream == w.kv.name && in.has(partition) }
 	more = true
-	err = w.ask(ctx, func(ctx context.Context) error {
+	err = w.withStallTimeout(ctx, func(ctx context.Context) error {
 		for rec, err := range w.sub.catchUp(ctx, chosen) {
 			switch {
 			case err == nil:
@@ -230,16 +241,16 @@ func (w *watcher) catchUp(ctx context.Context, in scope, yield func(KVEntry, err
 	return more, err
 }
 
-// recheckPatience is how long a running watch delays its changes for a partition that does not answer.
-const recheckPatience = 5 * time.Second
+// recheckTimeout is how long a running watch delays its changes for a partition that does not answer.
+const recheckTimeout = 5 * time.Second
 
 var errSilentPartition = errors.New("tidewire: a partition does not answer")
 
-// ask runs a step of compare. Only a new watch waits for a partition that is down.
-func (w *watcher) ask(ctx context.Context, step func(context.Context) error) error {
+// withStallTimeout runs a step of compare. A running watch gives up on a partition that is down; a new watch waits.
+func (w *watcher) withStallTimeout(ctx context.Context, step func(context.Context) error) error {
 	if w.order.live {
 		var cancel context.CancelFunc
-		ctx, cancel = link.WithStallTimeout(ctx, recheckPatience, errSilentPartition)
+		ctx, cancel = link.WithStallTimeout(ctx, recheckTimeout, errSilentPartition)
 		defer cancel()
 	}
 	return step(ctx)

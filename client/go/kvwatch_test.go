@@ -158,9 +158,9 @@ func TestWatchContinuesIfItCannotListTheKeys(t *testing.T) {
 				p.metadata(ordersEndingAt(4))
 			}
 			p.next(unanswered)
-			time.Sleep(recheckPatience + shortestRest/2)
+			time.Sleep(recheckTimeout + minPause/2)
 			p.send(recordsFrame(corr, 0, 4, 5, keysBatch("late")))
-			time.Sleep(shortestRest)
+			time.Sleep(minPause)
 			p.metadata(ordersEndingAt(5))
 			p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 3, 5, keysBatch("stays", "late")))
 			p.metadata(ordersEndingAt(5))
@@ -195,7 +195,7 @@ func TestWatchListsOnlyAfterARemoval(t *testing.T) {
 		p.send(recordsFrame(p.next(wire.OpFetch).Corr, 0, 1, 2, keysBatch("erased")))
 		wantAtOnce("erased false <nil>")
 
-		time.Sleep(longestRest)
+		time.Sleep(maxPause)
 		state.LogStart = 1 // retention has taken no value
 		p.send(state.AppendTo(nil, corr))
 		p.send(recordsFrame(corr, 0, 2, 3, keysBatch("stays")))

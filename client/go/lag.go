@@ -33,9 +33,11 @@ type PartitionLag struct {
 // Errors: the error that has ended the consumer, and that of ctx.
 func (c *Consumer) Lag(ctx context.Context) (Lag, error) { return c.m.lag(ctx, c.commitLocked) }
 
-// Lag is Consumer.Lag for a queue. It counts the records that workers have not acked yet, but not those that are not due.
+// Lag does for a queue what Consumer.Lag does. It counts the records that workers have not acked yet, but not those
+// that are not due.
 func (q *Queue) Lag(ctx context.Context) (Lag, error) { return q.m.lag(ctx, q.flushLocked) }
 
+// lag sends the pending commits or acks with flushLocked, and then adds up the lag of all partitions.
 func (m *member) lag(ctx context.Context, flushLocked func()) (Lag, error) {
 	m.mu.Lock()
 	flushLocked()
@@ -58,7 +60,13 @@ func (m *member) lag(ctx context.Context, flushLocked func()) (Lag, error) {
 		if b.Oldest != 0 {
 			lag.Oldest = earlier(lag.Oldest, time.UnixMilli(int64(b.Oldest)))
 		}
-		lag.Partitions = append(lag.Partitions, PartitionLag{parts[i].stream.name, parts[i].number, b.Records, b.Committed, b.HighWatermark})
+		lag.Partitions = append(lag.Partitions, PartitionLag{
+			Stream:        parts[i].stream.name,
+			Partition:     parts[i].number,
+			Records:       b.Records,
+			Committed:     b.Committed,
+			HighWatermark: b.HighWatermark,
+		})
 	}
 	return lag, nil
 }
@@ -77,7 +85,7 @@ func (p *memberPart) askLag(ctx context.Context, b *wire.Backlog) error {
 		if err == nil {
 			return publicError(b.Decode(frames[0].Body))
 		}
-		if err = p.m.c.retry(ctx, attempt, false, err); err != nil {
+		if err = p.m.c.retry(ctx, attempt, repeatable, err); err != nil {
 			return err
 		}
 	}
@@ -88,7 +96,8 @@ func (p *memberPart) askLag(ctx context.Context, b *wire.Backlog) error {
 func (p *memberPart) settledSession(ctx context.Context) (*memberSession, error) {
 	var s *memberSession
 	var sent uint64
-	for m := p.m; ; {
+	m := p.m
+	for {
 		m.mu.Lock()
 		if p.session != s && p.session != nil {
 			s = p.session

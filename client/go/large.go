@@ -7,7 +7,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// framing is more than a batch has besides the cost of its only record, in bytes.
+// A record above wire.MaxBatch travels alone in a large batch. The producer first sends ANNOUNCE, and sends the batch only
+// when the node has reserved memory for it and has answered with CONTINUE.
+
+// framing is an upper bound of the bytes that a batch needs in addition to the cost of its only record.
 const framing = 64
 
 // checkSize returns ErrTooLarge if a stream does not take a record of this cost. The limit may have risen, so the
@@ -53,11 +56,16 @@ func (p *producer) announceLocked(s *session, b *batch, frame []byte) {
 	var rec wire.Record
 	it := header.Iterate(raw)
 	it.Next(&rec)
-	p.announced = announcement{b, frame}
-	s.cn.out.add(wire.Announce{Sequence: b.first, RecordBytes: uint32(rec.Size()), BodyBytes: uint32(len(frame) - wire.HeaderBytes)}.AppendTo(nil, s.corr))
+	p.announced = announcement{batch: b, frame: frame}
+	announce := wire.Announce{
+		Sequence:    b.first,
+		RecordBytes: uint32(rec.Size()),
+		BodyBytes:   uint32(len(frame) - wire.HeaderBytes),
+	}
+	s.cn.out.add(announce.AppendTo(nil, s.corr))
 }
 
-// continued handles CONTINUE.
+// continued handles CONTINUE: it sends the announced batch, and then the batches that waited behind it.
 func (p *producer) continued(s *session) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,14 +18,16 @@ type backwardSearch struct {
 	filter     string
 	start, end uint64 // start rises if retention removes records meanwhile
 
-	// The search passes lost records, which may have matched.
+	// The search skips lost records, but notes them, because they may have matched.
 	losses map[uint64]*Error // by their end
 	lostAt uint64            // the lowest offset that it has found lost
 }
 
 // startOfLast returns where a reader of the last n matching records in [start, end) begins. If some of them may be lost,
 // that is at the loss, so the reader is told.
-func (c *Client) startOfLast(ctx context.Context, st *stream, partition uint32, filter string, n, start, end uint64) (uint64, error) {
+func (c *Client) startOfLast(
+	ctx context.Context, st *stream, partition uint32, filter string, n, start, end uint64,
+) (uint64, error) {
 	s := backwardSearch{c: c, stream: st, partition: partition, filter: filter, start: start, end: end}
 	at, lacking, err := s.last(ctx, n)
 	if lacking > 0 && s.losses != nil {
@@ -38,14 +40,15 @@ func (c *Client) startOfLast(ctx context.Context, st *stream, partition uint32, 
 // first step is small, because there usually is a match near the end.
 const (
 	firstStep = 256
-	mostStep  = 64 << 10
+	maxStep   = 64 << 10
 )
 
-// last returns the offset of the n-th last match. If there are fewer, it returns the first match, or end if there is
-// none, and how many are lacking. It reads in growing steps.
+// last returns the offset of the n-th last match, and reads backwards in growing steps to find it. If there are fewer
+// matches, it returns the first one, or s.end if there is none, and lacking says how many are missing.
 func (s *backwardSearch) last(ctx context.Context, n uint64) (at, lacking uint64, err error) {
-	at, high := s.end, s.end
-	for step := uint64(firstStep); n > 0 && high > s.start; step = min(4*step, mostStep) {
+	at = s.end
+	high := s.end
+	for step := uint64(firstStep); n > 0 && high > s.start; step = min(4*step, maxStep) {
 		low := high - min(step, high-s.start)
 		found, err := s.matching(ctx, low, high)
 		if err != nil {
@@ -56,8 +59,10 @@ func (s *backwardSearch) last(ctx context.Context, n uint64) (at, lacking uint64
 			n -= take
 		}
 		high = low
-		if len(found) == 0 && step == mostStep { // a recovery skips very many offsets
-			high = offsets.GapStart(s.start, high, mostStep, func(from, to uint64) bool { return s.noneMatch(ctx, from, to) })
+		if len(found) == 0 && step == maxStep { // a recovery skips very many offsets
+			high = offsets.GapStart(s.start, high, maxStep, func(from, to uint64) bool {
+				return s.noneMatch(ctx, from, to)
+			})
 		}
 	}
 	return at, n, nil
@@ -65,8 +70,15 @@ func (s *backwardSearch) last(ctx context.Context, n uint64) (at, lacking uint64
 
 // fetch reads from a replica that has all records below end.
 func (s *backwardSearch) fetch(ctx context.Context, from uint64, maxBytes uint32) (*part, error) {
-	got, err := s.c.read(ctx, s.stream, &wire.Fetch{Stream: s.stream.id, Partition: s.partition, Filter: s.filter,
-		Start: wire.Start{From: wire.FromOffset, Value: from}, MaxBytes: maxBytes, Read: wire.ReadMinOffset, MinOffset: s.end - 1})
+	got, err := s.c.read(ctx, s.stream, &wire.Fetch{
+		Stream:    s.stream.id,
+		Partition: s.partition,
+		Filter:    s.filter,
+		Start:     wire.Start{From: wire.FromOffset, Value: from},
+		MaxBytes:  maxBytes,
+		Read:      wire.ReadMinOffset,
+		MinOffset: s.end - 1,
+	})
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
 		if s.losses == nil {
 			s.losses = make(map[uint64]*Error)
@@ -110,14 +122,16 @@ func (s *backwardSearch) matching(ctx context.Context, from, to uint64) ([]uint6
 			return nil, fmt.Errorf("tidewire: %s/%d from offset %d: %w", s.stream.name, s.partition, from, publicError(err))
 		}
 		if got.Next <= from {
-			return nil, protocolError("the answer to a FETCH from offset %d continues at %d, but the partition ends at %d", from, got.Next, s.end)
+			return nil, protocolError("the answer to a FETCH from offset %d continues at %d, but the partition ends at %d",
+				from, got.Next, s.end)
 		}
 		from = got.Next
 	}
 	return m.found, nil
 }
 
-// matcher collects the offsets of records that match filter. It decodes a batch only if its records have different subjects, or if some are gone.
+// matcher collects the offsets of records that match filter. It decodes a batch only if its records have different
+// subjects, or if some are gone.
 type matcher struct {
 	filter  string
 	found   []uint64
@@ -168,7 +182,8 @@ func (m *matcher) batch(b *wire.Batch, base, from, to uint64) error {
 		m.scratch = raw
 	}
 	it := b.Iterate(raw)
-	for rec := (wire.Record{}); it.Next(&rec); {
+	var rec wire.Record
+	for it.Next(&rec) {
 		if at := base + uint64(rec.OffsetDelta); at >= from && at < to && wire.Match(m.filter, rec.Subject) {
 			m.found = append(m.found, at)
 		}

@@ -16,11 +16,13 @@ import (
 
 // outOfDate reports whether the node that sent top says that the client should ask another one.
 func outOfDate(top *wire.Topology) bool {
-	return slices.ContainsFunc(top.Nodes, func(n wire.NodeInfo) bool { return n.Bits&wire.NodeSelf != 0 && n.Bits&wire.NodeDraining != 0 })
+	return slices.ContainsFunc(top.Nodes, func(n wire.NodeInfo) bool {
+		return n.Bits&wire.NodeSelf != 0 && n.Bits&wire.NodeDraining != 0
+	})
 }
 
-// leave makes the connection to another node the main one, if that is cn. It leaves out the nodes in tried. It returns false if cn stays the
-// main connection, because no other node answers.
+// leave moves the main connection from cn to another node, other than those in tried. It reports whether cn has stopped
+// being the main connection, which is false if no other node answers.
 func (c *Client) leave(ctx context.Context, cn *conn, tried ...uint64) bool {
 	if !c.topology.hasSeveralNodes() { // the node may have refused the first request of this client
 		if frames, err := cn.call(ctx, (&wire.Metadata{Select: wire.SelectAll}).AppendTo); err == nil {
@@ -54,7 +56,7 @@ func (c *Client) isMain(cn *conn) bool {
 	return c.current == cn
 }
 
-// nodesAfter returns the other nodes in this client's own order, beginning after the node left.
+// nodesAfter returns all nodes except left, in this client's own random order, rotated to begin after left.
 func (c *Client) nodesAfter(left uint64) []uint64 {
 	nodes := slices.SortedFunc(maps.Keys(c.topology.addresses()), func(a, b uint64) int {
 		return cmp.Compare(maphash.Comparable(c.seed, a), maphash.Comparable(c.seed, b))

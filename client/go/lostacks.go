@@ -6,18 +6,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// maxLostSessions is of how many sessions a partition remembers the lost acks.
+// maxLostSessions is how many ended sessions a partition remembers the unconfirmed acks of.
 const maxLostSessions = 16
 
-// answer is what a CONSUMED says about records.
+// answer is a queue worker's outcome (ack, nak, reject and so on) for a range of records, as sent in CONSUMED.
 type answer struct {
 	span
 	outcome wire.Outcome
-	refused bool
-	failure *jobFailure // of a Nak or a Reject
+	refused bool        // the node has refused it
+	failure *jobFailure // set for a Nak or a Reject
 }
 
-// jobFailure is what it takes to send a Nak or a Reject to another leader.
+// jobFailure has what the client needs to send a Nak or a Reject again, to another leader.
 type jobFailure struct {
 	wire.Consumed
 	deliveries uint32
@@ -26,15 +26,17 @@ type jobFailure struct {
 func answerOf(c wire.Consumed) answer {
 	return answer{span: span{c.Offset, c.Offset + c.Count}, outcome: c.Outcome}
 }
+
 func ackOf(r span) answer { return answer{span: r, outcome: wire.OutcomeDone} }
 
 // final reports whether the records are not redelivered once the answer is stored.
 func (a answer) final() bool { return a.outcome == wire.OutcomeDone || a.outcome == wire.OutcomeReject }
 
-// lostAcks are the acks that one session has not settled. The client repeats them if the records are redelivered.
+// lostAcks are the acks that the node had not confirmed when their session ended. If the node redelivers these records,
+// the client acks them again by itself.
 type lostAcks struct {
 	offsets spans
-	until   int64 // the records were stored by this time. After a restore, later ones can have their offsets
+	until   int64 // the records were stored by this time, Unix ms; after a restore, newer ones can reuse their offsets
 
 	generation uint64 // of the session
 }
@@ -52,35 +54,40 @@ func (p *queuePart) lostLocked(s *memberSession, a answer) {
 	if a.outcome != wire.OutcomeDone {
 		return
 	}
-	i := slices.IndexFunc(p.again, func(l lostAcks) bool { return l.until == s.newest && l.generation == s.generation })
+	i := slices.IndexFunc(p.lostAcks, func(l lostAcks) bool { return l.until == s.newest && l.generation == s.generation })
 	if i < 0 {
-		p.again = append(p.again[max(0, len(p.again)+1-maxLostSessions):], lostAcks{until: s.newest, generation: s.generation})
-		i = len(p.again) - 1
+		p.lostAcks = append(p.lostAcks[max(0, len(p.lostAcks)+1-maxLostSessions):],
+			lostAcks{until: s.newest, generation: s.generation})
+		i = len(p.lostAcks) - 1
 	}
-	p.again[i].offsets.addBounded(a.span)
+	p.lostAcks[i].offsets.addBounded(a.span)
 }
 
-// addBounded is add for a set that forgets its lowest ranges.
+// addBounded adds r, and then drops the lowest ranges if the set has too many.
 func (s *spans) addBounded(r span) {
 	s.add(r)
-	*s = (*s)[max(0, len(*s)-maxAgain):]
+	*s = (*s)[max(0, len(*s)-maxAckRanges):]
 }
 
-// ackedBeforeLocked reports whether the application has acked all of r in an earlier session. stored is the time of these records.
+// ackedBeforeLocked reports whether the application has acked all of r in an earlier session. stored is the time of
+// these records.
 func (p *queuePart) ackedBeforeLocked(r span, stored int64) bool {
-	return slices.ContainsFunc(p.again, func(l lostAcks) bool {
+	return slices.ContainsFunc(p.lostAcks, func(l lostAcks) bool {
 		return stored <= l.until && l.holdsIn(p.session) && slices.Contains(l.offsets.within(r), r)
 	})
 }
 
-// sendAgainLocked repeats the lost acks in r, as far as the current session has shown that they mean the same records.
-// take acks the others. Records with a key must reach the application again, and again does not say which those are.
+// sendAgainLocked repeats the lost acks in r, as far as the current session has shown that the offsets still mean the same
+// records. Queue.take acks the rest when they are redelivered.
+//
+// It does nothing once the application has got a record with a key. Such records must reach the application again, and
+// the lost acks do not say which records had keys.
 func (p *queuePart) sendAgainLocked(r span) {
 	s := p.session
 	if s == nil || p.keyed {
 		return
 	}
-	for _, l := range p.again {
+	for _, l := range p.lostAcks {
 		if s.newest <= l.until && l.holdsIn(s) {
 			for _, part := range l.offsets.within(span{r.start, min(r.end, s.end)}) {
 				p.sendLocked(wire.Consumed{Offset: part.start, Count: part.end - part.start, Outcome: wire.OutcomeDone})
@@ -93,7 +100,7 @@ func (p *queuePart) sendAgainLocked(r span) {
 func (p *queuePart) lateLocked(a answer, count int) {
 	p.q.late += count
 	if a.final() {
-		p.doubts.addBounded(a.span)
-		p.unconfirmed = p.doubts.end()
+		p.unconfirmedAcks.addBounded(a.span)
+		p.unconfirmed = p.unconfirmedAcks.end()
 	}
 }

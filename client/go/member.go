@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// lookInterval is how often a member looks for new streams and partitions.
-	lookInterval = 5 * time.Second
-	// askAnyway is after how many such intervals it looks although the node tells of them. The node may be partitioned
-	// from the others.
+	// streamPollInterval is how often a member looks for new streams and partitions.
+	streamPollInterval = 5 * time.Second
+	// askAnyway is the number of such intervals after which the member looks even though a streamWatch reports new
+	// streams, because the watched node may be partitioned from the others.
 	askAnyway = 12
 	// defaultSession is how long a node waits for a member that it does not hear from, before it replaces the member.
 	defaultSession = 10 * time.Second
@@ -29,13 +29,13 @@ const (
 	firstCredit = 4 << 10
 )
 
-// member is this application's part in a consumer. It has a conversation with the leader of each partition that the
-// filter meets, and opens it again after a lost connection or a new leader. Consumer and Queue build on it.
+// member is this application's membership in a consumer group or queue. It has a session with the leader of each
+// partition that its filters match, and reopens it after a lost connection or a new leader. Consumer and Queue build on it.
 type member struct {
 	c           *Client
 	window      int64
 	room        link.Room // nil: the window does not grow
-	held        held
+	memory      frameMemory
 	joinAll     bool
 	firstJoin   wire.Join
 	ask         wire.Consume // what all CONSUME frames have in common
@@ -50,7 +50,7 @@ type member struct {
 	mu      sync.Mutex // taken before conn.mu
 	parts   map[partitionKey]*memberPart
 	begun   bool             // the member has found the partitions that exist
-	late    []*wire.Topology // streams that a node told of before that
+	late    []*wire.Topology // topology updates that arrived before begun was set
 	joined  bool             // a node has accepted the member
 	queue   []delivered      // frames and errors that the application has not taken
 	err     error            // the final error
@@ -59,16 +59,19 @@ type member struct {
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
 
 	allowances []*allowance // of the sessions that are ready
-	polling    int          // calls of Fetch that wait for answers to POLL; each frame with records is a change for them
+	// polling: calls of Fetch that wait for answers to POLL; while above 0, each frame with records signals changed.
+	polling int
 
 	declaration
 
 	reconfigured string // how joining has last changed the consumer, in the words of the node
-	undecided    string // why a leader could not tell whether it may make the consumer
+	undecided    string // the message of a leader that could not decide whether it may create the consumer
 }
 
 // newMember returns a member that has not joined yet.
-func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, filter string, cfg *consumeConfig) (*member, error) {
+func (c *Client) newMember(
+	ctx context.Context, kind wire.ConsumerKind, name, filter string, cfg *consumeConfig,
+) (*member, error) {
 	if err := wire.ValidConsumerName(name); err != nil {
 		return nil, publicError(err)
 	}
@@ -83,13 +86,18 @@ func (c *Client) newMember(ctx context.Context, kind wire.ConsumerKind, name, fi
 	if err := cfg.validate(kind); err != nil {
 		return nil, err
 	}
-	ask := wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session,
-		Rebalance: cmp.Or(cfg.handover, cfg.session, defaultSession)}
+	ask := wire.Consume{
+		Consumer:  name,
+		Member:    memberName(c.cfg.name),
+		Config:    cfg.settings,
+		Session:   cfg.session,
+		Rebalance: cmp.Or(cfg.handover, cfg.session, defaultSession),
+	}
 	return &member{
 		c:         c,
 		window:    int64(cfg.window),
 		room:      roomFor(ctx, cfg.fixed),
-		held:      held{link.MemoryOf(ctx)},
+		memory:    frameMemory{link.MemoryOf(ctx)},
 		joinAll:   cfg.joinAll,
 		firstJoin: cfg.join,
 		ask:       ask,
@@ -114,7 +122,8 @@ func memberName(application string) string {
 	return fmt.Sprintf("%.200s/%d/%08x", host, os.Getpid(), rand.Uint32())
 }
 
-// join makes the member known to the leaders. It returns when the first of them has accepted it, or when it waits for a stream.
+// join makes the member known to the leaders. It returns when the first of them has accepted it, or when it waits for a
+// stream.
 func (m *member) join(ctx context.Context, start wire.Start) error {
 	c := m.c
 	c.mu.Lock()
@@ -147,7 +156,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	for _, filter := range m.ask.Config.Filters {
 		c.watchStreams(ctx, filter)
 	}
-	for attempt := 0; ; {
+	attempt := 0
+	for {
 		m.mu.Lock()
 		ready := m.readyLocked()
 		changed := m.changed
@@ -180,25 +190,33 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 			undecided := m.undecided
 			m.mu.Unlock()
 			if undecided != "" {
-				return &Error{Code: wire.CodeUndecided, Message: undecided, Retriable: true, Transient: true, Err: context.Cause(ctx)}
+				return &Error{
+					Code:      wire.CodeUndecided,
+					Message:   undecided,
+					Retriable: true,
+					Transient: true,
+					Err:       context.Cause(ctx),
+				}
 			}
 			return m.c.cause(ctx)
 		}
 	}
 }
 
-// joinExisting joins the partitions that the filters match now. Without one, it only declares the consumer, and the
-// member waits. It asks again if only nodes that are out of date know none.
+// joinExisting joins the partitions that the filters match now. If there are none, it only declares the consumer, and
+// waits is true. It asks again if the nodes that report no partition are out of date.
 func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool, _ error) {
 	var refusal *Error
 	for attempt := 0; ; attempt++ {
-		found, doubt := false, false
+		found := false // a stream matches
+		doubt := false // a node that answered is out of date
 		for _, filter := range m.ask.Config.Filters {
 			top, err := m.joinMatching(ctx, filter, start)
 			if err != nil {
 				return false, refusal.explain(ctx, err)
 			}
-			found, doubt = found || len(top.Streams) > 0, doubt || outOfDate(top)
+			found = found || len(top.Streams) > 0
+			doubt = doubt || outOfDate(top)
 		}
 		m.mu.Lock()
 		m.start = nil
@@ -217,7 +235,7 @@ func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool
 			return true, nil
 		}
 		errors.As(err, &refusal)
-		if err = m.c.retry(ctx, attempt, false, err); err != nil {
+		if err = m.c.retry(ctx, attempt, repeatable, err); err != nil {
 			return false, refusal.explain(ctx, err)
 		}
 	}
@@ -233,7 +251,7 @@ func (m *member) joinMatching(ctx context.Context, filter string, start wire.Sta
 			m.joinNew(top, start)
 			return top, nil
 		}
-		if err = m.c.retry(ctx, attempt, false, err); err != nil {
+		if err = m.c.retry(ctx, attempt, repeatable, err); err != nil {
 			return nil, err
 		}
 	}
@@ -255,10 +273,10 @@ func (m *member) readyLocked() bool {
 	return true
 }
 
-// followStreams joins the partitions that are created later, for all members of the client. It ends when there is no
-// member left. While a node tells of them at once (streamWatch), it only asks now and then.
+// followStreams polls for new partitions and joins them, for all members of the client, until no member is left. For a
+// filter that has a streamWatch, it polls only rarely.
 func (c *Client) followStreams() {
-	again := time.NewTicker(lookInterval)
+	again := time.NewTicker(streamPollInterval)
 	defer again.Stop()
 	for round := 1; ; round++ {
 		select {
@@ -292,7 +310,7 @@ func (c *Client) followStreams() {
 			if watched[filter] && round%askAnyway != 0 {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(c.ctx, lookInterval)
+			ctx, cancel := context.WithTimeout(c.ctx, streamPollInterval)
 			top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: filter})
 			if err == nil && !watched[filter] {
 				c.watchStreams(ctx, filter)
@@ -369,7 +387,7 @@ func (m *member) endLocked(err error) {
 	m.changedLocked()
 }
 
-// sessions returns the sessions of all partitions.
+// sessionsLocked returns the sessions in which the leader has accepted the member.
 func (m *member) sessionsLocked() (all []*memberSession) {
 	for _, p := range m.parts {
 		if p.session != nil && p.session.ready {
@@ -398,7 +416,7 @@ func (m *member) takeLocked() delivered {
 	m.queue[0] = delivered{}
 	m.queue = m.queue[1:]
 	if s := d.session; d.lostBelow > 0 && s.live {
-		s.p.kind.noted(s, wire.Consumed{Offset: d.lostBelow - 1, Count: 1, Outcome: wire.OutcomeNoted})
+		s.p.kind.confirmLoss(s, wire.Consumed{Offset: d.lostBelow - 1, Count: 1, Outcome: wire.OutcomeNoted})
 	}
 	return d
 }
@@ -407,7 +425,7 @@ func (m *member) takeLocked() delivered {
 // is empty if the consumer was new or stayed as it was. The client also logs such a change as a warning.
 func (c *Consumer) Changed() string { return c.m.lastChange() }
 
-// Changed is Consumer.Changed for a queue.
+// Changed does for a queue what Consumer.Changed does.
 func (q *Queue) Changed() string { return q.m.lastChange() }
 
 func (m *member) lastChange() string {

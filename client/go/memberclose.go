@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// close leaves the consumer after everything is stored, and waits until the nodes know that it has left. The close timeout limits both.
+// close leaves the consumer after everything is stored, and waits until the nodes know that it has left. The close
+// timeout limits both.
 func (m *member) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), m.c.cfg.closeTimeout)
 	defer cancel()
@@ -52,11 +53,13 @@ func (m *member) leave(ctx context.Context, why error) error {
 		}
 		m.endLocked(why)
 		m.mu.Unlock()
-		// If the application ended before a node has UNSUBSCRIBE, the member would count as lost, and the records that a
-		// queue has sent it as failed. A node reads frames in order, so its PONG shows that it has all before. If none
-		// comes, the member is lost indeed.
+		// Wait until each node has the UNSUBSCRIBE. If the application exited before that, the member would count as lost,
+		// and its prefetched records of a queue as failed. A node reads frames in order, so a PONG proves that it has the
+		// earlier frames. If no PONG comes, the member really is lost.
 		for cn := range leaders {
-			_, _ = cn.call(ctx, func(dst []byte, corr uint32) []byte { return wire.Ping{}.AppendTo(dst, wire.OpPing, corr) })
+			_, _ = cn.call(ctx, func(dst []byte, corr uint32) []byte {
+				return wire.Ping{}.AppendTo(dst, wire.OpPing, corr)
+			})
 		}
 		m.forget()
 	})
@@ -64,22 +67,24 @@ func (m *member) leave(ctx context.Context, why error) error {
 }
 
 // confirmAll sends the last commits or acks. It returns nil only if the leaders have confirmed that they are stored.
-// If an answer is missing, it asks for the committed offset: only the answer may be lost, or another member has
-// processed the records since.
+// If a confirmation is missing, it asks for the committed offset, because perhaps only the confirmation was lost, or
+// another member has processed the records since.
 func (m *member) confirmAll(ctx context.Context) error {
 	m.mu.Lock()
 	m.closing = true
 	m.flushLocked()
 	m.mu.Unlock()
 	busy := m.awaitParts(ctx, func(p *memberPart) bool {
-		willResend := m.err == nil && p.kind.resends()
+		willResend := m.err == nil && p.kind.willResend()
 		return p.unsettledLocked() || willResend
 	})
 	if busy != nil {
 		return busy.unconfirmedError()
 	}
 	m.mu.Lock()
-	open := slices.DeleteFunc(slices.Collect(maps.Values(m.parts)), func(p *memberPart) bool { return p.unconfirmed <= p.floor })
+	open := slices.DeleteFunc(slices.Collect(maps.Values(m.parts)), func(p *memberPart) bool {
+		return p.unconfirmed <= p.leaderCommitted
+	})
 	m.mu.Unlock()
 	return inParallel(context.WithoutCancel(ctx), len(open), func(_ context.Context, i int) error {
 		var b wire.Backlog
@@ -96,8 +101,13 @@ func (m *member) confirmAll(ctx context.Context) error {
 }
 
 func (p *memberPart) unconfirmedError() error {
-	e := &Error{Code: wire.CodeUnknownOutcome, About: p.about(), Message: fmt.Sprintf(
-		"consumer %s: the last commits or acks may not be stored in %s; some records may be redelivered", p.m.ask.Consumer, p)}
+	e := &Error{
+		Code:  wire.CodeUnknownOutcome,
+		About: p.about(),
+		Message: fmt.Sprintf(
+			"consumer %s: the last commits or acks may not be stored in %s; some records may be redelivered",
+			p.m.ask.Consumer, p),
+	}
 	if why := p.m.c.unaccepted.Load(); why != nil {
 		e.Err = *why
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// memberPart is one partition of a member.
+// memberPart is a member's state in one partition: what consumer groups and queues have in common. kind has the rest.
 type memberPart struct {
 	m      *member
 	stream *stream
@@ -17,19 +17,19 @@ type memberPart struct {
 	kind   partKind
 
 	// Guarded by member.mu.
-	session      *memberSession // nil: none at present
-	opening      bool
-	since        time.Time // when it last began to open a session
-	waits        time.Time // since when mayJoinLocked has said no
-	gone         bool      // the partition does not exist any more
-	join         wire.Join // of the next CONSUME
-	floor        uint64    // the committed offset, as a leader has last told it
-	valid        uint64    // all records below floor were stored by this time, Unix ms
-	consumerID   uint64    // to which floor belongs; see wire.Stored
-	afterWaiting bool      // its last CONSUME had the ID from declareWaiting
+	session         *memberSession // nil: none at present
+	opening         bool
+	since           time.Time // when it last began to open a session
+	waits           time.Time // since when mayJoinLocked has returned false
+	gone            bool      // the partition does not exist any more
+	join            wire.Join // how the next CONSUME joins
+	leaderCommitted uint64    // the committed offset, as last reported by a leader
+	valid           uint64    // all records below leaderCommitted were stored by this time, Unix ms
+	consumerID      uint64    // the consumer that leaderCommitted belongs to; see wire.Stored
+	afterWaiting    bool      // its last CONSUME had the ID from declareWaiting
 
 	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
-	// while it is above floor.
+	// while it is above leaderCommitted.
 	unconfirmed uint64
 }
 
@@ -40,17 +40,27 @@ func (p *memberPart) about() About {
 	return About{Stream: p.stream.name, Partition: p.number, HasPartition: true, Consumer: p.m.ask.Consumer}
 }
 
-// partKind is what a consumer or a queue knows of one partition. All methods are called with the lock of the member.
+// partKind is the behavior in one partition that differs between a consumer group (consumerPart) and a queue (queuePart).
+// The caller of each method holds member.mu.
 type partKind interface {
-	joined(s *memberSession)                                    // the leader has accepted the member
-	records(s *memberSession, f wire.Frame) (*delivered, error) // a frame with records; nothing if the application does not need it
-	owner(s *memberSession, o wire.Ownership) error             // the partition comes or goes
-	settled(s *memberSession, count uint64)                     // the first count answers of the session are on stable storage
-	refused(s *memberSession, number uint64)                    // the node refused an answer
-	noted(s *memberSession, c wire.Consumed)                    // sends c, which says that the application knows of lost records
-	left(s *memberSession, fenced bool)                         // the session has ended
-	resends() bool                                              // it will send the unconfirmed commit again
-	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
+	// onJoined runs when the leader has accepted the member.
+	onJoined(s *memberSession)
+	// onRecords decodes a frame with records. It returns nil if the application does not need them.
+	onRecords(s *memberSession, f wire.Frame) (*delivered, error)
+	// onOwnership handles OWNERSHIP, with which the node grants or recalls the partition.
+	onOwnership(s *memberSession, o wire.Ownership) error
+	// onSettled runs when the first count CONSUMED frames of the session are on stable storage.
+	onSettled(s *memberSession, count uint64)
+	// onRefused runs when the node has refused the CONSUMED with this number.
+	onRefused(s *memberSession, number uint64)
+	// confirmLoss sends c, which tells the node that the application has learned of deleted records.
+	confirmLoss(s *memberSession, c wire.Consumed)
+	// onSessionEnd runs when the session has ended. fenced says that the member has lost its place.
+	onSessionEnd(s *memberSession, fenced bool)
+	// willResend reports whether an unconfirmed commit or ack will be sent again in the next session.
+	willResend() bool
+	// completeConsume sets the fields of a CONSUME that are specific to the kind.
+	completeConsume(q *wire.Consume)
 }
 
 // openLocked begins to open a session with the leader.
@@ -61,7 +71,7 @@ func (p *memberPart) openLocked(hint string, delay time.Duration) {
 	}
 }
 
-// open tries to open a session until it succeeds, or until it is of no use.
+// open tries to open a session until it succeeds, or fails with an error that a retry cannot cure.
 func (p *memberPart) open(hint string, delay time.Duration) {
 	c := p.m.c
 	for attempt := 0; ; attempt++ {
@@ -86,11 +96,13 @@ func (p *memberPart) open(hint string, delay time.Duration) {
 			return
 		}
 		p.m.mu.Unlock()
-		c.cfg.logger.Debug("the leader does not accept the member", "consumer", p.m.ask.Consumer, "partition", p, "error", err)
+		c.cfg.logger.Debug("the leader does not accept the member",
+			"consumer", p.m.ask.Consumer, "partition", p, "error", err)
 	}
 }
 
-// failedLocked decides what to do after a session could not be opened, or has ended.
+// failedLocked decides what to do after a session could not be opened, or has ended. If again is true, the caller tries
+// again after delay, at the leader's address hint if that is not empty.
 func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, again bool) {
 	var e *Error
 	if errors.Is(err, ErrDisconnected) || !errors.As(err, &e) {
@@ -107,20 +119,21 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 		p.m.declareAgainLocked()
 		return 0, "", true
 	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
-		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition", "consumer", p.m.ask.Consumer, "partition", p, "error", err)
-		return lookInterval, "", true
+		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition",
+			"consumer", p.m.ask.Consumer, "partition", p, "error", err)
+		return streamPollInterval, "", true
 	case e.Code == wire.CodeUndecided && p.m.undecided == "":
 		p.m.undecided = e.Message
 		p.m.c.cfg.logger.Warn("a member waits to join its consumer", "partition", p, "error", err)
 		return e.RetryAfter, "", true
-	case e.Retriable && p.m.c.outwaits(e.Detail), e.Code == wire.CodeNotLeader:
+	case e.Retriable && p.m.c.shouldRetry(e.Detail), e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true
 	}
 	p.m.endLocked(fmt.Errorf("consumer %s, partition %s: %w", p.m.ask.Consumer, p, err))
 	return 0, "", false
 }
 
-// goneLocked removes a partition whose stream was deleted. If the stream comes back, look finds it.
+// goneLocked removes a partition whose stream was deleted. If the stream comes back, the member joins it as a new one.
 func (p *memberPart) goneLocked(err error) {
 	p.gone = true
 	p.dropClaimsLocked()

@@ -19,16 +19,16 @@ type memberSession struct {
 	live       bool   // neither side has ended the conversation
 	ready      bool   // the node has accepted the member
 	paused     bool   // the node knows of a pause
-	told       bool   // STORED has come
+	gotStored  bool   // the leader has sent STORED
 	rewinds    int    // unanswered OwnershipRewound; the records that arrive meanwhile come again
 	uncredited int64  // processed bytes for which the node has no new credit yet
 	sent       uint64 // how many CONSUMED were sent
-	answered   uint64 // how many of them were settled
+	answered   uint64 // how many of them the node has confirmed with SETTLED
 	frames     uint64 // how many frames with records have arrived
 	newest     int64  // when the newest of their records was stored, Unix ms
 	end        uint64 // the offset after that record
 	polls      uint64 // the number of the last POLL that was sent
-	polled     uint64 // and of the last one that was answered
+	polled     uint64 // the number of the last POLL that was answered
 	allowance  *allowance
 	parked     []delivered // frames of a paused partition; they come before those in member.queue
 
@@ -37,12 +37,13 @@ type memberSession struct {
 	generation uint64 // 0: unknown
 }
 
+// openOn opens a session on a connection: it reserves the first credit, sends CONSUME, and waits for the answer.
 func (p *memberPart) openOn(cn *conn) error {
 	m := p.m
 	own := &allowance{m: m, cn: cn}
 	s := &memberSession{p: p, cn: cn, allowance: own, result: make(chan error, 1)}
 	m.mu.Lock()
-	s.awaitTurnLocked()
+	s.awaitDeclarationLocked()
 	if m.err != nil {
 		m.mu.Unlock()
 		return m.err
@@ -57,9 +58,11 @@ func (p *memberPart) openOn(cn *conn) error {
 	var err error
 	if own.granted < 1 {
 		err = &Error{
-			Code:    wire.CodeLimit,
-			Message: fmt.Sprintf("the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or use another client", limit),
-			Value:   limit,
+			Code: wire.CodeLimit,
+			Message: fmt.Sprintf(
+				"the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or use another client",
+				limit),
+			Value: limit,
 		}
 	} else {
 		s.corr, err = cn.openLocked(s)
@@ -81,7 +84,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	q := p.consumeLocked(uint64(own.granted))
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
-	defer s.owes(-1)
+	defer s.addPendingCalls(-1)
 	cn.out.writeNow()
 	select {
 	case err := <-s.result:
@@ -91,6 +94,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 }
 
+// frame implements handler.
 func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	m := s.p.m
 	m.mu.Lock()
@@ -110,7 +114,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			_, at := s.p.stream.placeOf(s.p.number)
 			s.p.stream.setLeader(s.p.number, cn.welcome.Node, at.epoch)
 			s.joinAllowanceLocked()
-			s.p.kind.joined(s)
+			s.p.kind.onJoined(s)
 			m.changedLocked()
 		}
 		s.result <- nil
@@ -133,7 +137,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		if err := o.Decode(f.Body); err != nil || !s.live {
 			return err
 		}
-		return s.p.kind.owner(s, o)
+		return s.p.kind.onOwnership(s, o)
 	case f.Op == wire.OpSettings && m.ask.Config.Kind == wire.KindQueue:
 		var settings wire.Settings
 		if err := settings.Decode(f.Body); err != nil || !s.live {
@@ -165,9 +169,9 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		}
 		s.answered = settled.Count
 		if s.answered == s.sent {
-			s.owes(-1)
+			s.addPendingCalls(-1)
 		}
-		s.p.kind.settled(s, settled.Count)
+		s.p.kind.onSettled(s, settled.Count)
 		m.changedLocked()
 		return nil
 	}
@@ -196,13 +200,13 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 		own.free()
 		return nil
 	}
-	d, err := s.p.kind.records(s, f)
+	d, err := s.p.kind.onRecords(s, f)
 	if err != nil || d == nil {
 		own.free()
 		s.creditLocked(size)
 		return err
 	}
-	d.cost, err = s.p.m.held.take(d.runs)
+	d.cost, err = s.p.m.memory.take(d.runs)
 	if err != nil {
 		own.free()
 		s.p.m.flushLocked()
@@ -228,28 +232,30 @@ func (s *memberSession) noteRunsLocked(d *delivered) {
 		s.newest = max(s.newest, int64(run.Time))
 		rest = more
 	}
-	s.end, s.p.valid = max(s.end, d.header.Next), max(s.p.valid, uint64(s.newest))
+	s.end = max(s.end, d.header.Next)
+	s.p.valid = max(s.p.valid, uint64(s.newest))
 }
 
-// consumedLocked sends what has become of records.
+// consumedLocked sends a CONSUMED: a commit, or the outcome for records of a queue.
 func (s *memberSession) consumedLocked(c wire.Consumed) {
 	s.addConsumedLocked(c)
 	s.cn.out.writeSoon()
 }
 
-// addConsumedLocked does the same, but the caller has to write.
+// addConsumedLocked queues a CONSUMED in the outbox. The caller must start the write.
 func (s *memberSession) addConsumedLocked(c wire.Consumed) {
 	c.Stream = s.p.stream.id
 	c.Partition = s.p.number
 	if s.sent == s.answered {
-		s.owes(1)
+		s.addPendingCalls(1)
 	}
 	s.sent++
 	s.cn.out.add(c.AppendTo(nil, s.corr))
 }
 
-// owes notes that the node owes an answer, so that the connection ends soon if the node is silent, and stays while the node is going away.
-func (s *memberSession) owes(n int) {
+// addPendingCalls adds n to the answers that the node owes on the connection. While it owes any, the client gives up
+// sooner on a silent node, and keeps a draining connection open.
+func (s *memberSession) addPendingCalls(n int) {
 	s.cn.mu.Lock()
 	s.cn.calls += n
 	s.cn.mu.Unlock()
@@ -258,6 +264,7 @@ func (s *memberSession) owes(n int) {
 	}
 }
 
+// errorLocked handles an ERROR. It may concern the connection, single records, or the whole session.
 func (s *memberSession) errorLocked(e *wire.Error) error {
 	err := fromWire(e)
 	switch {
@@ -268,7 +275,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 		return nil
 	case s.ready && e.Bits&wire.ErrorEndsCorr == 0:
 		if s.live && e.Code == wire.CodeNotHeld {
-			s.p.kind.refused(s, e.Value)
+			s.p.kind.onRefused(s, e.Value)
 		} else if s.live {
 			d := delivered{session: s, err: err}
 			if e.Code == wire.CodeOffsetRange {
@@ -289,7 +296,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 	s.cn.end(s.corr)
 	why := error(err)
 	if e.Leader != "" {
-		why = &redirect{err, e.Leader}
+		why = &redirect{error: err, leader: e.Leader}
 	}
 	if !s.ready {
 		s.result <- why
@@ -322,16 +329,17 @@ func (s *memberSession) detachLocked(fenced bool) {
 	s.live = false
 	s.p.session = nil
 	if s.sent > s.answered {
-		s.owes(-1)
+		s.addPendingCalls(-1)
 	}
 	s.dropLocked()
-	s.p.kind.left(s, fenced)
+	s.p.kind.onSessionEnd(s, fenced)
 	s.p.m.changedLocked()
 }
 
 // unsubscribeLocked ends a live session from this side.
 func (s *memberSession) unsubscribeLocked(fenced bool) {
-	s.detachLocked(fenced) // before UNSUBSCRIBE: the application must get no more records once the node can give them to another
+	// Before UNSUBSCRIBE: the application must get no more records once the node can give them to another.
+	s.detachLocked(fenced)
 	s.cn.sendClose(wire.OpUnsub, s.corr)
 	s.leaveAllowanceLocked() // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
 }
@@ -353,8 +361,10 @@ func (s *memberSession) requeueLocked(frames ...delivered) {
 	for i := range s.parked {
 		s.allowance.parked -= int64(len(s.parked[i].runs))
 	}
-	m.queue, s.parked = slices.Concat(frames, s.parked, m.queue), nil
-	for i := range frames { // their first reading has given the credit, and the application may have kept records
+	m.queue = slices.Concat(frames, s.parked, m.queue)
+	s.parked = nil
+	// Their credit was returned when they were first read, and the application may still hold their buffers.
+	for i := range frames {
 		d := &m.queue[i]
 		d.buf = nil
 		d.size = 0
@@ -369,7 +379,7 @@ func (s *memberSession) dropLocked() {
 	s.dropQueuedLocked()
 }
 
-// dropQueuedLocked removes those that are not parked.
+// dropQueuedLocked removes the session's frames from the member's queue, but not its parked ones.
 func (s *memberSession) dropQueuedLocked() {
 	s.p.m.queue = slices.DeleteFunc(s.p.m.queue, func(d delivered) bool {
 		if d.session != s || d.err != nil {
@@ -388,17 +398,17 @@ type delivered struct {
 	body       []byte // of the frame, in buf
 	header     wire.RecordsHeader
 	runs       []byte // in buf
-	deliveries uint32 // of a queue
+	deliveries uint32 // for a queue: how often the records have been delivered
 	count      int    // with OnDemand: number of records
 	size       int64
-	cost       int64 // in member.held
+	cost       int64 // the bytes that it counts in member.memory
 	arrived    time.Time
 	err        error
-	lostBelow  uint64 // err tells of deleted records below this offset, and the node waits for a confirmation
+	lostBelow  uint64 // if not 0, err reports deleted records below this offset, and the node waits for a confirmation
 }
 
 // doneLocked counts the frame as processed.
 func (d *delivered) doneLocked() {
-	d.session.p.m.held.release(d.cost)
+	d.session.p.m.memory.release(d.cost)
 	d.session.creditLocked(d.size)
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Message is one record to publish. Publish and PublishAsync copy it before they return, so the caller may then change all of it.
+// Message is one record to publish. Publish and PublishAsync copy it before they return, so the caller may then change
+// all of it.
 type Message struct {
 	Subject string    // dot-separated tokens, 1 to 255 bytes: "orders.new"
 	Key     []byte    // chooses the partition, so records with the same key stay in order; empty: the subject chooses it
@@ -24,17 +25,20 @@ type Message struct {
 	// same Subject and ID, it does not store another one, and the Ack has the offset of the first. So an application
 	// that was restarted can publish again what may not have been stored. It must use the same Key too.
 	//
-	// A partition remembers the IDs of its last 262,144 records that had one, each for at least two minutes, or for the --id-window of its
-	// stream. Pauses in which nobody publishes to the partition do not count for the two minutes. Readers do not get the ID. Empty: none.
+	// A partition remembers the IDs of its last 262,144 records that had one, each for at least two minutes, or for the
+	// --id-window of its stream. Pauses in which nobody publishes to the partition do not count for the two minutes.
+	// Readers do not get the ID. Empty: none.
 	ID string
 
-	// TTL is how long the record lives, at least time.Millisecond, from when the broker stores it. After that, nobody gets it, and the broker removes it
-	// in the background. Readers see it as the header Tidewire-TTL. Zero: as long as the stream keeps it.
+	// TTL is how long the record lives, at least time.Millisecond, from when the broker stores it. After that, nobody
+	// gets it, and the broker removes it in the background. Readers see it as the header Tidewire-TTL. Zero: as long as
+	// the stream keeps it.
 	TTL time.Duration
 
-	// Delay is how long queues wait before they deliver the record, from when the broker stores it. Later records with the same Key wait too.
-	// All other readers get the record at once, with the header Tidewire-Delay. It must be shorter than the TTL and the MaxAge of the stream;
-	// otherwise the error is ErrLimit. Zero or less: none, so time.Until gives a Delay for any time.
+	// Delay is how long queues wait before they deliver the record, from when the broker stores it. Later records with
+	// the same Key wait too. All other readers get the record at once, with the header Tidewire-Delay. It must be
+	// shorter than the TTL and the MaxAge of the stream; otherwise the error is ErrLimit. Zero or less: none, so
+	// time.Until gives a Delay for any time.
 	Delay time.Duration
 
 	// Compress has the client compress the batch of this record, as WithCompression does for all batches.
@@ -60,7 +64,8 @@ func (m *Message) addTimes() error {
 
 // setMillis replaces the headers with a name by one that has a time in milliseconds.
 func (m *Message) setMillis(name string, d time.Duration) {
-	own := slices.DeleteFunc(slices.Clone(m.Headers), func(h Header) bool { return h.Name == name }) // the caller keeps its slice
+	// The caller keeps its slice.
+	own := slices.DeleteFunc(slices.Clone(m.Headers), func(h Header) bool { return h.Name == name })
 	m.Headers = append(own, Header{name, strconv.AppendInt(nil, d.Milliseconds(), 10)})
 }
 
@@ -79,17 +84,19 @@ type Ack struct {
 	Epoch     uint64 // the leader epoch in which the record was appended
 	Quorum    int
 	Voters    int
-	// Duplicate says that this record was not stored, because one with the same Subject and ID was stored before. Offset is that of the
-	// first record, and Epoch is 0.
+	// Duplicate says that this record was not stored, because one with the same Subject and ID was stored before.
+	// Offset is that of the first record, and Epoch is 0.
 	Duplicate bool
 }
 
 // String returns all fields for people to read, for example: orders/0 offset 41, epoch 1, durable on 1 of 1.
 func (a Ack) String() string {
 	if a.Duplicate {
-		return fmt.Sprintf("%s/%d offset %d, a duplicate, durable on %d of %d", a.Stream, a.Partition, a.Offset, a.Quorum, a.Voters)
+		return fmt.Sprintf("%s/%d offset %d, a duplicate, durable on %d of %d",
+			a.Stream, a.Partition, a.Offset, a.Quorum, a.Voters)
 	}
-	return fmt.Sprintf("%s/%d offset %d, epoch %d, durable on %d of %d", a.Stream, a.Partition, a.Offset, a.Epoch, a.Quorum, a.Voters)
+	return fmt.Sprintf("%s/%d offset %d, epoch %d, durable on %d of %d",
+		a.Stream, a.Partition, a.Offset, a.Epoch, a.Quorum, a.Voters)
 }
 
 // Record is one stored record.
@@ -106,12 +113,12 @@ type Record struct {
 	Key       []byte // empty: the record has no key
 	Value     []byte
 
-	time     int64 // Unix ms, set by the producer
-	stored   int64 // Unix ms, set by the broker
-	streamID uint64
-	turn     uint64       // of a Consumer: consumerPart.turn when it yielded the record, plus 1; otherwise 0
-	raw      *wire.Record // has the headers; nil if there are none or if the record is a clone
-	own      []Header     // the headers of a clone
+	time          int64 // Unix ms, set by the producer
+	stored        int64 // Unix ms, set by the broker
+	streamID      uint64
+	assignmentSeq uint64       // from a Consumer: the partition's assignmentSeq when it was yielded, plus 1; otherwise 0
+	raw           *wire.Record // has the headers; nil if there are none or if the record is a clone
+	own           []Header     // the headers of a clone
 }
 
 // NewRecord returns a record with the subject, key, value, headers and time of m, to test a handler without a node.
@@ -212,7 +219,10 @@ func (m *Message) timeOr(now int64) (int64, error) {
 		return now, nil
 	}
 	if m.Time.Before(time.UnixMilli(wire.MinTime)) || !m.Time.Before(time.UnixMilli(wire.MaxTime+1)) { // UnixMilli may overflow
-		return 0, &Error{Code: wire.CodeMalformed, Message: "the time " + m.Time.UTC().Format(time.RFC3339Nano) + " is outside the years 1 to 9999"}
+		return 0, &Error{
+			Code:    wire.CodeMalformed,
+			Message: "the time " + m.Time.UTC().Format(time.RFC3339Nano) + " is outside the years 1 to 9999",
+		}
 	}
 	return m.Time.UnixMilli(), nil
 }

@@ -27,7 +27,10 @@ func (p *producer) streamGoneLocked(err error) {
 	if p.queue.len() == 0 {
 		p.drainedLocked()
 	} else {
-		p.c.spawn(func() { (&move{p: p, to: make(map[string]destination)}).run() })
+		p.c.spawn(func() {
+			m := &move{p: p, to: make(map[string]destination)}
+			m.run()
+		})
 	}
 }
 
@@ -43,12 +46,13 @@ func (p *producer) drainedLocked() {
 	}
 }
 
-// move passes the records of a producer whose stream was deleted to the streams that capture their subjects now. Until it is
-// done, the client publishes nothing else to these subjects (topology.draining), so the records of each subject stay in order.
+// move passes the records of a producer whose stream was deleted to the streams that capture their subjects now. Until
+// it is done, the client publishes nothing else to these subjects (topology.draining), so the records of each subject
+// stay in order.
 type move struct {
 	p        *producer
 	to       map[string]destination // by subject
-	attempts int                    // to find a stream while there is none
+	attempts int                    // attempts so far to find a stream
 }
 
 type destination struct {
@@ -70,17 +74,25 @@ func (m *move) run() {
 	p.drainedLocked()
 }
 
-// batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining records.
+// batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining
+// records.
 func (m *move) batchLocked(b *batch) bool {
-	if b.whole { // its subjects may belong to several streams now
+	if b.allOrNone { // its subjects may belong to several streams now
 		m.p.c.stats.failed.Add(uint64(max(b.unreported()-1, 0)))
 		m.p.fail(slices.Concat(b.waits, b.calls)[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
 		return true
 	}
 	encoded, raw := b.decode()
 	it := encoded.Iterate(raw)
-	for rec := (wire.Record{}); it.Next(&rec); {
-		msg := Message{Subject: string(rec.Subject), Key: rec.Key, Value: rec.Value, Time: time.UnixMilli(rec.Time), Compress: b.compress}
+	var rec wire.Record
+	for it.Next(&rec) {
+		msg := Message{
+			Subject:  string(rec.Subject),
+			Key:      rec.Key,
+			Value:    rec.Value,
+			Time:     time.UnixMilli(rec.Time),
+			Compress: b.compress,
+		}
 		for h := range rec.Headers {
 			msg.Headers = append(msg.Headers, Header{string(h.Name), h.Value})
 		}
@@ -128,7 +140,8 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 			err = m.pass((*to.stream.producers.Load())[m.p.partition], msg, t, cost, done)
 		default:
 			var p *producer
-			if p, err = to.stream.producer(msg.Subject, msg.Key); err == nil {
+			p, err = to.stream.producer(msg.Subject, msg.Key)
+			if err == nil {
 				err = m.pass(p, msg, t, cost, done)
 			}
 		}
@@ -174,8 +187,10 @@ func (p *producer) fail(done completion, cost int64, err error) {
 	}
 }
 
-// find looks for the stream that captures a subject now. If there is none, it tries again for a while. before is the stream to
-// which the previous records of the subject went, and was deleted too. find first waits until its producers have no records left.
+// find looks for the stream that captures a subject now, and retries for a while if there is none.
+//
+// before is nil, or the stream to which earlier records of the subject were moved and which was then deleted too. In that
+// case find first waits until its producers have no records left, to keep the order.
 func (m *move) find(subject string, before *stream) (to destination) {
 	c := m.p.c
 	if before != nil {

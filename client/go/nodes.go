@@ -17,7 +17,7 @@ import (
 // others. The attempt continues after that, and the client uses its connection if it succeeds.
 const nodeTimeout = time.Second
 
-// supervise maintains the main connection.
+// supervise is the goroutine that replaces the main connection whenever it is lost, and reports the state changes.
 func (c *Client) supervise() {
 	state := Connected
 	soon := 0 // how many connections in a row ended soon after they began
@@ -30,7 +30,7 @@ func (c *Client) supervise() {
 		}
 		err := cn.reason()
 		c.cfg.logger.Warn("connection lost", "address", cn.address, "error", err)
-		if errors.Is(err, ErrAuth) && c.proof.tokens.Renews() {
+		if errors.Is(err, ErrAuth) && c.security.tokens.Renews() {
 			c.unaccepted.Store(&err)
 		}
 		c.reportState(Disconnected, err)
@@ -97,7 +97,13 @@ func (c *Client) removeConn(cn *conn, elsewhere string) {
 // useLocked makes cn the main connection, unless it is already out of use.
 func (c *Client) useLocked(cn *conn) {
 	w := &cn.welcome
-	c.lastServer = Server{Address: cn.address, Cluster: w.Cluster, Node: w.Node, Software: w.Server, BatchLimit: batchLimit(w)}
+	c.lastServer = Server{
+		Address:    cn.address,
+		Cluster:    w.Cluster,
+		Node:       w.Node,
+		Software:   w.Server,
+		BatchLimit: batchLimit(w),
+	}
 	c.limit.Store(int64(c.lastServer.BatchLimit))
 	c.lastMain = cn
 	c.goawayAddress = ""
@@ -111,9 +117,9 @@ func (c *Client) useLocked(cn *conn) {
 
 func batchLimit(w *wire.Welcome) int { return int(min(w.BatchLimit, wire.MaxBatch)) }
 
-// candidates returns the addresses at which the client may find the cluster: those given to Connect, and those of
-// the nodes that the cluster has named, without the nodes that a given address leads to. Each client has its own
-// order, so that not all clients go to the same node. The list begins after the address left, which comes last.
+// candidates returns the addresses at which the client may find the cluster: those given to Connect, and the advertised
+// addresses of all other nodes. Each client has its own order, so that clients spread over the nodes. The list is rotated
+// so that left, the address of the lost connection, comes last. An address from GOAWAY comes first.
 func (c *Client) candidates(left string) []string {
 	nodes := c.topology.addresses()
 	c.mu.Lock()
@@ -129,7 +135,9 @@ func (c *Client) candidates(left string) []string {
 			list = append(list, a)
 		}
 	}
-	slices.SortFunc(list, func(a, b string) int { return cmp.Compare(maphash.String(c.seed, a), maphash.String(c.seed, b)) })
+	slices.SortFunc(list, func(a, b string) int {
+		return cmp.Compare(maphash.String(c.seed, a), maphash.String(c.seed, b))
+	})
 	at := slices.Index(list, left) + 1
 	list = append(list[at:len(list):len(list)], list[:at]...)
 	if c.goawayAddress != "" {
@@ -138,11 +146,12 @@ func (c *Client) candidates(left string) []string {
 	return list
 }
 
-// reconnect finds a new main connection after the one to left was lost, or after its node sent GOAWAY (goaway).
-// If the client has a connection to another node, it uses that. Otherwise it tries all candidates in turn.
+// reconnect finds a new main connection after the one to the address left was lost, or its node sent GOAWAY (goaway).
+// It uses an existing connection to another node if there is one, and otherwise tries all candidates in turn. It returns
+// nil if the client was closed.
 //
-// soon is how many connections in a row have ended soon after they began. When there was one to
-// each address, reconnect waits first, longer each time. It returns nil if the client was closed.
+// soon counts the connections in a row that ended soon after they began. Each time that this has happened once for every
+// candidate, reconnect first backs off.
 func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 	unsteady := goaway || soon > 0
 	if n := len(c.candidates(left)); (soon+1)%n == 0 && unsteady {
@@ -215,10 +224,12 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 	return nil
 }
 
-// lockedOutPause is the wait before the next attempt if a node has refused the client. The certificate may be renewed meanwhile.
+// lockedOutPause is the wait before the next attempt if a node has refused the client. The certificate may be renewed
+// meanwhile.
 const lockedOutPause = 10 * time.Second
 
-// lockOut makes all calls fail with err until the client has a connection again: a node does not accept its certificate or token any more.
+// lockOut makes all calls fail with err until the client has a connection again: a node does not accept its certificate
+// or token any more.
 func (c *Client) lockOut(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -313,8 +324,8 @@ func (c *Client) avoid(cn *conn) {
 	c.avoidLocked(cn.welcome.Node)
 }
 
-// sortAvoidedLast moves the nodes that the client avoids to the end, and keeps the order of the others. The node that failed last comes last:
-// during an election all nodes may refuse, and the client must then try each of them again.
+// sortAvoidedLast moves the nodes that the client avoids to the end, and keeps the order of the others. The node that
+// failed last comes last: during an election all nodes may refuse, and the client must then try each of them again.
 func (c *Client) sortAvoidedLast(nodes []uint64) {
 	slices.SortStableFunc(nodes, func(a, b uint64) int { return c.avoidedSince(a).Compare(c.avoidedSince(b)) })
 }

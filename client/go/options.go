@@ -25,10 +25,11 @@ type State int
 
 // The states that the callback of WithStateFunc receives.
 const (
-	Connected    State = iota + 1 // the first connection
-	Disconnected                  // the connection was lost, or the node is stopping; the error says why. The client reconnects by itself
-	Reconnected                   // to the same node or another node of the cluster
-	Closed                        // Close was called; this is the last call of the callback
+	Connected State = iota + 1 // the first connection
+	// Disconnected: the connection was lost, or the node is stopping; the error says why. The client reconnects by itself.
+	Disconnected
+	Reconnected // to the same node or another node of the cluster
+	Closed      // Close was called; this is the last call of the callback
 )
 
 // String returns the name of the state in lower case.
@@ -103,11 +104,13 @@ func (c *config) validate() error {
 	check(c.inFlightBatches > 0, "WithMaxInFlightBatches: %d is not above 0", c.inFlightBatches)
 	check(c.maxBatchBytes >= wire.MinBatch && c.maxBatchBytes <= wire.MaxBatch,
 		"WithMaxBatchBytes: %d is outside %d..%d", c.maxBatchBytes, wire.MinBatch, wire.MaxBatch)
-	check(c.maxBatchRecords >= 1 && c.maxBatchRecords <= 1<<16-1, "WithMaxBatchRecords: %d is outside 1..65535", c.maxBatchRecords)
+	check(c.maxBatchRecords >= 1 && c.maxBatchRecords <= 1<<16-1, "WithMaxBatchRecords: %d is outside 1..65535",
+		c.maxBatchRecords)
 	check(c.dial != nil, "WithDialer: nil")
 	check(c.logger != nil, "WithLogger: nil")
 	check(c.dialTimeout > 0, "WithDialTimeout: %v is not above 0", c.dialTimeout)
-	check(c.backoffMin > 0 && c.backoffMin <= c.backoffMax, "WithBackoff: min %v must be above 0 and at most max %v", c.backoffMin, c.backoffMax)
+	check(c.backoffMin > 0 && c.backoffMin <= c.backoffMax, "WithBackoff: min %v must be above 0 and at most max %v",
+		c.backoffMin, c.backoffMax)
 	check(c.closeTimeout >= 0, "WithCloseTimeout: %v is below 0", c.closeTimeout)
 	return errors.Join(errs...)
 }
@@ -158,13 +161,15 @@ func WithDialer(dial DialFunc) Option { return func(c *config) { c.dial = dial }
 // s. If a node does not answer within a second, the client tries the other nodes while this attempt continues.
 func WithDialTimeout(d time.Duration) Option { return func(c *config) { c.dialTimeout = d } }
 
-// WithBackoff sets the wait between attempts, for example to reconnect. The first wait is at most min. The limit then doubles
-// each time, up to max. Each wait is random, so that clients do not all return at the same time. Default 20 ms and 2 s.
+// WithBackoff sets the wait between attempts, for example to reconnect. The first wait is at most min. The limit then
+// doubles each time, up to max. Each wait is random, so that clients do not all return at the same time. Default 20 ms
+// and 2 s.
 func WithBackoff(min, max time.Duration) Option {
 	return func(c *config) { c.backoffMin, c.backoffMax = min, max }
 }
 
-// WithCloseTimeout limits how long Close waits for unacknowledged records, and for the nodes when it leaves a consumer or queue. Default 5 s.
+// WithCloseTimeout limits how long Close waits for unacknowledged records, and for the nodes when it leaves a consumer
+// or queue. Default 5 s.
 func WithCloseTimeout(d time.Duration) Option { return func(c *config) { c.closeTimeout = d } }
 
 // WithLogger makes the client log the failures that it handles by itself. By default it logs nothing.
@@ -222,8 +227,9 @@ func FromLast() Start { return FromLastN(1) }
 // of them. If there are none, or if n is below 1, FromLastN is the same as FromNext. But if there are fewer than n and
 // earlier records are lost, reading begins with ErrDataLoss.
 //
-// To find these records, Subscribe reads each partition backwards before it returns. This takes a moment if the records are near
-// the end. If a partition has fewer than n, Subscribe reads all of it: five million small records take two or three seconds.
+// To find these records, Subscribe reads each partition backwards before it returns. This takes a moment if the records
+// are near the end. If a partition has fewer than n, Subscribe reads all of it: five million small records take two or
+// three seconds.
 func FromLastN(n int) Start {
 	if n < 1 {
 		return FromNext()
@@ -297,14 +303,15 @@ func LentRecords() SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.lent = true })
 }
 
-// AtLeader makes a subscription read each partition at its leader, which has a new record one message earlier than a follower. Use it for the
-// lowest latency. By default a subscription prefers followers, and leaves the leader to the publishers.
+// AtLeader makes a subscription read each partition at its leader, which has a new record one message earlier than a
+// follower. Use it for the lowest latency. By default a subscription prefers followers, and leaves the leader to the
+// publishers.
 //
-// After an election, the next records make the subscription move to the new leader. It reads at a follower until then, and while it cannot reach
-// the leader. Each record still comes once and in order.
+// After an election, the next records make the subscription move to the new leader. It reads at a follower until then,
+// and while it cannot reach the leader. Each record still comes once and in order.
 //
-// If different nodes lead the partitions, one of these nodes also sends the partitions that it follows. The client drops these copies, but they
-// use the network, and an error about missing records can come twice.
+// If different nodes lead the partitions, one of these nodes also sends the partitions that it follows. The client
+// drops these copies, but they use the network, and an error about missing records can come twice.
 func AtLeader() SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.atLeader = true })
 }

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// The outbox copies frames of up to smallFrame bytes together, because the copy costs less than one more slice in a writev.
+	// The outbox copies frames of up to smallFrame bytes together, because the copy costs less than one more slice in a
+	// writev.
 	smallFrame   = 4 << 10
 	scratchBytes = 64 << 10
 )
@@ -20,7 +21,8 @@ const (
 // After adding a frame, a goroutine calls writeNow or writeSoon. writeNow writes in the calling goroutine, unless it would
 // have to wait. writeSoon leaves this to the writer goroutine, which also takes the frames that are added meanwhile.
 //
-// The outbox uses the slices until they are written. So a batch must not change until its answer comes, which is always later.
+// The outbox uses the slices until they are written. So a batch must not change until its answer comes, which is always
+// later.
 type outbox struct {
 	nc     net.Conn
 	raw    syscall.RawConn // nil if nc is not a plain socket; the writer goroutine then writes everything

@@ -7,15 +7,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A worker that panics runs its deferred Close, which hands its records back as untried. So the client first fails the
-// record that the worker was processing. Otherwise that record would never reach MaxDeliveries.
+// A queue worker that panics runs its deferred Close, which hands its records back as if they were never tried. A record
+// that always causes a panic would then never reach MaxDeliveries. So the client first naks the record that the worker
+// was processing.
 
-// panicked fails the delivery, unless it is empty or has an answer.
-func (d Delivery) panicked() {
+// failAfterPanic naks the delivery, unless it is empty or already answered.
+func (d Delivery) failAfterPanic() {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Reason: "the worker panicked"})
 }
 
-// noteFetched remembers a batch for failFetched.
+// noteFetched remembers the result of the last Fetch, in case the worker panics while processing it.
 func (q *Queue) noteFetched(batch []Delivery) {
 	if len(batch) > 0 {
 		q.m.mu.Lock()
@@ -32,7 +33,7 @@ func (q *Queue) failFetched() {
 	i := slices.IndexFunc(batch, func(d Delivery) bool { return !*d.answered })
 	q.m.mu.Unlock()
 	if i >= 0 {
-		batch[i].panicked()
+		batch[i].failAfterPanic()
 	}
 }
 
@@ -41,7 +42,8 @@ func (q *Queue) failFetched() {
 func (m *member) notePanic() {
 	var stack [32]uintptr
 	frames := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
-	for more := m.crashed != nil; more; {
+	more := m.crashed != nil
+	for more {
 		var f runtime.Frame
 		f, more = frames.Next()
 		if f.Function == "runtime.gopanic" {

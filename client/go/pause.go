@@ -50,13 +50,17 @@ func (c *Consumer) changePauses(change func(*pauses)) {
 			s.requeueLocked()
 		}
 	}
-	if p := c.part; p != nil && c.paused.has(p) && !c.void.Swap(true) {
-		p.session.requeueLocked(c.records.d)
+	if p := c.part; p != nil && c.paused.has(p) {
+		// Stop in the middle of the current frame, and keep the frame for after the pause.
+		alreadyStopped := c.skipFrame.Swap(true)
+		if !alreadyStopped {
+			p.session.requeueLocked(c.records.d)
+		}
 	}
 }
 
-// tellPausedLocked keeps the node from taking a paused member for one that hangs, and frees the budget for other
-// partitions.
+// tellPausedLocked tells the node that the partition is paused or resumed. The node then does not treat a paused member as
+// hanging, and gives its prefetch budget to other partitions.
 func (s *memberSession) tellPausedLocked(paused bool) {
 	if s.paused != paused && s.live {
 		s.paused = paused
@@ -67,7 +71,8 @@ func (s *memberSession) tellPausedLocked(paused bool) {
 
 // parkLocked takes the frames of paused partitions off the front of the queue. The node gets no credit for them.
 func (c *Consumer) parkLocked() {
-	for m := c.m; len(m.queue) > 0 && m.queue[0].err == nil; {
+	m := c.m
+	for len(m.queue) > 0 && m.queue[0].err == nil {
 		s := m.queue[0].session
 		if !c.paused.has(s.p.kind.(*consumerPart)) {
 			return

@@ -6,13 +6,17 @@ import (
 	"github.com/tidewire/tidewire/internal/network/link"
 )
 
+// Normally a producer keeps its open batch until the batches in flight are acknowledged. Over a long round trip, that
+// would add up to one more round trip to each record. So if the network dominates the latency, the producer sends the
+// open batch early, at intervals of a fraction of the round trip.
+
 const (
-	// earlyBatches is how many unfinished batches a producer sends in a round trip, at most. Compression needs larger ones.
+	// earlyBatches is the most early batches in one round trip. Compression needs larger batches, and so gets fewer.
 	earlyBatches           = 32
 	earlyCompressedBatches = 4
-	// leastGap limits what early batches cost in CPU time if the round trip is short.
-	leastGap = 250 * time.Microsecond
-	// busyRoundTrips is how many round trips an ack takes if CPU, disk or bandwidth are what a record waits for.
+	// minEarlyGap is the shortest interval between early batches, which limits their CPU cost.
+	minEarlyGap = 250 * time.Microsecond
+	// busyRoundTrips: if an ack takes more round trips than this, CPU, disk or bandwidth dominate, not the distance.
 	busyRoundTrips = 3
 )
 
@@ -22,7 +26,7 @@ type pipeline struct {
 	latency     time.Duration // average time from sending a batch to its ack
 	lastSent    time.Time
 	timer       *time.Timer // sends the open batch when the gap after lastSent ends
-	armed       bool
+	armed       bool        // timer is running
 }
 
 // network returns the part of an ack's latency that the network causes, or 0 if that is too short to matter.
@@ -33,6 +37,7 @@ func (pl *pipeline) network(cn *conn) time.Duration {
 	return 0
 }
 
+// sent notes the time at which b is sent, if the round trip is long enough to matter.
 func (pl *pipeline) sent(cn *conn, b *batch) {
 	b.sentAt = time.Time{}
 	if pl.network(cn) > 0 {
@@ -41,6 +46,7 @@ func (pl *pipeline) sent(cn *conn, b *batch) {
 	}
 }
 
+// acked updates the round trip and the moving average of the latency when b is acknowledged.
 func (pl *pipeline) acked(cn *conn, b *batch) {
 	if !b.sentAt.IsZero() {
 		took := time.Since(b.sentAt)
@@ -62,7 +68,7 @@ func (p *producer) earlyLocked(cn *conn) bool {
 	if p.c.cfg.compress || p.open.compress {
 		gap = network / earlyCompressedBatches
 	}
-	wait := max(gap, leastGap) - time.Since(pl.lastSent)
+	wait := max(gap, minEarlyGap) - time.Since(pl.lastSent)
 	if wait <= 0 {
 		return true
 	}
@@ -75,6 +81,7 @@ func (p *producer) earlyLocked(cn *conn) bool {
 	return false
 }
 
+// endGap runs when the timer of earlyLocked fires, and sends the open batch if it may leave now.
 func (p *producer) endGap() {
 	p.mu.Lock()
 	p.pipeline.armed = false
@@ -98,7 +105,7 @@ func (p *producer) setDistance(s *session, replication time.Duration) {
 // roundTrip returns the shortest time in which the node has answered. Load adds to most answers, but hardly to all.
 func (cn *conn) roundTrip() time.Duration { return time.Duration(cn.shortest.Load()) }
 
-// noteRoundTrip takes the time of an answer. Only the reader goroutine calls it.
+// noteRoundTrip records how long an answer took, if it is the fastest so far. Only the reader goroutine calls it.
 func (cn *conn) noteRoundTrip(d time.Duration) {
 	if d >= 0 && d < cn.roundTrip() {
 		cn.shortest.Store(int64(d))

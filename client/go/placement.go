@@ -44,17 +44,27 @@ func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (
 	producers := *st.producers.Load()
 	conditional := t != nil && t.alone()
 	needsOnePartition := len(m.Key) > 0 || conditional
-	switch n := uint32(len(producers)); {
+	n := uint32(len(producers))
+	switch {
 	case at.number >= n:
-		return nil, &Error{Code: wire.CodeUnknownPart, Value: uint64(n),
-			Stream: st.name, Partition: at.number, HasPartition: true,
-			Message: fmt.Sprintf("stream %s has no partition %d: its partitions are 0 to %d", st.name, at.number, n-1)}
+		return nil, &Error{
+			Code:         wire.CodeUnknownPart,
+			Value:        uint64(n),
+			Stream:       st.name,
+			Partition:    at.number,
+			HasPartition: true,
+			Message:      fmt.Sprintf("stream %s has no partition %d: its partitions are 0 to %d", st.name, at.number, n-1),
+		}
 	case at.spread && needsOnePartition:
-		return nil, &Error{Code: wire.CodeMalformed,
-			Message: "a message with a key or a condition cannot be spread, because both apply within one partition"}
+		return nil, &Error{
+			Code:    wire.CodeMalformed,
+			Message: "a message with a key or a condition cannot be spread, because both apply within one partition",
+		}
 	case st.compacted.Load() && n > 1:
-		return nil, &Error{Code: wire.CodeUnsupported,
-			Message: fmt.Sprintf("stream %s is compacted, so only the key can choose the partition", st.name)}
+		return nil, &Error{
+			Code:    wire.CodeUnsupported,
+			Message: fmt.Sprintf("stream %s is compacted, so only the key can choose the partition", st.name),
+		}
 	case at.named:
 		return producers[at.number], nil
 	case m.ID != "":

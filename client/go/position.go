@@ -12,9 +12,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// An older copy of a stream reuses the offsets that it lacks: a restored backup, a copy of a data directory, or a promoted
-// mirror. A reader that has passed those offsets would skip the new records. So a position is stale if a matching record
-// before it was stored after its time, or if it lies beyond the end. firstUnread decides that, for all protocols.
+// A stream can be replaced by an older copy of itself: a restored backup, a copy of a data directory, or a promoted mirror.
+// The copy reuses the offsets that it lacks for new records, and a reader that has already passed those offsets would
+// skip them. So a saved position also carries a time. The position is stale if it lies beyond the end of the partition,
+// or if a matching record before it was stored after that time. firstUnread checks that, for all protocols.
 
 // Position says where reading continues in one partition. An application saves it and gives it to FromPositions, to
 // continue exactly there.
@@ -31,9 +32,10 @@ type Position struct {
 
 	// With these, FromPositions also notices a restore if the application has had no record of the partition, or none
 	// since the copy was made. They may be 0.
-	StreamCreated int64  `json:"stream_created,omitempty"` // when this copy of the stream was created or restored, Unix ms
-	PassedTime    int64  `json:"passed_time,omitempty"`    // without Seen: no matching record before Offset was stored later, Unix ms
-	Checksum      uint32 `json:"checksum,omitempty"`       // shows whether the application has changed Offset or its filter
+	StreamCreated int64 `json:"stream_created,omitempty"` // when this copy of the stream was created or restored, Unix ms
+	// Without Seen: no matching record before Offset was stored later, Unix ms.
+	PassedTime int64  `json:"passed_time,omitempty"`
+	Checksum   uint32 `json:"checksum,omitempty"` // shows whether the application has changed Offset or its filter
 }
 
 // checkable reports whether the position has more than an offset.
@@ -56,7 +58,9 @@ func (p Position) checksum(filter string) uint32 {
 // this by itself.
 //
 // It waits while the partition is down. Errors: ErrUnknownStream, ErrUnknownPartition, ErrDenied, and that of ctx.
-func (c *Client) FirstUnread(ctx context.Context, filter, stream string, partition uint32, offset uint64, valid time.Time) (uint64, error) {
+func (c *Client) FirstUnread(
+	ctx context.Context, filter, stream string, partition uint32, offset uint64, valid time.Time,
+) (uint64, error) {
 	if err := wire.ValidFilter(filter); err != nil {
 		return 0, publicError(err)
 	}
@@ -64,13 +68,20 @@ func (c *Client) FirstUnread(ctx context.Context, filter, stream string, partiti
 	if streams[stream] == nil {
 		return 0, cmp.Or(err, error(unknownStream("there is no stream %s", stream)))
 	}
-	return c.firstUnread(ctx, streams[stream], filter, &Position{Partition: partition, Offset: offset}, max(valid.UnixMilli(), 0))
+	return c.firstUnread(ctx, streams[stream], filter, &Position{Partition: partition, Offset: offset},
+		max(valid.UnixMilli(), 0))
 }
 
 // firstUnread returns the offset of the first matching record that was stored after valid, in Unix ms, or the end of the
 // partition. It returns p.Offset at most.
 func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *Position, valid int64) (uint64, error) {
-	q := wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromTime, Value: uint64(valid + 1)}, MaxBytes: 1, Filter: filter}
+	q := wire.Fetch{
+		Stream:    st.id,
+		Partition: p.Partition,
+		Start:     wire.Start{From: wire.FromTime, Value: uint64(valid + 1)},
+		MaxBytes:  1,
+		Filter:    filter,
+	}
 	for at := uint64(0); at < p.Offset; {
 		got, err := c.read(ctx, st, &q)
 		gapEnd, gap := unreadableUntil(err)
@@ -127,7 +138,8 @@ func notRestoredYet(err error) bool {
 	return ok && e.Detail == wire.DetailRestoring
 }
 
-// unreadableUntil reports whether err says that records are deleted, lost or beyond the end, and where reading can continue.
+// unreadableUntil reports whether err says that records are deleted, lost or beyond the end, and where reading can
+// continue.
 func unreadableUntil(err error) (offset uint64, ok bool) {
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -168,17 +180,24 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 		return fmt.Errorf("tidewire: checking the position in %s: %w", id, err)
 	case first < p.Offset:
 		about := About{Stream: p.Stream, Partition: p.Partition, HasPartition: true}
-		return &Error{Code: wire.CodeOffsetRange, About: about, Value: first, Err: ErrOtherRecords, Message: fmt.Sprintf(
-			"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: "+
-				"continue at offset %d, from where on the application had none of the records", p.Stream, p.Partition, p.Offset, first)}
+		return &Error{
+			Code:  wire.CodeOffsetRange,
+			About: about,
+			Value: first,
+			Err:   ErrOtherRecords,
+			Message: fmt.Sprintf(
+				"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: "+
+					"continue at offset %d, from where on the application had none of the records",
+				p.Stream, p.Partition, p.Offset, first),
+		}
 	}
 	p.StreamID = st.id
 	p.StreamCreated = created
 	return nil
 }
 
-// times returns the times after which no matching record before p may have been stored, the most exact one first.
-// created is that of the stream as it is now.
+// times returns the times to check the position against, the most exact one first. If a matching record before p was
+// stored after one of them, p is stale. created is the creation time of the stream as it is now.
 func (p *Position) times(filter string, created int64, seen seenState) (valid []int64) {
 	if p.SeenTime == 0 && p.Checksum&hadSeen != 0 { // the application has cleared it, as after ErrOtherRecords
 		return nil
@@ -193,7 +212,7 @@ func (p *Position) times(filter string, created int64, seen seenState) (valid []
 	if p.SeenTime != 0 && !onPurpose {
 		valid = append(valid, p.SeenTime)
 	}
-	// The reader may have stayed at one copy while the other took its own records, however late its time is.
+	// The reader may have kept reading one copy while the other stored its own records, so a late time proves nothing.
 	mayHaveStayed := seen == seenNone && otherCopy && p.StreamCreated != 0
 	if seen == seenOther || mayHaveStayed {
 		valid = append(valid, max(created, p.StreamCreated)-1)
@@ -212,15 +231,24 @@ const (
 	seenOther                  // a record of another time
 )
 
+// findSeen reads the record at p.Seen, and compares its time with p.SeenTime.
 func (c *Client) findSeen(ctx context.Context, st *stream, filter string, p *Position) (seenState, error) {
 	if p.SeenTime == 0 {
 		return seenNone, nil
 	}
-	q := wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1, Filter: filter}
+	q := wire.Fetch{
+		Stream:    st.id,
+		Partition: p.Partition,
+		Start:     wire.Start{From: wire.FromOffset, Value: p.Seen},
+		MaxBytes:  1,
+		Filter:    filter,
+	}
 	got, err := c.read(ctx, st, &q)
-	if mayLag := err == nil && len(got.runs) == 0 && got.HighWatermark <= p.Seen; mayLag || notRestoredYet(err) {
+	mayLag := err == nil && len(got.runs) == 0 && got.HighWatermark <= p.Seen
+	if mayLag || notRestoredYet(err) {
 		q.Read = wire.ReadLinearizable
-		if err = c.awaitRestore(ctx, st, filter, p); err == nil {
+		err = c.awaitRestore(ctx, st, filter, p)
+		if err == nil {
 			got, err = c.read(ctx, st, &q)
 		}
 	}
@@ -230,7 +258,8 @@ func (c *Client) findSeen(ctx context.Context, st *stream, filter string, p *Pos
 	if err != nil || len(got.runs) == 0 {
 		return seenNone, err
 	}
-	switch run, _, err := wire.NextRun(got.runs); {
+	run, _, err := wire.NextRun(got.runs)
+	switch {
 	case err != nil || run.Base > p.Seen:
 		return seenNone, publicError(err)
 	case run.Time != uint64(p.SeenTime):

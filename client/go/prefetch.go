@@ -15,18 +15,18 @@ type allowance struct {
 	sessions []*memberSession // that are ready and live
 	granted  int64            // how many bytes the node may send ahead; conn.credit counts them
 	doubled  int              // how often it has grown beyond its part of the budget, for a distant node
-	gauge    link.Gauge
+	gauge    link.Gauge       // detects whether the round trip limits the throughput
 
-	uncredited int64            // processed bytes of which the node does not know yet
-	owing      []*memberSession // have such bytes
+	uncredited int64            // processed bytes for which the node has got no new credit yet
+	owing      []*memberSession // the sessions that have such bytes
 	parked     int64            // bytes in memberSession.parked
 
 	asked  int // with OnDemand: records that the node may still send
 	unused int // with OnDemand: frames that have come since the application last took a record of this node
 }
 
-// mostLocked returns up to which size granted grows.
-func (a *allowance) mostLocked() int64 {
+// maxGrantLocked returns the size up to which granted may grow: this node's share of the member's window.
+func (a *allowance) maxGrantLocked() int64 {
 	return max(a.m.window/int64(max(len(a.m.parts), 1))*int64(len(a.sessions)), firstCredit) << a.doubled
 }
 
@@ -36,7 +36,7 @@ func (a *allowance) sendLocked(c wire.Credit) {
 	a.cn.out.writeSoon()
 }
 
-// restateLocked tells the node the size and the demand, whatever it has heard before.
+// restateLocked sends the node the current budget and demand, which replace all earlier ones.
 func (a *allowance) restateLocked() {
 	if p, isQueue := a.sessions[0].p.kind.(*queuePart); isQueue {
 		p.q.restateDemandLocked(a)
@@ -58,10 +58,11 @@ func (s *memberSession) joinAllowanceLocked() {
 	a := m.allowances[i]
 	s.allowance = a
 	a.sessions = append(a.sessions, s)
-	before, step := a.granted, own.granted
+	before := a.granted
+	step := own.granted
 	s.cn.releaseCredit(own.granted)
 	if a.far() && s.cn.hasMuchCredit() { // each step would take a round trip
-		step = a.mostLocked()
+		step = a.maxGrantLocked()
 		a.gauge.Begin()
 	}
 	a.growLocked(step)
@@ -84,7 +85,8 @@ func (cn *conn) hasMuchCredit() bool {
 func (s *memberSession) leaveAllowanceLocked() {
 	a := s.allowance
 	a.uncredited -= s.uncredited
-	a.sessions, a.owing = without(a.sessions, s), without(a.owing, s)
+	a.sessions = without(a.sessions, s)
+	a.owing = without(a.owing, s)
 	if len(a.sessions) == 0 {
 		a.m.allowances = without(a.m.allowances, a)
 		a.cn.releaseCredit(a.granted)
@@ -112,7 +114,8 @@ func (s *memberSession) creditLocked(size int64) {
 	}
 	s.uncredited += size
 	a.uncredited += size
-	before, enough := a.granted, a.granted/2
+	before := a.granted
+	enough := a.granted / 2
 	if a.far() {
 		enough = a.granted / 16
 	}
@@ -136,7 +139,7 @@ func (s *memberSession) creditLocked(size int64) {
 
 // widenLocked doubles a full-grown allowance if the round trip limits the member, and reports whether it did.
 func (a *allowance) widenLocked(processed int64) bool {
-	limits := a.granted >= a.mostLocked() && a.gauge.Limits(processed, a.granted, a.cn.roundTrip())
+	limits := a.granted >= a.maxGrantLocked() && a.gauge.Limits(processed, a.granted, a.cn.roundTrip())
 	if !limits || !a.cn.widen(a.granted, 2*a.granted*int64(len(a.m.parts))/int64(len(a.sessions)), a.m.room) {
 		return false
 	}
@@ -150,14 +153,14 @@ func (a *allowance) growLocked(step int64) {
 	cn := a.cn
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	more := max(0, min(step, a.mostLocked()-a.granted, int64(min(cn.welcome.CreditLimit, 1<<62))-cn.credit))
+	more := max(0, min(step, a.maxGrantLocked()-a.granted, int64(min(cn.welcome.CreditLimit, 1<<62))-cn.credit))
 	cn.credit += more
 	a.granted += more
 }
 
 // shrinkLocked gives up the part of the partitions that have moved to other nodes.
 func (a *allowance) shrinkLocked() {
-	if surplus := a.granted - a.mostLocked(); surplus > 0 {
+	if surplus := a.granted - a.maxGrantLocked(); surplus > 0 {
 		a.cn.releaseCredit(surplus)
 		a.granted -= surplus
 	}

@@ -17,7 +17,8 @@ import (
 // or when the batch is full or overdue and the node's limits allow another one. So batches grow with the load.
 // Only while the network is what records wait for does it send earlier (pipeline.go).
 //
-// Order of locks: producer, topology, client, connection, outbox. Of two producers, the one whose stream was deleted comes first.
+// Order of locks: producer, topology, client, connection, outbox. Of two producers, the one whose stream was deleted
+// comes first.
 type producer struct {
 	c         *Client
 	stream    *stream
@@ -66,17 +67,20 @@ type producer struct {
 
 	knownEnd atomic.Uint64 // all records below this offset are committed, as far as this client knows
 
-	throttled int // how many more acks have to come before the rate limit of the stream counts as over
+	throttled int // acks to go until the producer stops sending one batch at a time; see throttledAcks
 
 	pipeline pipeline
 	recovery // what to do when nothing is in flight any more
 }
 
+// flushWait is a call of Flush that waits for all batches up to number.
 type flushWait struct {
 	number uint64
 	done   chan struct{}
 }
 
+// append adds a record to the open batch, and sends what may be sent. t is nil, or the record's conditions. cost is the
+// budget that the caller has reserved. The result goes to w, or to done; both may be nil.
 func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher, w *waiter, done func(Ack, error)) error {
 	p.mu.Lock()
 	if p.closed != nil {
@@ -96,7 +100,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 		return err
 	}
 	headers := p.headersOf(m)
-	doubtful := p.doubtsDelay(headers)
+	doubtful := p.delayMayBeRefused(headers)
 	if doubtful && p.building() {
 		p.sealLocked()
 	}
@@ -181,6 +185,7 @@ func (p *producer) nowLocked() int64 {
 	return now
 }
 
+// headersOf converts the headers of m without allocating. The result is valid until the next call.
 func (p *producer) headersOf(m *Message) []wire.Header {
 	if len(m.Headers) == 0 {
 		return nil
@@ -218,7 +223,8 @@ func (p *producer) beginLocked(cost int) {
 	if cost+framing > limit { // a large record gets a batch of its own
 		limit = most
 	}
-	if cap(p.open.buf) < max(wire.HeaderBytes, min(p.lastBytes, limit)) { // a reused buffer that is too small would grow several times
+	// A reused buffer that is too small would grow several times.
+	if cap(p.open.buf) < max(wire.HeaderBytes, min(p.lastBytes, limit)) {
 		p.open.buf = make([]byte, wire.HeaderBytes, max(512, p.lastBytes+p.lastBytes/8))
 	}
 	p.builder.Reset(p.open.buf[:wire.HeaderBytes], min(limit, most))
@@ -238,6 +244,7 @@ func (p *producer) sealLocked() {
 	p.queue.push(b)
 }
 
+// building reports whether the open batch has a record.
 func (p *producer) building() bool { return p.open != nil && p.builder.Count() > 0 }
 
 // A batch is overdue if it has overdueBytes and is overdueMillis old.
@@ -246,8 +253,9 @@ const (
 	overdueMillis = 5
 )
 
-// overdue reports whether the open batch should not wait for the answers any longer. If they take long, the partition usually waits for its turn
-// at the disk, and a batch that arrives meanwhile gets the same sync. Compression needs large batches, so these always wait.
+// overdue reports whether the open batch should not wait for the answers any longer. If they take long, the partition
+// usually waits for its turn at the disk, and a batch that arrives meanwhile gets the same sync. Compression needs
+// large batches, so these always wait.
 func (p *producer) overdue() bool {
 	compressed := p.c.cfg.compress || p.open.compress
 	return !compressed && p.builder.Size() >= overdueBytes && p.clock-p.began >= overdueMillis
@@ -289,7 +297,7 @@ func (p *producer) sendLocked() (queued bool) {
 		}
 		conditions := p.conditionsLocked(b)
 		b.extra = len(conditions)
-		if !s.cn.admit(p, b.counted()) {
+		if !s.cn.admit(p, b.inFlightBytes()) {
 			p.waitsForRoom = true
 			return queued
 		}
@@ -299,7 +307,8 @@ func (p *producer) sendLocked() (queued bool) {
 		if b.wasSent {
 			p.c.stats.retries.Add(1)
 		}
-		b.wasSent, b.resend = true, false
+		b.wasSent = true
+		b.resend = false
 		p.pipeline.sent(s.cn, b)
 		frame := b.buf
 		if conditions == nil {
@@ -315,7 +324,7 @@ func (p *producer) sendLocked() (queued bool) {
 		p.follows = b.first + uint64(b.count)
 		p.sent++
 		p.inFlight++
-		p.bytes += b.counted()
+		p.bytes += b.inFlightBytes()
 		queued = true
 	}
 	return queued
@@ -342,8 +351,8 @@ func (cn *conn) admit(p *producer, n int) bool {
 // answeredLocked counts one batch as answered.
 func (p *producer) answeredLocked(s *session, b *batch) {
 	p.inFlight--
-	p.bytes -= b.counted()
-	s.cn.unacked.Add(-int64(b.counted()))
+	p.bytes -= b.inFlightBytes()
+	s.cn.unacked.Add(-int64(b.inFlightBytes()))
 	if p.announced.batch == b {
 		p.announced = announcement{}
 	}
@@ -362,7 +371,7 @@ func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	p.c.budget.release(p, b.cost)
 	if err != nil {
 		p.c.stats.failed.Add(uint64(b.unreported()))
-		if n := int(b.count) - len(b.waits); n > 0 && !(b.whole && len(b.waits) > 0) {
+		if n := int(b.count) - len(b.waits); n > 0 && !(b.allOrNone && len(b.waits) > 0) {
 			p.c.failures.add(err, uint64(n))
 		}
 	}
@@ -408,7 +417,8 @@ func (p *producer) queueCallbacksLocked() {
 	}
 }
 
-// removeFinishedLocked removes the finished batches at the front of the queue, and ends calls of Flush that waited for them.
+// removeFinishedLocked removes the finished batches at the front of the queue, and ends calls of Flush that waited for
+// them.
 func (p *producer) removeFinishedLocked() {
 	for p.queue.len() > 0 && p.queue.at(0).finished {
 		if p.sent > 0 {
@@ -419,6 +429,7 @@ func (p *producer) removeFinishedLocked() {
 	p.flushedLocked()
 }
 
+// flushedLocked runs after batches have left the queue. It ends the calls of Flush whose batches are all finished.
 func (p *producer) flushedLocked() {
 	p.queueCallbacksLocked()
 	if p.queue.len() == 0 && !p.building() && !p.opening { // no attempt is left that could end it
@@ -454,7 +465,7 @@ func (p *producer) flush() <-chan struct{} {
 		return nil
 	}
 	p.flushTo = p.lastNumber
-	f := flushWait{p.lastNumber, make(chan struct{})}
+	f := flushWait{number: p.lastNumber, done: make(chan struct{})}
 	p.flushes = append(p.flushes, f)
 	var out *outbox
 	if s := p.session; p.sendLocked() {
@@ -477,7 +488,8 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 	i := p.findLocked(a.Sequence)
 	if !p.coversLocked(i, a) {
 		p.mu.Unlock()
-		return protocolError("ACK of %d records from sequence %d, which are not whole batches in flight", a.Count, a.Sequence)
+		return protocolError("ACK of %d records from sequence %d, which are not whole batches in flight",
+			a.Count, a.Sequence)
 	}
 	p.pipeline.acked(s.cn, p.queue.at(i))
 	ack := Ack{
@@ -499,7 +511,8 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 	p.epoch = max(p.epoch, a.Epoch)
 	p.raiseKnownEnd(a.Offset + a.Count)
 	p.queueCallbacksLocked() // before the end of Flush, which promises that these callbacks have run
-	p.rounds, p.throttled = 0, max(p.throttled-1, 0)
+	p.rounds = 0
+	p.throttled = max(p.throttled-1, 0)
 	p.endStallLocked()
 	p.removeFinishedLocked()
 	p.resendLocked(s)

@@ -8,15 +8,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Publish stores one record and waits until it is durable, which means that a majority of the partition's replicas has synced it
-// to disk. Records that are published at the same time, by other goroutines or by PublishAsync, travel and are synced together.
+// Publish stores one record and waits until it is durable, which means that a majority of the partition's replicas has
+// synced it to disk. Records that are published at the same time, by other goroutines or by PublishAsync, travel and
+// are synced together.
 //
 // If ctx ends before the client has sent the record, for example because there is no connection, the record is
 // not stored, and the error matches only that of ctx. If ctx ends while the record is in flight, the error
 // matches both ErrUnknownOutcome and that of ctx. The record may then be stored already, or may still be stored.
 //
-// Other errors are ErrBadName, ErrTooLarge, ErrUnknownStream, ErrClosed, and any error with which the node refuses the record.
-// Lost connections, elections and overload are not errors: the client sends the record again, and the cluster stores it once.
+// Other errors are ErrBadName, ErrTooLarge, ErrUnknownStream, ErrClosed, and any error with which the node refuses the
+// record. Lost connections, elections and overload are not errors: the client sends the record again, and the cluster
+// stores it once.
 //
 // The subject decides which stream gets the record. If that stream is deleted before it has
 // stored the record, the record goes to the stream that then captures the subject. The client
@@ -37,7 +39,8 @@ func (c *Client) publishAndWait(ctx context.Context, m *Message, t *terms) (Ack,
 // await waits for the answer to what was published with w. The caller must not use w afterwards.
 func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
 	if answered, crowded := c.awaitAnswer(ctx, w); !answered {
-		switch takenBack := w.takeBack(); {
+		takenBack := w.takeBack()
+		switch {
 		case w.reported == 0: // the answer came at the same moment. In the other cases, the producer still uses w
 			<-w.done
 		case takenBack && crowded != nil:
@@ -58,8 +61,8 @@ func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
 	return ack, err
 }
 
-// awaitAnswer waits for w.done until ctx ends. A caller of a shared client holds memory of the node meanwhile. So it
-// stops waiting for a stalled partition if there is no room, with the error crowded.
+// awaitAnswer waits for w.done until ctx ends. In a shared client, a waiting caller holds memory of the node. So if the
+// partition is stalled and memory is short, awaitAnswer gives up early, and returns the reason in crowded.
 func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, crowded *Error) {
 	var check <-chan time.Time
 	from := c.publisherOf(ctx)
@@ -84,17 +87,19 @@ func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, cro
 // The client calls done with the result. done may be nil. Flush reports failures in both cases.
 //
 // Records that one goroutine publishes stay in order within a partition. PublishAsync waits in two cases: while
-// the bytes in flight are at their limit (WithMaxInFlight, or what a quota lets pass in half a second), and while the client asks the cluster for the
-// stream of a subject, because it knows none, that stream was deleted, or the record seems too large for it. ctx limits these waits and
-// nothing else. If PublishAsync returns an error, the client has not taken the record and does not call done.
+// the bytes in flight are at their limit (WithMaxInFlight, or what a quota lets pass in half a second), and while the
+// client asks the cluster for the stream of a subject, because it knows none, that stream was deleted, or the record
+// seems too large for it. ctx limits these waits and nothing else. If PublishAsync returns an error, the client has not
+// taken the record and does not call done.
 //
 // One goroutine runs all callbacks, one after the other. Callbacks for the same partition
-// run in order, but those of duplicates (Message.ID) may run earlier. A callback may call PublishAsync, but not Publish, Flush or Close. It
-// should not block, because the results for the other callbacks wait in memory meanwhile.
+// run in order, but those of duplicates (Message.ID) may run earlier. A callback may call PublishAsync, but not
+// Publish, Flush or Close. It should not block, because the results for the other callbacks wait in memory meanwhile.
 func (c *Client) PublishAsync(ctx context.Context, m Message, done func(Ack, error)) error {
 	return c.publish(ctx, &m, termsOf(&m), nil, done)
 }
 
+// publish routes a record, reserves budget for it, and gives it to its producer. The result goes to w, or to done.
 func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, done func(Ack, error)) error {
 	if m.TTL != 0 || m.Delay != 0 {
 		if err := m.addTimes(); err != nil {
@@ -179,6 +184,7 @@ func (c *Client) Flush(ctx context.Context) error {
 	return c.flushAll(ctx)
 }
 
+// flushAll implements Flush, also for Close.
 func (c *Client) flushAll(ctx context.Context) error {
 	for again := true; again; {
 		moves := c.moves.Load()

@@ -11,15 +11,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// PublishAll does what Publish does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or none.
-// Two or more have at most 1 MiB together. Messages belong to one partition if they are for one stream and have the same Key or Placement, or if the stream has
-// one partition. The Ack is that of the first message, and the others have the next offsets.
+// PublishAll does what Publish does, for 1 to 4,096 messages of one partition. The partition stores all of them, one
+// after the other, or none. Two or more have at most 1 MiB together. Messages belong to one partition if they are for
+// one stream and have the same Key or Placement, or if the stream has one partition. The Ack is that of the first
+// message, and the others have the next offsets.
 //
-// If the partition remembers the ID of any message, it stores none. Then the Ack says Duplicate, and has the offset of the earlier record with
-// the first such ID. So an ID in the first message makes the call safe to repeat. With Spread, only that ID chooses the partition.
+// If the partition remembers the ID of any message, it stores none. Then the Ack says Duplicate, and has the offset of
+// the earlier record with the first such ID. So an ID in the first message makes the call safe to repeat. With Spread,
+// only that ID chooses the partition.
 //
-// Errors: those of Publish; ErrTooLarge; ErrMalformed if the messages belong to different partitions, or two of them have the same ID;
-// ErrUnknownStream if the stream is deleted meanwhile.
+// Errors: those of Publish; ErrTooLarge; ErrMalformed if the messages belong to different partitions, or two of them
+// have the same ID; ErrUnknownStream if the stream is deleted meanwhile.
 func (c *Client) PublishAll(ctx context.Context, messages ...Message) (Ack, error) {
 	w := waiters.Get().(*waiter)
 	if err := c.publishAll(ctx, messages, Condition{}, completion{wait: w}); err != nil {
@@ -29,21 +31,27 @@ func (c *Client) PublishAll(ctx context.Context, messages ...Message) (Ack, erro
 	return c.await(ctx, w)
 }
 
-// PublishAllAsync does what PublishAll does, and waits as little as PublishAsync. The client calls done once. condition is the zero Condition,
-// or AtOffset for the first message.
-func (c *Client) PublishAllAsync(ctx context.Context, messages []Message, condition Condition, done func(Ack, error)) error {
+// PublishAllAsync does what PublishAll does, and waits as little as PublishAsync. The client calls done once. condition
+// is the zero Condition, or AtOffset for the first message.
+func (c *Client) PublishAllAsync(
+	ctx context.Context, messages []Message, condition Condition, done func(Ack, error),
+) error {
 	if done == nil {
 		done = func(Ack, error) {}
 	}
 	return c.publishAll(ctx, messages, condition, completion{call: done})
 }
 
+// publishAll checks the messages, reserves budget for them, and gives them to their producer as one batch.
 func (c *Client) publishAll(ctx context.Context, messages []Message, condition Condition, done completion) error {
 	switch {
 	case len(messages) > wire.MaxIDs:
 		return publicError(&wire.TooLargeError{What: "number of messages", Size: uint64(len(messages)), Limit: wire.MaxIDs})
 	case len(messages) == 0 || condition.key != 0:
-		return &Error{Code: wire.CodeMalformed, Message: "PublishAll needs at least one message, and takes no condition on a key"}
+		return &Error{
+			Code:    wire.CodeMalformed,
+			Message: "PublishAll needs at least one message, and takes no condition on a key",
+		}
 	}
 	messages = slices.Clone(messages) // addTimes changes them
 	cost := int64(0)
@@ -60,7 +68,8 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		c.addContextHeaders(ctx, m)
 		cost += c.cost(m)
 	}
-	for from := c.publisherOf(ctx); ctx.Err() == nil; {
+	from := c.publisherOf(ctx)
+	for ctx.Err() == nil {
 		p, err := c.producerOfAll(ctx, messages, &condition.terms)
 		for i := 0; i < len(messages) && err == nil; i++ {
 			err = c.checkSize(ctx, p.stream, &messages[i], c.cost(&messages[i]))
@@ -71,7 +80,8 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		if err != nil {
 			return c.notTaken(ctx, len(messages), err)
 		}
-		if err = p.appendAll(messages, condition.terms, cost, from, done); err != nil {
+		err = p.appendAll(messages, condition.terms, cost, from, done)
+		if err != nil {
 			c.budget.release(p, cost)
 		}
 		if !errors.Is(err, errStreamGone) { // errStreamGone: another stream may capture the subjects now
@@ -88,7 +98,8 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message, t *terms
 	for i := 1; i < len(messages) && err == nil; i++ {
 		m := &messages[i]
 		var r *route
-		if r, err = c.route(ctx, m.Subject); err != nil {
+		r, err = c.route(ctx, m.Subject)
+		if err != nil {
 			break
 		}
 		// Two keys may share a partition by chance, which would let a wrong application pass its tests.
@@ -98,8 +109,11 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message, t *terms
 		sameHash := subjectFits && bytes.Equal(m.Key, first.Key)
 		together := fixed || sameHash
 		if r.stream != p.stream || m.Placement != first.Placement || !together {
-			err = &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("message %d may belong to another partition than those "+
-				"before it: PublishAll needs messages of one stream with the same Key or Placement", i)}
+			err = &Error{
+				Code: wire.CodeMalformed,
+				Message: fmt.Sprintf("message %d may belong to another partition than those "+
+					"before it: PublishAll needs messages of one stream with the same Key or Placement", i),
+			}
 		}
 	}
 	return p, err
@@ -120,6 +134,7 @@ func (p *producer) appendAll(messages []Message, t terms, cost int64, from *link
 	return err
 }
 
+// sealAllLocked seals the open batch, and then encodes the messages into a batch of their own and queues it.
 func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *link.Publisher, done completion) error {
 	conditional := t.atOffset || slices.ContainsFunc(messages, func(m Message) bool { return m.ID != "" })
 	switch {
@@ -159,7 +174,7 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 		}
 		b.compress = b.compress || m.Compress
 	}
-	b.whole = true
+	b.allOrNone = true
 	b.cost = cost
 	b.addPublisher(from)
 	if w := done.wait; w != nil {

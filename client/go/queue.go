@@ -14,11 +14,11 @@ import (
 const (
 	defaultAckWait     = 30 * time.Second
 	defaultMaxInFlight = 4096
-	// quickly is how fast an application must process all records that it may have, before the client asks for twice as
-	// many.
-	quickly = 200 * time.Millisecond
-	// maxAgain is how many ranges the client remembers to acknowledge them again.
-	maxAgain = 4096
+	// growWithin: if the application processes all the records that it may hold within this time, the client doubles
+	// that number.
+	growWithin = 200 * time.Millisecond
+	// maxAckRanges is how many ranges of acked offsets the client remembers, to ack them again if they are redelivered.
+	maxAckRanges = 4096
 )
 
 // Queue shares the records of a work queue with all other applications that use the same name: each record goes to one
@@ -28,13 +28,13 @@ const (
 // Records with the same key are processed one after the other, in order. If one of them is redelivered, so are the
 // later ones. Other records may overtake each other.
 type Queue struct {
-	m    *member
-	most int
+	m           *member
+	maxInFlight int // MaxInFlight
 
 	taking  sync.Mutex // held while a goroutine takes a record; locked before member.mu
 	records deliveredRecords
 	open    bool   // records has a frame
-	flags   []bool // for Delivery.answered of the next records; many at a time, as each allocation takes time
+	flags   []bool // preallocated values for Delivery.answered, to save an allocation for each record
 	damage  damage
 
 	onDemand bool
@@ -45,7 +45,7 @@ type Queue struct {
 	wanted  int           // with onDemand: how many records the application waits for
 	left    int           // with onDemand: how many records of the open frame the application has not taken
 	limit   int           // how many records of each partition the application may have at present
-	taken   int           // records since the time since
+	taken   int           // records that the application has taken since the time in since
 	since   time.Time
 	waiting int // goroutines that wait for a record
 	paused  bool
@@ -59,23 +59,24 @@ type Queue struct {
 // queuePart is what a queue knows of one partition.
 type queuePart struct {
 	*memberPart
-	q         *Queue
-	held      int      // records that the application has and has not answered
-	done      spans    // acknowledged by the application, not sent yet
-	gathered  int      // records in done
-	unsettled []answer // the CONSUMED frames that are not settled
-	answered  uint64   // how many CONSUMED of this session are settled
-	again     []lostAcks
-	doubts    spans    // acked or rejected since the last Flush, and not known to be stored
-	acked     [2]spans // records with a key that the application has acknowledged in this session: the latest ones, and those before
-	limited   bool     // the queue has MaxDeliveries, so the node must learn of each record that the application begins
-	keyed     bool     // the application has got a record with a key
+	q               *Queue
+	held            int        // records that the application has and has not answered
+	done            spans      // acknowledged by the application, not sent yet
+	gathered        int        // number of records in done
+	unsettled       []answer   // the CONSUMED frames that the node has not confirmed (settled) yet
+	answered        uint64     // how many CONSUMED of this session are settled
+	lostAcks        []lostAcks // unconfirmed acks of earlier sessions
+	unconfirmedAcks spans      // acked or rejected since the last Flush, and not known to be stored
+	// Records with a key that the application has acknowledged in this session: the latest ones, and those before.
+	acked   [2]spans
+	limited bool // the queue has MaxDeliveries, so the node must learn of each record that the application begins
+	keyed   bool // the application has got a record with a key
 
 	claims
 }
 
-// Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
-// begins with the oldest record that is still stored, or at the given Start.
+// Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches
+// filter. A new queue begins with the oldest record that is still stored, or at the given Start.
 //
 // AckWait, MaxDeliveries, Backoff, DeadLetter and ExpireAfter change the stored settings of the queue, for all workers,
 // and Queue.Changed tells of that. The queue keeps the settings that a worker leaves out. An option with a zero value
@@ -97,12 +98,19 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 	if err != nil {
 		return nil, err
 	}
-	q := &Queue{m: m, most: cfg.maxInFlight, ackWait: cmp.Or(cfg.settings.AckWait, defaultAckWait), limit: 1, onDemand: cfg.onDemand}
+	q := &Queue{
+		m:           m,
+		maxInFlight: cfg.maxInFlight,
+		ackWait:     cmp.Or(cfg.settings.AckWait, defaultAckWait),
+		limit:       1,
+		onDemand:    cfg.onDemand,
+	}
 	if q.onDemand {
-		q.limit = q.most
+		q.limit = q.maxInFlight
 	}
 	m.newPart = func(p *memberPart) partKind { return &queuePart{memberPart: p, q: q} }
-	m.flushLocked, m.crashed = q.flushLocked, q.failFetched
+	m.flushLocked = q.flushLocked
+	m.crashed = q.failFetched
 	m.ask.Keep = cfg.settings.Unset() &^ cfg.given
 	if err := m.join(ctx, cfg.start); err != nil {
 		return nil, err
@@ -120,7 +128,7 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
 	return func(yield func(Delivery, error) bool) {
 		var current Delivery
-		defer func() { current.panicked() }()
+		defer func() { current.failAfterPanic() }()
 		for {
 			d, final, err := q.next(ctx)
 			current = d
@@ -133,8 +141,9 @@ func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
 	}
 }
 
-// Each calls f with every record, and answers: with Ack if f returns nil, otherwise with Nak, and the text of the error becomes the reason. It
-// returns the first error of the iteration. To process several records at a time, call Each in several goroutines.
+// Each calls f with every record, and answers: with Ack if f returns nil, otherwise with Nak, and the text of the error
+// becomes the reason. It returns the first error of the iteration. To process several records at a time, call Each in
+// several goroutines.
 func (q *Queue) Each(ctx context.Context, f func(Delivery) error) error {
 	for d, err := range q.All(ctx) {
 		if err != nil {
@@ -201,7 +210,8 @@ func (q *Queue) needMoreLocked() {
 	}
 }
 
-// take sets d to the next record that has arrived. The caller holds taking. With begun, it has to write.
+// take sets d to the next record that has arrived, without waiting. The caller holds q.taking. If begun is true, take has
+// queued a frame that tells the node of the delivery, and the caller must write it.
 func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 	m := q.m
 	for {
@@ -266,12 +276,12 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 // growLocked asks for more records at a time if the application was quick, or if it takes more records before it has
 // answered all.
 func (q *Queue) growLocked() {
-	more := q.taken >= q.limit && time.Since(q.since) < quickly
+	more := q.taken >= q.limit && time.Since(q.since) < growWithin
 	for _, p := range q.m.parts {
 		more = more || p.kind.(*queuePart).held >= q.limit
 	}
-	if more && q.limit < q.most {
-		q.setLimitLocked(min(2*q.limit, q.most))
+	if more && q.limit < q.maxInFlight {
+		q.setLimitLocked(min(2*q.limit, q.maxInFlight))
 	}
 	q.taken = 0
 	q.since = time.Now()
@@ -286,7 +296,7 @@ func (q *Queue) setLimitLocked(n int) {
 	}
 }
 
-// returnSoonLocked makes the client look for records that the application does not take.
+// returnSoonLocked starts the timer that hands back prefetched records which the application does not take in time.
 func (q *Queue) returnSoonLocked() {
 	if q.timer == nil && q.m.err == nil {
 		q.timer = time.AfterFunc(q.ackWait/4, q.returnOld)
@@ -304,9 +314,10 @@ func (q *Queue) returnOld() {
 	before := time.Now().Add(-q.ackWait / 4)
 	waits := func() bool { return len(m.queue) > 0 && m.queue[0].err == nil && m.queue[0].arrived.Before(before) }
 	open := q.open && q.records.d.arrived.Before(before)
-	if old := open || waits(); old {
+	if open || waits() {
 		if q.limit > 1 {
-			q.setLimitLocked(1) // first: it also says that the application is ready, and the returned records say that it is not
+			// First: it also says that the application is ready, and the returned records say that it is not.
+			q.setLimitLocked(1)
 		}
 		q.idle = true
 	}
@@ -325,7 +336,7 @@ func (q *Queue) returnOld() {
 	}
 }
 
-// returnLocked gives back the records that c has left.
+// returnLocked hands the unread records of c back to the node, for other workers.
 func (q *Queue) returnLocked(c *deliveredRecords) {
 	var offsets spans
 	var r Record
@@ -342,7 +353,11 @@ func (q *Queue) returnLocked(c *deliveredRecords) {
 	c.endLocked()
 	for _, o := range offsets {
 		if s.live {
-			s.p.kind.(*queuePart).sendLocked(wire.Consumed{Offset: o.start, Count: o.end - o.start, Outcome: wire.OutcomeReturn})
+			s.p.kind.(*queuePart).sendLocked(wire.Consumed{
+				Offset:  o.start,
+				Count:   o.end - o.start,
+				Outcome: wire.OutcomeReturn,
+			})
 		}
 	}
 }
@@ -354,19 +369,23 @@ func (q *Queue) Flush(ctx context.Context) error {
 	q.m.mu.Lock()
 	q.flushLocked()
 	q.m.mu.Unlock()
-	if q.m.awaitParts(ctx, func(p *memberPart) bool { return p.unsettledLocked() || p.kind.resends() }) != nil {
+	if q.m.awaitParts(ctx, func(p *memberPart) bool { return p.unsettledLocked() || p.kind.willResend() }) != nil {
 		return context.Cause(ctx)
 	}
 	q.m.mu.Lock()
 	defer q.m.mu.Unlock()
-	for _, p := range q.m.parts { // the error below tells of their doubts
+	for _, p := range q.m.parts { // the error below reports their unconfirmed acks
 		p.unconfirmed = 0
-		p.kind.(*queuePart).doubts = nil
+		p.kind.(*queuePart).unconfirmedAcks = nil
 	}
 	late := q.late
 	q.late = 0
 	if late > 0 {
-		return &Error{Code: wire.CodeNotHeld, Value: uint64(late), Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the records again", late)}
+		return &Error{
+			Code:    wire.CodeNotHeld,
+			Value:   uint64(late),
+			Message: fmt.Sprintf("%d acks came too late, or may not be stored: the queue delivers the records again", late),
+		}
 	}
 	return nil
 }
@@ -400,14 +419,14 @@ func (p *queuePart) isDoneLocked(r *Record) bool {
 
 // ackedLocked remembers a record with a key for isDoneLocked.
 func (p *queuePart) ackedLocked(offset uint64) {
-	if len(p.acked[0]) >= maxAgain {
+	if len(p.acked[0]) >= maxAckRanges {
 		p.acked = [2]spans{p.acked[1][:0], p.acked[0]}
 	}
 	p.acked[0].add(span{offset, offset + 1})
 }
 
-// doneLocked notes that a record is done. The client sends this at once if the node owes no answer. Otherwise it collects, so that one frame can be
-// about many records.
+// doneLocked notes that a record is done. The client sends this at once if the node owes no answer. Otherwise it
+// collects, so that one frame can be about many records.
 func (p *queuePart) doneLocked(offset uint64) {
 	p.done.add(span{offset, offset + 1})
 	p.gathered++
@@ -444,7 +463,7 @@ func (p *queuePart) sendLocked(c wire.Consumed) {
 	p.session.consumedLocked(c)
 }
 
-// failLocked is sendLocked for a Nak or a Reject.
+// failLocked sends a Nak or a Reject. It keeps the whole answer, so that it can be sent again to another leader.
 func (p *queuePart) failLocked(a answer) {
 	p.unsettled = append(p.unsettled, a)
 	p.session.consumedLocked(a.failure.Consumed)
@@ -464,7 +483,7 @@ func (p *queuePart) beginLocked(d *Delivery, since time.Time) (told bool) {
 	return true
 }
 
-func (p *queuePart) ask(q *wire.Consume) {
+func (p *queuePart) completeConsume(q *wire.Consume) {
 	if q.Join == wire.JoinAgain {
 		q.Claims = p.claimLocked()
 	}
@@ -474,7 +493,7 @@ func (p *queuePart) ask(q *wire.Consume) {
 	}
 }
 
-func (p *queuePart) joined(s *memberSession) {
+func (p *queuePart) onJoined(s *memberSession) {
 	s.tellPausedLocked(p.q.paused)
 	p.answered = 0
 	p.limited = false
@@ -495,7 +514,7 @@ func (p *queuePart) adoptLocked(s wire.Settings) {
 	p.limited = s.MaxDeliveries > 0
 }
 
-func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) {
+func (p *queuePart) onRecords(s *memberSession, f wire.Frame) (*delivered, error) {
 	var h wire.DeliverHeader
 	runs, err := h.Decode(f.Body)
 	if err != nil {
@@ -511,19 +530,19 @@ func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) 
 	return d, nil
 }
 
-func (p *queuePart) noted(_ *memberSession, c wire.Consumed) { p.sendLocked(c) }
+func (p *queuePart) confirmLoss(_ *memberSession, c wire.Consumed) { p.sendLocked(c) }
 
-func (p *queuePart) owner(*memberSession, wire.Ownership) error {
+func (p *queuePart) onOwnership(*memberSession, wire.Ownership) error {
 	return protocolError("OWNERSHIP of a queue")
 }
 
-func (p *queuePart) settled(_ *memberSession, count uint64) {
+func (p *queuePart) onSettled(_ *memberSession, count uint64) {
 	for _, a := range p.unsettled[:count-p.answered] {
 		if a.final() && !a.refused {
-			p.doubts.remove(a.span)
+			p.unconfirmedAcks.remove(a.span)
 		}
 	}
-	p.unconfirmed = p.doubts.end()
+	p.unconfirmed = p.unconfirmedAcks.end()
 	p.unsettled = p.unsettled[count-p.answered:]
 	p.answered = count
 	if len(p.unsettled) == 0 {
@@ -532,7 +551,7 @@ func (p *queuePart) settled(_ *memberSession, count uint64) {
 	}
 }
 
-func (p *queuePart) refused(_ *memberSession, number uint64) {
+func (p *queuePart) onRefused(_ *memberSession, number uint64) {
 	a := &p.unsettled[number-p.answered-1]
 	a.refused = true
 	repeats := !p.keyed && p.ackedBeforeLocked(a.span, 0) // they have been counted
@@ -541,9 +560,9 @@ func (p *queuePart) refused(_ *memberSession, number uint64) {
 	}
 }
 
-func (p *queuePart) resends() bool { return len(p.pending) > 0 }
+func (p *queuePart) willResend() bool { return len(p.pending) > 0 }
 
-func (p *queuePart) left(s *memberSession, fenced bool) {
+func (p *queuePart) onSessionEnd(s *memberSession, fenced bool) {
 	p.away = p.away || s.ticketed
 	p.newest = max(p.newest, s.newest)
 	if !p.away {
@@ -556,7 +575,7 @@ func (p *queuePart) left(s *memberSession, fenced bool) {
 		p.carryLocked(s, ackOf(r))
 	}
 	if fenced {
-		p.again = nil // an operator may have moved the queue back
+		p.lostAcks = nil // an operator may have moved the queue back
 	}
 	p.acked = [2]spans{}
 	p.done = nil

@@ -15,10 +15,12 @@ const pollTime = time.Second
 // Fetch returns n records, or fewer if no more have come after wait. If there are none, it returns none, without an
 // error. The application must answer them like those of All. Several goroutines may call Fetch at the same time.
 //
-// wait may be longer than AckWait: Fetch extends the time of the records that it has collected. With a wait of 0, or one
-// that is too short for an answer, it returns the records that are ready at the leaders. Asking them takes a second at most.
+// wait may be longer than AckWait: Fetch extends the time of the records that it has collected. With a wait of 0, or
+// one that is too short for an answer, it returns the records that are ready at the leaders. Asking them takes a second
+// at most.
 //
-// With the option OnDemand, the queue sends only what is asked for, and records that come too late go to other workers at once.
+// With the option OnDemand, the queue sends only what is asked for, and records that come too late go to other workers
+// at once.
 //
 // An error can come together with records. Errors are those of All.
 func (q *Queue) Fetch(ctx context.Context, n int, wait time.Duration) (records []Delivery, err error) {
@@ -27,7 +29,8 @@ func (q *Queue) Fetch(ctx context.Context, n int, wait time.Duration) (records [
 	}
 	b := jobBatch{q: q, size: n, index: make(map[jobKey]int)}
 	q.want(n)
-	if err = b.await(ctx, wait); err == nil && len(b.jobs) == 0 && wait < pollTime {
+	err = b.await(ctx, wait)
+	if err == nil && len(b.jobs) == 0 && wait < pollTime {
 		err = b.poll(ctx, pollTime-max(wait, 0))
 	}
 	q.stopWanting(n - len(b.jobs))
@@ -76,7 +79,7 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 	polling, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m := b.q.m
-	frames := make(map[*memberSession]uint64) // before its last POLL
+	frames := make(map[*memberSession]uint64) // by session: how many frames had arrived before its last POLL
 	count := func(calls int) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -89,10 +92,11 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 		m.mu.Lock()
 		ended := m.err
 		changed := m.changed
-		open := false
+		open := false // an answer or a session is still expected
 		for _, p := range m.parts {
 			s := p.session
-			switch before, asked := frames[s]; {
+			before, asked := frames[s]
+			switch {
 			case s == nil || !s.ready:
 				open = open || time.Since(p.since) < pollTime // a partition that is down does not slow every call
 			case !asked || before != s.frames:
@@ -105,7 +109,8 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 		}
 		m.mu.Unlock()
 		drained := len(active) == 0 && !open
-		switch err := b.takeArrived(); {
+		err := b.takeArrived()
+		switch {
 		case err != nil || b.full():
 			return err
 		case ended != nil:
@@ -151,6 +156,7 @@ func (b *jobBatch) takeArrived() error {
 	return nil
 }
 
+// add adds a record to the batch, or replaces an earlier delivery of the same record.
 func (b *jobBatch) add(d Delivery) {
 	q := b.q
 	key := jobKey{d.session, d.Offset}
@@ -211,7 +217,8 @@ func (b *jobBatch) extend() {
 	b.timer.Reset(b.q.ackWait / 4)
 }
 
-// finish returns the records for the application. The nodes learn of that first, because a record may crash it.
+// finish returns the records for the application. It first tells the nodes that their processing begins, so that the
+// delivery counts even if a record crashes the application.
 func (b *jobBatch) finish(ctx context.Context) []Delivery {
 	q := b.q
 	told := make(map[*conn]bool)

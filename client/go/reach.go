@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Only WELCOME says which node is at an address. The client keeps one connection to each node, wherever it has found
-// it. If a node does not answer at its address, the client probes the addresses given to Connect: each may be a
-// forwarded port of that node, or a load balancer that leads there after a few attempts. A node of another cluster
-// refuses the HELLO.
+// This file finds a connection to a given node. Only WELCOME says which node is at an address, and the client keeps one
+// connection to each node, wherever it has found it. If a node does not answer at its advertised address, the client
+// probes (dials) the addresses given to Connect: each may be a forwarded port of that node, or a load balancer that leads
+// there after a few attempts. A node of another cluster refuses the HELLO.
 
 const (
 	// probeAfter is how long an attempt may be silent before the client starts a probe beside it.
@@ -20,16 +20,16 @@ const (
 	// A node that is down must not cause a flood of probes. These are the average times between two probes of an address.
 	probeEvery         = time.Second
 	probeBalancerEvery = 200 * time.Millisecond
-	// probeBurst is the time whose probes the client may use at once.
+	// probeBurst bounds a burst: the client may use the probes of this much time at once.
 	probeBurst = 10 * time.Second
 )
 
 // endpoint is what the client knows about an address. Client.mu guards it.
 type endpoint struct {
 	node     uint64    // the node that answered last; 0 if none has
-	balanced bool      // different nodes have answered
+	balanced bool      // different nodes have answered, so it is probably a load balancer
 	last     *dialing  // the latest attempt; nil if there was none
-	probed   time.Time // the probes up to this time are used
+	probed   time.Time // the rate limit of probes: each probe moves this time forward
 }
 
 // leadsTo reports whether this node, and no other, has answered at the address.
@@ -117,12 +117,15 @@ func (e *endpoint) takeProbe(began time.Time, burst bool) bool {
 	if e.probed.Before(now) {
 		e.probed = now
 	}
-	switch ahead := e.probed.Sub(now); {
-	case d.running() && now.Sub(d.began) < probeAfter, ahead >= probeBurst, ahead > 0 && !burst:
+	ahead := e.probed.Sub(now)
+	justDialed := d.running() && now.Sub(d.began) < probeAfter
+	rateLimited := ahead >= probeBurst || ahead > 0 && !burst
+	switch {
+	case justDialed, rateLimited:
 		return false
 	case e.balanced:
 		e.probed = e.probed.Add(probeBalancerEvery)
-	case d != nil && d.err != nil && !d.began.Before(began):
+	case d != nil && d.err != nil && !d.began.Before(began): // it has already failed in this search
 		return false
 	default:
 		e.probed = e.probed.Add(probeEvery)
@@ -142,7 +145,8 @@ func awaitDial(ctx context.Context, dialed <-chan struct{}) error {
 
 // connToAny dials an address, and returns the first connection that the client gets to any node.
 func (c *Client) connToAny(ctx context.Context, addr string) (*conn, error) {
-	for d := c.attempt(addr); ; {
+	d := c.attempt(addr)
+	for {
 		c.mu.Lock()
 		cn := c.anyConnLocked()
 		running := d.running()
@@ -189,7 +193,8 @@ func (c *Client) connToNode(ctx context.Context, node uint64) (*conn, error) {
 func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	for d := c.attempt(addr); ; {
+	d := c.attempt(addr)
+	for {
 		c.mu.Lock()
 		cn := c.conns[node]
 		result := *d

@@ -29,7 +29,8 @@ type frameReader struct {
 	got   func(n int) // called after a read that returned bytes
 }
 
-// next returns the next frame. The frame is valid until the following call. If own is not nil, it is valid until own is freed.
+// next returns the next frame. The frame is valid until the following call. If own is not nil, it is valid until own is
+// freed.
 func (r *frameReader) next() (f wire.Frame, own *buffer, err error) {
 	for {
 		f, n, err := wire.Decode(r.buf[r.r:r.w], r.limit)
@@ -68,11 +69,13 @@ func (r *frameReader) next() (f wire.Frame, own *buffer, err error) {
 	}
 }
 
+// compact moves the unread bytes to the start of the buffer.
 func (r *frameReader) compact() {
 	r.w = copy(r.buf, r.buf[r.r:r.w])
 	r.r = 0
 }
 
+// direct reads the rest of a frame of size bytes straight into a pooled buffer, which it returns with the frame.
 func (r *frameReader) direct(size int) (wire.Frame, *buffer, error) {
 	own := getBuffer(size)
 	n := copy(own.b, r.buf[r.r:r.w])

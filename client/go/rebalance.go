@@ -58,9 +58,9 @@ type rebalanceFuncs struct{ assigned, revoked, lost RebalanceFunc }
 // rebalance tells the application how its assignment changes.
 type rebalance struct {
 	rebalanceFuncs
-	changed atomic.Bool // reportChanges has to look
+	changed atomic.Bool // the assignment may have changed since reportChanges last ran
 
-	// reported has the partitions that are assigned as far as the callbacks know, each with its turn at that time. It is
+	// reported has the partitions that the callbacks know as assigned, each with its assignmentSeq at that time. It is
 	// empty without callbacks. Guarded by member.mu.
 	reported map[*consumerPart]uint64
 }
@@ -112,7 +112,8 @@ func (c *Consumer) reportChanges(ctx context.Context) (err error) {
 			c.changed.Store(true)
 		}
 	}()
-	if err = c.reportLost(ctx); err == nil {
+	err = c.reportLost(ctx)
+	if err == nil {
 		err = c.reportRevoked(ctx, false)
 	}
 	if err == nil {
@@ -135,11 +136,12 @@ func (c *Consumer) revokeAll() error {
 	return cmp.Or(c.reportLost(ctx), c.reportRevoked(ctx, true))
 }
 
+// reportLost calls OnLost with the reported partitions in which the member has lost its place.
 func (c *Consumer) reportLost(ctx context.Context) error {
 	var parts []*consumerPart
 	c.m.mu.Lock()
-	for p, turn := range c.reported {
-		if p.turn != turn || p.gone || c.m.err != nil {
+	for p, seq := range c.reported {
+		if p.assignmentSeq != seq || p.gone || c.m.err != nil {
 			parts = append(parts, p)
 			delete(c.reported, p)
 			p.releaseLocked()
@@ -152,12 +154,14 @@ func (c *Consumer) reportLost(ctx context.Context) error {
 	return c.call(ctx, c.revoked, parts)
 }
 
+// reportRevoked calls OnRevoked with the partitions that the node has recalled, and then returns them. With all, it
+// reports every partition.
 func (c *Consumer) reportRevoked(ctx context.Context, all bool) error {
 	c.m.mu.Lock()
 	parts := c.partsLocked(func(p *consumerPart) bool {
-		turn, reported := c.reported[p]
+		seq, reported := c.reported[p]
 		ends := all || p.recalled
-		return reported && turn == p.turn && ends
+		return reported && seq == p.assignmentSeq && ends
 	})
 	c.m.mu.Unlock()
 	if err := c.call(ctx, c.revoked, parts); err != nil {
@@ -192,6 +196,7 @@ func (p *consumerPart) handOverLocked() {
 	}
 }
 
+// reportAssigned calls OnAssigned with the partitions that the member owns and has not reported yet.
 func (c *Consumer) reportAssigned(ctx context.Context) error {
 	c.m.mu.Lock()
 	parts := c.partsLocked(func(p *consumerPart) bool {
@@ -199,7 +204,7 @@ func (c *Consumer) reportAssigned(ctx context.Context) error {
 		return !reported && p.readsLocked()
 	})
 	for _, p := range parts {
-		c.reported[p] = p.turn // before the call, so that a recall during it waits for OnRevoked
+		c.reported[p] = p.assignmentSeq // before the call, so that a recall during it waits for OnRevoked
 	}
 	c.m.mu.Unlock()
 	failed := parts
@@ -218,6 +223,7 @@ func (c *Consumer) reportAssigned(ctx context.Context) error {
 	return err
 }
 
+// call runs a callback, if it is set and there are partitions. It ignores ErrNotHeld.
 func (c *Consumer) call(ctx context.Context, f RebalanceFunc, parts []*consumerPart) error {
 	if f == nil || len(parts) == 0 {
 		return nil

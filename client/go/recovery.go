@@ -20,7 +20,7 @@ type recovery struct {
 	rounds  int // how often batches were sent again since the last ack
 }
 
-// throttledAcks is for how many acks a producer sends one batch at a time after a refusal for a rate limit.
+// throttledAcks is the number of acks for which a producer sends one batch at a time, after it has hit a rate limit.
 const throttledAcks = 16
 
 // refused handles an ERROR about one batch.
@@ -86,7 +86,7 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.hint = cmp.Or(e.Leader, p.hint)
 	case wire.CodeInFlight:
 	case wire.CodeOverloaded:
-		r := &refusal{e.Message, e.Detail, time.Now()}
+		r := &refusal{message: e.Message, detail: e.Detail, at: time.Now()}
 		p.refusal.Store(r)
 		if e.Detail == wire.DetailRateLimit {
 			p.c.throttle.Store(r)
@@ -95,7 +95,7 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		}
 		fallthrough
 	default:
-		waits := e.Retriable() && p.c.outwaits(e.Detail)
+		waits := e.Retriable() && p.c.shouldRetry(e.Detail)
 		corruptedInTransit := e.Code == wire.CodeBadChecksum && p.rounds < 3 // the client's copy is good
 		if waits || corruptedInTransit {
 			break
@@ -164,6 +164,7 @@ func (p *producer) resendLocked(s *session) {
 	}
 }
 
+// resume ends the pause after a backoff, unless the session has changed meanwhile.
 func (p *producer) resume(s *session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,7 +213,8 @@ func (p *producer) renumberLocked() {
 
 // restartSequenceLocked numbers all queued records from first on, for a partition that knows none of them.
 func (p *producer) restartSequenceLocked(first uint64) {
-	p.expected, p.next = first, first
+	p.expected = first
+	p.next = first
 	p.follows = first
 	p.gaps = false
 	for i := range p.queue.len() {

@@ -9,12 +9,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// mostDrops bounds the round trips for a batch with many denied subjects. After them it fails as a whole, unless it has
-// a record of Publish, or the client is shared.
-const mostDrops = 16
+// maxDrops limits how often refused records are removed from one batch, each at the cost of a round trip. After that the
+// whole batch fails, unless it has a record of Publish or the client is shared.
+const maxDrops = 16
 
-// dropRefusedLocked fails only those records of a batch that a refusal is about, because they may come from different
-// callers. The others are sent again. It returns false if the refusal is about the whole batch, which has index i.
+// dropRefusedLocked fails only the records that the error e is about, and keeps the rest of the batch to send it again:
+// its records may come from different callers. b has index i in the queue. It returns false if the whole batch must fail.
 func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	named := e.Records != ""
 	if named {
@@ -23,12 +23,12 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	checkable := e.Code == wire.CodeDenied || wire.IsNeverDue(e)
 	implied := checkable && e.Value > 0 // the client can tell which records the error means
 	aboutRecords := named || implied
-	splittable := b.count != 1 && !b.whole && !b.maybeStored
+	splittable := b.count != 1 && !b.allOrNone && !b.maybeStored
 	if !splittable || !aboutRecords {
 		return false
 	}
 	b.drops++
-	if b.drops > mostDrops && len(b.waits) == 0 && p.c.shared == nil {
+	if b.drops > maxDrops && len(b.waits) == 0 && p.c.shared == nil {
 		return false
 	}
 	b.buf = bytes.Clone(b.buf) // see putHeader
@@ -44,12 +44,13 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	for n := range records {
 		switch {
 		case named:
-			if n/8 < len(e.Records) && e.Records[n/8]>>(n%8)&1 != 0 {
+			if n/8 < len(e.Records) && e.Records[n/8]>>(n%8)&1 != 0 { // e.Records is a bitmap
 				errs[n] = fromWire(e)
 			}
 		case e.Code == wire.CodeLimit:
 			errs[n] = neverDue(&records[n], e)
-		case e.Value <= uint64(len(records)) && sameRights(&records[n], &records[e.Value-1]):
+		case e.Value <= uint64(len(records)) && needSamePermissions(&records[n], &records[e.Value-1]):
+			// e.Value is the number of a denied record, counted from 1.
 			errs[n] = &Error{Code: e.Code, Message: e.Message, About: e.About}
 		}
 	}
@@ -74,11 +75,13 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	return removed > 0
 }
 
-// failCallbacksLocked gives each refused record's callback its error, after the callback before it.
+// failCallbacksLocked arranges that the callback of each refused record gets its error. To keep the order of callbacks,
+// it chains each one after the callback of the nearest earlier record that stays in the batch.
 func (p *producer) failCallbacksLocked(b *batch, errs []error) {
 	var kept *completion
 	for i, done := range b.calls {
-		switch err := errs[done.index]; {
+		err := errs[done.index]
+		switch {
 		case err == nil:
 			kept = &b.calls[i]
 		case kept == nil:
@@ -93,8 +96,8 @@ func (p *producer) failCallbacksLocked(b *batch, errs []error) {
 	}
 }
 
-// sameRights reports whether two records need the same permissions.
-func sameRights(a, b *wire.Record) bool {
+// needSamePermissions reports whether two records need the same permissions.
+func needSamePermissions(a, b *wire.Record) bool {
 	rollups := func(r *wire.Record) (all []string) {
 		for h := range r.Headers {
 			if string(h.Name) == "Nats-Rollup" {
@@ -106,8 +109,8 @@ func sameRights(a, b *wire.Record) bool {
 	return bytes.Equal(a.Subject, b.Subject) && (len(a.Key) > 0) == (len(b.Key) > 0) && slices.Equal(rollups(a), rollups(b))
 }
 
-// neverDue returns an error if a record's delay is too long for the retention that a refusal names. A record that would
-// expire first has a batch of its own; see checkDelayLocked.
+// neverDue returns an error if the record's delay is too long for the retention that the refusal e names. A record whose
+// TTL ends before its delay is not in a shared batch; see delayMayBeRefused.
 func neverDue(r *wire.Record, e *wire.Error) error {
 	_, err := wire.CheckDelay(slices.Collect(r.Headers), time.Duration(e.Value)*time.Millisecond)
 	if own, ok := errors.AsType[*wire.Error](err); ok {

@@ -24,15 +24,21 @@ func (c *Client) FetchRuns(ctx context.Context, stream string, partition uint32,
 	if err != nil {
 		return nil, err
 	}
-	st, got, err := c.readNamed(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from},
-		MaxBytes: wire.WholeBatches, PageBytes: link.PageOf(ctx)})
+	st, got, err := c.readNamed(ctx, st, &wire.Fetch{
+		Stream:    st.id,
+		Partition: partition,
+		Start:     wire.Start{From: wire.FromOffset, Value: from},
+		MaxBytes:  wire.WholeBatches,
+		PageBytes: link.PageOf(ctx),
+	})
 	if err != nil {
 		return nil, err
 	}
 	out := &Runs{Stream: got.Stream, Next: got.Next, HighWatermark: got.HighWatermark, LogStart: got.LogStart}
 	for rest := got.runs; len(rest) > 0; {
 		var run wire.Run
-		if run, rest, err = wire.NextRun(rest); err != nil {
+		run, rest, err = wire.NextRun(rest)
+		if err != nil {
 			return nil, fmt.Errorf("tidewire: %s/%d from offset %d: %w", st.name, partition, from, publicError(err))
 		}
 		out.Runs = append(out.Runs, run)

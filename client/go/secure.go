@@ -38,16 +38,16 @@ func WithTLS(t *tls.Config) Option {
 	}
 }
 
-// proof is how the client encrypts its connections, and proves who it is. If all fields are nil, connections are not encrypted.
-type proof struct {
+// security is how the client encrypts and authenticates its connections. If all fields are nil, they are not encrypted.
+type security struct {
 	certs  *creds.Dir
 	ca     *creds.CA
 	tokens *bearer.Keeper
 	tls    *tls.Config
 }
 
-// proof reads the certificates and the token.
-func (c *config) proof() (p proof, err error) {
+// loadSecurity reads the certificates and the token.
+func (c *config) loadSecurity() (p security, err error) {
 	if c.certificates != nil && c.ownTLS {
 		return p, errors.New("tidewire: WithCertificates and WithTLS both say how to use TLS: give one of them")
 	}
@@ -74,10 +74,10 @@ func (c *config) proof() (p proof, err error) {
 	return p, err
 }
 
-func (p *proof) encrypts() bool { return *p != proof{} }
+func (p *security) encrypts() bool { return *p != security{} }
 
 // configFor returns the TLS configuration for a connection to host that will carry the token.
-func (p *proof) configFor(host, protocol string, token bearer.Token) *tls.Config {
+func (p *security) configFor(host, protocol string, token bearer.Token) *tls.Config {
 	if p.tls == nil {
 		return token.ClientConfig(host, protocol, p.ca, p.certs)
 	}
@@ -93,7 +93,7 @@ func (p *proof) configFor(host, protocol string, token bearer.Token) *tls.Config
 
 // encrypt begins TLS on a connection to address.
 func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol string, token bearer.Token) (net.Conn, error) {
-	p := &c.proof
+	p := &c.security
 	if !p.encrypts() {
 		return nc, nil
 	}
@@ -119,13 +119,14 @@ func (c *Client) encrypt(ctx context.Context, nc net.Conn, address, protocol str
 		return nil, p.explain(err, greeting)
 	}
 	below.Arrived = nil
-	return &secureConn{t, below}, nil
+	return &secureConn{Conn: t, below: below}, nil
 }
 
 // The two ways in which client and node can disagree about TLS.
 var (
 	// ErrNoTLS means that the client wants TLS, and the node does not use it.
-	ErrNoTLS = errors.New("the node does not use TLS: connect without WithCertificates, WithToken and WithTLS, or give a port that uses TLS")
+	ErrNoTLS = errors.New(
+		"the node does not use TLS: connect without WithCertificates, WithToken and WithTLS, or give a port that uses TLS")
 	// ErrUntrusted means that the client does not accept the certificate of the node. The cause says why.
 	ErrUntrusted = errors.New("the node's certificate is not accepted")
 )
@@ -134,7 +135,7 @@ var (
 var errWantsTLS = errors.New("this node wants TLS: use WithCertificates or WithToken")
 
 // explain says why a TLS handshake failed. greeting is what the node sent first.
-func (p *proof) explain(err error, greeting []byte) error {
+func (p *security) explain(err error, greeting []byte) error {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
@@ -162,9 +163,9 @@ func (p *proof) explain(err error, greeting []byte) error {
 	return p.explainAlert(err)
 }
 
-// explainAlert says why the node does not accept the client's certificate, if err is the alert that says so. With TLS 1.3 the alert comes
-// only after the handshake, in place of the first answer.
-func (p *proof) explainAlert(err error) error {
+// explainAlert says why the node does not accept the client's certificate, if err is the alert that says so. With TLS
+// 1.3 the alert comes only after the handshake, in place of the first answer.
+func (p *security) explainAlert(err error) error {
 	var alert *net.OpError
 	if !errors.As(err, &alert) || alert.Op != "remote error" {
 		return err
@@ -179,15 +180,16 @@ func (p *proof) explainAlert(err error) error {
 	return err
 }
 
-// certificateAlerts are about the client's certificate: it is bad (42), of an unsupported kind (43), revoked (44), expired (45) or unknown
-// (46), or its CA is unknown (48), or there is none (116).
+// certificateAlerts are about the client's certificate: it is bad (42), of an unsupported kind (43), revoked (44),
+// expired (45) or unknown (46), or its CA is unknown (48), or there is none (116).
 var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
 
 // refused says why the node has answered the client's certificate with an alert.
-func (p *proof) refused(alert error) error {
+func (p *security) refused(alert error) error {
 	e := &Error{Code: wire.CodeAuth, Message: "the node does not accept the client's certificate", Err: alert}
 	if p.certs != nil {
-		switch leaf := p.certs.Leaf(); {
+		leaf := p.certs.Leaf()
+		switch {
 		case leaf == nil:
 			e.Message = "the node wants a certificate, and " + p.certs.Path() + " has none"
 		case time.Now().After(leaf.NotAfter):
@@ -220,5 +222,6 @@ const (
 	greetingBytes = 1 << 10   // how much of the node's first answer the client keeps, to explain a failed handshake
 )
 
-// Close does not send close_notify, because that can block. Frames have a length, so the node notices a frame that was cut off.
+// Close does not send close_notify, because that can block. Frames have a length, so the node notices a frame that was
+// cut off.
 func (s *secureConn) Close() error { return s.below.Conn.Close() }

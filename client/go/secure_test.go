@@ -370,7 +370,7 @@ func TestRecordsGathered(t *testing.T) {
 	defer theirs.Close()
 	counting := &writeCounter{Conn: ours}
 	received := async(func() (int64, error) { return io.Copy(io.Discard, theirs) })
-	c := &Client{cfg: defaults(), proof: proof{tls: &tls.Config{InsecureSkipVerify: true}}}
+	c := &Client{cfg: defaults(), security: security{tls: &tls.Config{InsecureSkipVerify: true}}}
 	nc, err := c.encrypt(context.Background(), counting, "a:1", creds.ProtocolClient, bearer.Token{})
 	if err != nil {
 		t.Fatal(err)

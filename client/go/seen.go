@@ -10,6 +10,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file keeps the times in a subscription's positions up to date, and uses them to detect that a stream was restored
+// from an older copy while the subscription runs. position.go explains the check.
+
 // see remembers the run of the record that is delivered next.
 func (p *position) see(run *wire.Run) {
 	p.mu.Lock()
@@ -19,11 +22,13 @@ func (p *position) see(run *wire.Run) {
 	p.edited = false
 }
 
-// noteEnd gives a position its time before the first frame, from what the partition has now.
+// noteEnd sets the position's passed time before the first frame. now is the current state of the partition: no record
+// before the position was stored after its last record.
 func (p *position) noteEnd(now wire.PartitionInfo) {
-	switch next := p.next.Load(); {
+	next := p.next.Load()
+	switch {
 	case next == 0:
-		p.passed.Store(1)
+		p.passed.Store(1) // no record comes before offset 0, so any time holds; 0 would mean unknown
 	case next <= now.HighWatermark && !p.unchecked:
 		p.passed.Store(max(p.passed.Load(), int64(now.LastTime)))
 	}
@@ -32,16 +37,25 @@ func (p *position) noteEnd(now wire.PartitionInfo) {
 // clockMargin is by how much the client's clock may be ahead of the nodes'.
 const clockMargin = time.Minute
 
-// notePassing advances the time of a position, so that its check need not scan all that the filter has left out.
+// notePassing advances the passed time when a frame without records arrives, at the time arrived in Unix ms. A later
+// check then need not scan all the records that the filter has skipped.
 func (p *position) notePassing(arrived int64) {
-	if known, at := p.passed.Load(), arrived-clockMargin.Milliseconds(); known != 0 && at > known && !p.unchecked {
+	known := p.passed.Load()
+	at := arrived - clockMargin.Milliseconds()
+	if known != 0 && at > known && !p.unchecked {
 		p.passed.Store(at)
 	}
 }
 
+// public returns the Position that an application can save.
 func (p *position) public(filter string) Position {
-	out := Position{Stream: p.stream, StreamID: p.key.stream, Partition: p.key.partition, Offset: p.next.Load(),
-		StreamCreated: p.created.Load()}
+	out := Position{
+		Stream:        p.stream,
+		StreamID:      p.key.stream,
+		Partition:     p.key.partition,
+		Offset:        p.next.Load(),
+		StreamCreated: p.created.Load(),
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.seen < out.Offset { // the iteration may be about to deliver the next record
@@ -134,21 +148,22 @@ func (s *Subscription) startCheck(pos *position) chan error {
 		case <-ctx.Done():
 		}
 	}()
-	if !c.spawn(func() {
+	started := c.spawn(func() {
 		defer cancel(nil)
 		err := s.check(ctx, &p)
 		if err == nil {
 			pos.created.Store(p.StreamCreated)
 		}
 		result <- err
-	}) {
+	})
+	if !started {
 		cancel(nil)
 		result <- ErrClosed
 	}
 	return result
 }
 
-// check is checkPosition in the stream as it is now.
+// check looks up the stream that has the name now, and checks the position against it.
 func (s *Subscription) check(ctx context.Context, p *Position) error {
 	streams, err := s.c.currentStreams(ctx, wire.Metadata{Select: wire.SelectStream, Name: p.Stream})
 	if st := streams[p.Stream]; st != nil && st.id == p.StreamID { // otherwise it is deleted, and has nothing to skip
@@ -157,8 +172,9 @@ func (s *Subscription) check(ctx context.Context, p *Position) error {
 	return err
 }
 
-// checkBeyondEnd returns err, unless that refuses a position which is stale. The node can only name its high watermark,
-// and an application that continued there would skip the records since the restore.
+// checkBeyondEnd replaces an error that says that a position is beyond the end by ErrOtherRecords, if the position is
+// stale. The node can only name its high watermark, and an application that continued there would skip the records since
+// the restore. Any other error is returned as it is.
 func (s *Subscription) checkBeyondEnd(ctx context.Context, err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Detail != wire.DetailBeyondEnd {
@@ -184,7 +200,8 @@ func (s *Subscription) checkBeyondEnd(ctx context.Context, err error) error {
 func (s *Subscription) resume(ctx context.Context, saved []Position) (err error) {
 	var streams map[string]*stream
 	if slices.ContainsFunc(saved, Position.checkable) {
-		if streams, err = s.c.currentStreams(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter}); err != nil {
+		streams, err = s.c.currentStreams(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
+		if err != nil {
 			return err
 		}
 	}
@@ -252,7 +269,7 @@ func (c *Client) currentStreams(ctx context.Context, m wire.Metadata) (map[strin
 			}
 			return streams, nil
 		}
-		if err = c.retry(ctx, attempt, false, err); err != nil {
+		if err = c.retry(ctx, attempt, repeatable, err); err != nil {
 			return nil, err
 		}
 	}

@@ -19,6 +19,7 @@ type session struct {
 	result chan error // the answer to OPEN; buffered
 }
 
+// frame implements handler.
 func (s *session) frame(cn *conn, f wire.Frame, _ *buffer) error {
 	switch {
 	case f.Op == wire.OpError:
@@ -60,6 +61,7 @@ func (s *session) frame(cn *conn, f wire.Frame, _ *buffer) error {
 	return protocolError("%s to a producer", f.Op)
 }
 
+// error handles an ERROR. It may concern the connection, the OPEN, one batch, or the whole session.
 func (s *session) error(e *wire.Error) error {
 	if e.Code == wire.CodeNotLeader {
 		s.p.stream.clearLeader(s.p.partition, s.cn.welcome.Node)
@@ -83,10 +85,11 @@ func (s *session) error(e *wire.Error) error {
 	return nil
 }
 
+// redirected converts e to an error, which is a redirect if e names the leader.
 func (s *session) redirected(e *wire.Error) error {
 	err := error(fromWire(e))
 	if e.Leader != "" {
-		err = &redirect{err, e.Leader}
+		err = &redirect{error: err, leader: e.Leader}
 	}
 	return err
 }
@@ -232,7 +235,8 @@ func (p *producer) openSession(hint string, delay time.Duration) {
 		if err == nil || p.c.ctx.Err() != nil {
 			return
 		}
-		p.c.cfg.logger.Debug("no session with the partition's leader", "stream", p.stream.name, "partition", p.partition, "error", err)
+		p.c.cfg.logger.Debug("no session with the partition's leader",
+			"stream", p.stream.name, "partition", p.partition, "error", err)
 		p.mu.Lock()
 		again := false
 		delay, hint, again = p.openFailedLocked(err)
@@ -246,6 +250,7 @@ func (p *producer) openSession(hint string, delay time.Duration) {
 	}
 }
 
+// openOn sends OPEN on a connection, and waits for the answer.
 func (p *producer) openOn(cn *conn) error {
 	s := &session{p: p, cn: cn, result: make(chan error, 1)}
 	p.mu.Lock()
@@ -264,8 +269,8 @@ func (p *producer) openOn(cn *conn) error {
 		Epoch:      id.epoch,
 	}
 	cn.mu.Lock()
-	corr, err := cn.openLocked(s) // must be set before the reader goroutine uses s
-	s.corr = corr                 // before the reader can meet it
+	corr, err := cn.openLocked(s)
+	s.corr = corr // under the lock, before the reader goroutine can find s
 	cn.mu.Unlock()
 	if err != nil {
 		return err
@@ -279,7 +284,12 @@ func (p *producer) openOn(cn *conn) error {
 
 // errDeposed is the result of an OPENED from a node that led the partition before the node that sent the last
 // ack. The old leader does not know yet that it was replaced, and does not know what was acknowledged since.
-var errDeposed = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, Message: "the node led the partition in the past"}
+var errDeposed = &Error{
+	Code:      wire.CodeNotLeader,
+	Retriable: true,
+	Transient: true,
+	Message:   "the node led the partition in the past",
+}
 
 var errExpired = &Error{Code: wire.CodeProducerExpired, Message: "the node does not remember what this producer published"}
 
@@ -294,7 +304,8 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		s.cn.sendClose(wire.OpClose, s.corr)
 		return errStreamGone
 	}
-	if created := p.stream.created.Load(); created != p.created { // a restored stream has the same id, and counts its epochs anew
+	// A restored stream has the same id, and counts its epochs anew.
+	if created := p.stream.created.Load(); created != p.created {
 		p.created = created
 		p.epoch = 0
 	}
@@ -305,7 +316,7 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 	}
 	p.stream.setLeader(p.partition, s.cn.welcome.Node, o.LeaderEpoch)
 	if p.c.cfg.idempotent {
-		got := identity{o.Producer, o.Epoch}
+		got := identity{id: o.Producer, epoch: o.Epoch}
 		if p.identity.id == got.id && got.id != 0 {
 			if o.NextSequence < p.expected || o.NextSequence > p.next {
 				s.cn.sendClose(wire.OpClose, s.corr)
@@ -319,7 +330,8 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 	}
 	p.session = s
 	p.attached.Store(true)
-	p.pipeline.replication, p.pipeline.latency = 0, 0
+	p.pipeline.replication = 0
+	p.pipeline.latency = 0
 	p.opening = false
 	p.endStallLocked()
 	p.recovery = recovery{rounds: p.rounds}

@@ -9,20 +9,22 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A node that hangs cannot tell its clients that other nodes lead now. So every node says which nodes are sick (HEALTH),
-// and a client whose only node is unusually late connects to a second one. The client then ends those conversations
-// with the sick node that another node can serve. It keeps the connection, and the other conversations.
+// A node that hangs cannot tell its clients that other nodes lead now. So every node reports in HEALTH frames which nodes
+// are unhealthy ("sick"), and which of them hang. To get such reports, a client whose only node is unusually late
+// connects to a second one. The client then ends those conversations with the sick node that another node can serve. It
+// keeps the connection, and the other conversations.
 
 const (
 	// lateAfter is how long a node is silent, in addition to two round trips, before the client asks another one.
 	lateAfter = 250 * time.Millisecond
-	// The client looks for new leaders after a tenth of the time since a node began to hang, within these limits.
-	minLeaderLook, maxLeaderLook = 20 * time.Millisecond, time.Second
-	// deposedWithin is how soon a deposed leader that runs has noticed that, or has sent its clients away.
+	// The client polls for new leaders at a tenth of the time since a node began to hang, within these limits.
+	minLeaderLook = 20 * time.Millisecond
+	maxLeaderLook = time.Second
+	// deposedWithin is the time within which a running leader notices that it was deposed, or sends its clients away.
 	deposedWithin = 10 * time.Second
 )
 
-// noteHealth takes a HEALTH from the node of a connection.
+// noteHealth handles a HEALTH frame. It moves work away from each node that has become sick or has begun to hang.
 func (c *Client) noteHealth(from *conn, h wire.Health) {
 	c.mu.Lock()
 	before := c.sickLocked()
@@ -65,7 +67,8 @@ func (c *Client) hangs(node uint64) bool {
 	return hangs
 }
 
-// currentPlace is stream.placeOf, but asks other nodes first if the leader hangs and can be replaced.
+// currentPlace returns the leader and replicas of a partition. If the leader hangs and can be replaced, it asks other
+// nodes first.
 func (c *Client) currentPlace(st *stream, partition uint32) place {
 	_, at := st.placeOf(partition)
 	if len(at.replicas) <= 2 {
@@ -106,7 +109,8 @@ func (cn *conn) evacuate(hangs bool) {
 	}
 	cn.following.Lock()
 	defer cn.following.Unlock()
-	for began := time.Now(); c.hangs(cn.welcome.Node) && !cn.retired.Load(); {
+	began := time.Now()
+	for c.hangs(cn.welcome.Node) && !cn.retired.Load() {
 		if c.pause(c.ctx, min(max(time.Since(began)/10, minLeaderLook), maxLeaderLook)) != nil {
 			return
 		}
@@ -188,7 +192,7 @@ func (cn *conn) leaveLater(corr uint32) {
 	})
 }
 
-// leftMember is an ignored conversation that an OK does not end, because that answers its CONSUME.
+// leftMember is an ignored conversation of a member. An OK does not end it, because that is the answer to its CONSUME.
 type leftMember struct{ ignored }
 
 func (l leftMember) frame(cn *conn, f wire.Frame, own *buffer) error {

@@ -11,15 +11,18 @@ type spans []span
 // span is the range [start, end).
 type span struct{ start, end uint64 }
 
+// add adds r to the set, and merges it with the ranges that it overlaps or touches.
 func (s *spans) add(r span) {
 	all := *s
 	i := len(all)
 	if i > 0 && r.start <= all[i-1].end { // most offsets come in order
+		// I becomes the first range that ends at or after r.start.
 		i, _ = slices.BinarySearchFunc(all, r.start, func(x span, start uint64) int { return cmp.Compare(x.end, start) })
 	}
 	j := i
 	for ; j < len(all) && all[j].start <= r.end; j++ {
-		r.start, r.end = min(r.start, all[j].start), max(r.end, all[j].end)
+		r.start = min(r.start, all[j].start)
+		r.end = max(r.end, all[j].end)
 	}
 	if j == i+1 {
 		all[i] = r
@@ -42,6 +45,7 @@ func (s spans) within(r span) (parts spans) {
 	return parts
 }
 
+// remove removes the offsets of r from the set.
 func (s *spans) remove(r span) {
 	if len(s.within(r)) > 0 {
 		*s = append(s.within(span{0, r.start}), s.within(span{r.end, s.end()})...)

@@ -10,15 +10,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// stall is a time in which a partition takes no records: the producer has no session with a leader, or the leader
-// refuses its batches for the moment. The records of stalled partitions must leave memory for those of the others.
+// stall is a period in which a partition takes no records: the producer has no session with a leader, or the leader
+// refuses its batches for the moment.
+//
+// The records of stalled partitions must leave memory for those of the others. That matters most in a shared client,
+// which runs inside a node for many callers (link.Publisher). There, a caller stops waiting when memory is short, and
+// the client drops batches that have waited for longer than link.HoldTime.
 type stall struct {
 	since time.Time
 	over  chan struct{}
 }
 
 const (
-	// stallCheck is how often a shared client asks for room on behalf of a caller that waits.
+	// stallCheck is how often a waiting caller of a shared client checks whether there is still room for it.
 	stallCheck = 250 * time.Millisecond
 	// holdStep is the precision of link.HoldTime.
 	holdStep = time.Second
@@ -51,7 +55,7 @@ func (c *Client) publisherOf(ctx context.Context) *link.Publisher {
 	return link.PublisherOf(ctx)
 }
 
-// reserve takes cost bytes of the budget for so many records, and waits for them if it must. from may be nil.
+// reserve takes cost bytes of the budget for the given number of records, and waits if it must. from may be nil.
 func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, records int64) error {
 	if from != nil && from.Enter != nil {
 		if err := from.Enter(p.stream.name, p.partition); err != nil {
@@ -80,7 +84,8 @@ func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, reco
 	return p.c.budget.acquire(ctx, p, cost, records)
 }
 
-// crowdedStall returns the stall of the partition if there is no room for cost more bytes of a publisher, which may be nil.
+// crowdedStall returns the partition's stall if it is stalled and there is no memory for cost more bytes of the caller
+// from. Otherwise, and if from is nil, it returns nil.
 func (p *producer) crowdedStall(from *link.Publisher, cost int64) *stall {
 	s := p.stall.Load()
 	if s == nil || from == nil || p.hasRoomIfStalled(from, cost, p.c.budget.limit) {
@@ -91,23 +96,31 @@ func (p *producer) crowdedStall(from *link.Publisher, cost int64) *stall {
 
 func (p *producer) hasRoomIfStalled(from *link.Publisher, cost, limit int64) bool {
 	publisherHasRoom := from == nil || from.HasRoom()
-	return publisherHasRoom && p.c.budget.ample(cost, limit)
+	return publisherHasRoom && p.c.budget.fitsUnreserved(cost, limit)
 }
 
 func (p *producer) noRoom() *Error {
 	about := About{Stream: p.stream.name, Partition: p.partition, HasPartition: true}
-	return &Error{Code: wire.CodeOverloaded, About: about, Retriable: true, Transient: true, RetryAfter: time.Second, Message: fmt.Sprintf(
-		"partition %d of stream %s takes no records at the moment, and this node has no memory for more that wait: "+
-			"try again later; `tidewire why` names the cause", p.partition, p.stream.name)}
+	return &Error{
+		Code:       wire.CodeOverloaded,
+		About:      about,
+		Retriable:  true,
+		Transient:  true,
+		RetryAfter: time.Second,
+		Message: fmt.Sprintf(
+			"partition %d of stream %s takes no records at the moment, and this node has no memory for more that wait: "+
+				"try again later; `tidewire why` names the cause", p.partition, p.stream.name),
+	}
 }
 
+// watchStall runs during a stall in a shared client, and frees memory once a second.
 func (p *producer) watchStall(s *stall) {
 	tick := time.NewTicker(holdStep)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			p.c.budget.wake() // see outageAfter
+			p.c.budget.wake() // a long stall lifts the rate limit; see outageAfter
 			p.endCrowdedCalls()
 			p.dropOverdue()
 		case <-s.over:
@@ -118,13 +131,14 @@ func (p *producer) watchStall(s *stall) {
 	}
 }
 
-// crowdedOut reports whether a publisher has to stop waiting for the records that the producer has taken.
+// crowdedOut reports whether a caller must stop waiting for its acks: memory is short, and the stall has outlasted its
+// Patience.
 func (p *producer) crowdedOut(from *link.Publisher) bool {
 	s := p.crowdedStall(from, 0)
 	return s != nil && time.Since(s.since) >= from.Patience
 }
 
-// endCrowdedCalls frees the requests that the node has accepted before it knew of the stall.
+// endCrowdedCalls ends the requests that are crowded out, and that the node accepted before it knew of the stall.
 func (p *producer) endCrowdedCalls() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,11 +152,13 @@ func (p *producer) endCrowdedCalls() {
 	}
 }
 
+// mayBeStored turns an error into an ErrUnknownOutcome, for records that were already taken.
 func mayBeStored(why *Error) *Error {
 	return &Error{Code: wire.CodeUnknownOutcome, Message: "records without an ack may still be stored; " + why.Message}
 }
 
-// dropOverdue ages the waiting batches by holdStep, and fails those that the client need not hold any longer.
+// dropOverdue ages the waiting batches by holdStep. It fails those above link.HoldTime whose callers have all left or
+// lack memory.
 func (p *producer) dropOverdue() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,10 +178,19 @@ func (p *producer) dropOverdue() {
 		if !overdue || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
 			continue
 		}
-		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s", p.partition, p.stream.name, link.HoldTime)
-		err := &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true, Message: why + ", so the node has dropped this one: publish it again"}
+		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s",
+			p.partition, p.stream.name, link.HoldTime)
+		err := &Error{
+			Code:      wire.CodeNotLeader,
+			Retriable: true,
+			Transient: true,
+			Message:   why + ", so the node has dropped this one: publish it again",
+		}
 		if b.maybeStored {
-			err = &Error{Code: wire.CodeUnknownOutcome, Message: why + ", and the node does not know whether this one is stored"}
+			err = &Error{
+				Code:    wire.CodeUnknownOutcome,
+				Message: why + ", and the node does not know whether this one is stored",
+			}
 		}
 		count := p.c.shared.Dropped
 		if records := b.unreported(); count != nil && records > 0 {

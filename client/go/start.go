@@ -33,6 +33,7 @@ type startPoint struct {
 	offset uint64
 }
 
+// startAt sets the offset at which the subscription begins in a partition.
 func (s *Subscription) startAt(key partitionKey, stream string, offset uint64) *position {
 	s.received[key] = offset
 	return s.positions.add(key, stream, offset)
@@ -68,12 +69,14 @@ func (s *Subscription) resolveStart(ctx context.Context) error {
 	if s.start.From == wire.FromOffset && partitions > 1 && len(begin) > 0 {
 		return nil // an offset is for one partition only, so the node refuses the subscription
 	}
-	if err := inParallel(ctx, len(begin), func(ctx context.Context, i int) error { return s.findStart(ctx, &begin[i]) }); err != nil {
+	err = inParallel(ctx, len(begin), func(ctx context.Context, i int) error { return s.findStart(ctx, &begin[i]) })
+	if err != nil {
 		return err
 	}
 	for _, at := range begin {
 		if s.start.From == wire.FromFirst {
-			// The node begins at its log start. Retention may have moved it, and the records removed since then are not missing.
+			// The node begins at its log start. Retention may have moved it, and the records removed since then are not
+			// missing.
 			s.positions.add(at.key, at.stream, at.offset)
 		} else {
 			s.startAt(at.key, at.stream, at.offset)
@@ -146,9 +149,11 @@ func (s *Subscription) findStart(ctx context.Context, at *startPoint) error {
 	return err
 }
 
-// offsetSince returns the offset of the first record that the broker received at time t or later, or of the first such record that matches
-// filter.
-func (c *Client) offsetSince(ctx context.Context, st *stream, partition uint32, filter string, t wire.Start) (uint64, error) {
+// offsetSince returns the offset of the first record that the broker received at time t or later, or of the first such
+// record that matches filter.
+func (c *Client) offsetSince(
+	ctx context.Context, st *stream, partition uint32, filter string, t wire.Start,
+) (uint64, error) {
 	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: t, MaxBytes: 1, Filter: filter})
 	if err != nil {
 		return 0, err

@@ -36,10 +36,19 @@ func (c *Client) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := &c.stats
-	return Stats{Published: s.published.Load(), PublishedBatches: s.batches.Load(), PublishedBytes: s.bytes.Load(),
-		Duplicates: s.duplicates.Load(), Failed: s.failed.Load(), Retries: s.retries.Load(),
-		Received: s.received.Load(), ReceivedBytes: s.receivedBytes.Load(), Connects: s.connects.Load(),
-		Connections: len(c.conns), InFlightBytes: c.budget.used.Load()}
+	return Stats{
+		Published:        s.published.Load(),
+		PublishedBatches: s.batches.Load(),
+		PublishedBytes:   s.bytes.Load(),
+		Duplicates:       s.duplicates.Load(),
+		Failed:           s.failed.Load(),
+		Retries:          s.retries.Load(),
+		Received:         s.received.Load(),
+		ReceivedBytes:    s.receivedBytes.Load(),
+		Connects:         s.connects.Load(),
+		Connections:      len(c.conns),
+		InFlightBytes:    c.budget.used.Load(),
+	}
 }
 
 // AckedBatch describes a batch that the cluster has stored.
@@ -63,8 +72,15 @@ func (p *producer) countAckedLocked(b *batch) {
 	c.stats.batches.Add(1)
 	c.stats.bytes.Add(uint64(size))
 	if f := c.cfg.acked; f != nil {
-		acked := AckedBatch{p.stream.name, p.partition, int(b.count), size, time.Since(b.began)}
-		c.callbacks.add(batchResult{calls: append(c.callbacks.slice(), completion{call: func(Ack, error) { f(acked) }})})
+		acked := AckedBatch{
+			Stream:    p.stream.name,
+			Partition: p.partition,
+			Records:   int(b.count),
+			Bytes:     size,
+			Latency:   time.Since(b.began),
+		}
+		report := completion{call: func(Ack, error) { f(acked) }}
+		c.callbacks.add(batchResult{calls: append(c.callbacks.slice(), report)})
 	}
 }
 
@@ -77,7 +93,7 @@ func (b *batch) unreported() int {
 	return records
 }
 
-// notTaken returns err, and counts so many records as failed if ctx has ended before the client could take them.
+// notTaken returns err. If ctx has ended before the client could take the records, it also counts them as failed.
 func (c *Client) notTaken(ctx context.Context, records int, err error) error {
 	if ctx.Err() != nil {
 		c.stats.failed.Add(uint64(records))

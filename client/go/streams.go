@@ -12,12 +12,18 @@ import (
 )
 
 // errNoStreamKnown means that only nodes which are out of date have answered, and they know no matching stream.
-var errNoStreamKnown = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true,
-	Message: "no node can tell whether a stream matches the filters: is a majority of the nodes running?"}
+var errNoStreamKnown = &Error{
+	Code:      wire.CodeNotLeader,
+	Retriable: true,
+	Transient: true,
+	Message:   "no node can tell whether a stream matches the filters: is a majority of the nodes running?",
+}
 
-// describe is metadata with the state of each partition from its leader. Only the leader knows everything
-// that is committed, and the node that answers may have no replica at all. If a leader does not answer,
-// describe returns an error and also the topology, which then has the answer of the first node, and no leader for that leader's partitions.
+// describe requests metadata, and then replaces the state of each partition by that from its leader. Only the leader knows
+// everything that is committed, and the node that answers first may have no replica at all.
+//
+// If a leader does not answer, describe returns both an error and the topology. That leader's partitions then keep the
+// state from the first node, and have no leader.
 func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology, error) {
 	top, err := c.metadata(ctx, m)
 	if err != nil {
@@ -42,30 +48,30 @@ func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology,
 			}
 		}
 	}
-	said := make([]*wire.Topology, len(leaders))
+	answers := make([]*wire.Topology, len(leaders))
 	errs := make([]error, len(leaders))
 	var asking sync.WaitGroup
 	for i, leader := range leaders {
 		asking.Go(func() {
-			said[i], errs[i] = c.metadataOf(ctx, leader, m)
+			answers[i], errs[i] = c.metadataOf(ctx, leader, m)
 			if errs[i] != nil {
-				said[i] = new(wire.Topology)
+				answers[i] = new(wire.Topology)
 			}
 		})
 	}
 	asking.Wait()
 	for i, leader := range leaders {
-		err = cmp.Or(errs[i], replaceLed(top, said[i], leader), err)
+		err = cmp.Or(errs[i], replaceLed(top, answers[i], leader), err)
 	}
 	return top, err
 }
 
-// replaceLed replaces the partitions in top that leader leads by what leader has said. Those of which it has not said that it leads them get
-// no leader: where they end is not known.
-func replaceLed(top, said *wire.Topology, leader uint64) (err error) {
+// replaceLed updates the partitions in top that leader leads from said, the leader's own answer. A partition that the node
+// does not confirm leading gets no leader, because its end is unknown, and causes an error.
+func replaceLed(top, answer *wire.Topology, leader uint64) (err error) {
 	streams := make(map[uint64][]wire.PartitionInfo)
-	for i := range said.Streams {
-		streams[said.Streams[i].ID] = said.Streams[i].Partitions
+	for i := range answer.Streams {
+		streams[answer.Streams[i].ID] = answer.Streams[i].Partitions
 	}
 	for i := range top.Streams {
 		of := streams[top.Streams[i].ID]
@@ -75,8 +81,12 @@ func replaceLed(top, said *wire.Topology, leader uint64) (err error) {
 				continue
 			}
 			if n >= len(of) || of[n].Leader != leader {
-				err = &Error{Code: wire.CodeNotLeader, Retriable: true, Transient: true,
-					Message: fmt.Sprintf("stream %s, partition %d is changing its leader", top.Streams[i].Name, n)}
+				err = &Error{
+					Code:      wire.CodeNotLeader,
+					Retriable: true,
+					Transient: true,
+					Message:   fmt.Sprintf("stream %s, partition %d is changing its leader", top.Streams[i].Name, n),
+				}
 				p.Leader = 0
 				continue
 			}
@@ -86,14 +96,16 @@ func replaceLed(top, said *wire.Topology, leader uint64) (err error) {
 	return err
 }
 
-// Streams returns all streams. Just after an election, a HighWatermark may be too low. To read up to it, use Stream or StreamsMatching.
+// Streams returns all streams. Just after an election, a HighWatermark may be too low. To read up to it, use Stream or
+// StreamsMatching.
 func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
 	return c.describeAll(ctx, wire.Metadata{Select: wire.SelectAll})
 }
 
 // StreamsMatching returns the streams that capture a subject which filter matches. If a partition has a Leader, every
 // record that was acknowledged before the call is below its HighWatermark. The client needs the permission to read
-// filter. Errors: ErrBadName, ErrDenied; ErrNotLeader if the nodes know no such stream, but lack a majority to confirm that.
+// filter. Errors: ErrBadName, ErrDenied; ErrNotLeader if the nodes know no such stream, but lack a majority to confirm
+// that.
 func (c *Client) StreamsMatching(ctx context.Context, filter string) ([]Stream, error) {
 	if err := wire.ValidFilter(filter); err != nil {
 		return nil, publicError(err)
@@ -156,11 +168,17 @@ func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, er
 	}
 	negative := cfg.Partitions < 0 || cfg.Replicas < 0 || cfg.MaxAge < 0
 	if negative || cfg.Partitions > 1<<31-1 || cfg.Replicas > 255 {
-		return Stream{}, &Error{Code: wire.CodeLimit, Message: fmt.Sprintf(
-			"partitions must be 0 to %d, replicas 0 to 255, and max age 0 or more", wire.MaxPartitions)}
+		return Stream{}, &Error{
+			Code: wire.CodeLimit,
+			Message: fmt.Sprintf(
+				"partitions must be 0 to %d, replicas 0 to 255, and max age 0 or more", wire.MaxPartitions),
+		}
 	}
 	if cfg.KeepLatest < 0 || cfg.KeepLatest > wire.MaxKeepLatest {
-		return Stream{}, &Error{Code: wire.CodeLimit, Message: fmt.Sprintf("KeepLatest is %d, not 0 to %d", cfg.KeepLatest, wire.MaxKeepLatest)}
+		return Stream{}, &Error{
+			Code:    wire.CodeLimit,
+			Message: fmt.Sprintf("KeepLatest is %d, not 0 to %d", cfg.KeepLatest, wire.MaxKeepLatest),
+		}
 	}
 	m := wire.CreateStream{
 		Name:       cfg.Name,
@@ -170,7 +188,7 @@ func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, er
 		Subjects:   cfg.Subjects,
 		KeepLatest: uint32(cfg.KeepLatest),
 	}
-	frames, err := c.request(ctx, true, m.AppendTo)
+	frames, err := c.request(ctx, atMostOnce, m.AppendTo)
 	if err != nil {
 		return Stream{}, err
 	}
@@ -195,7 +213,7 @@ func (c *Client) DeleteStream(ctx context.Context, name string, purge bool) erro
 		return publicError(err)
 	}
 	m := wire.DeleteStream{Name: name, Purge: purge}
-	frames, err := c.request(ctx, true, m.AppendTo)
+	frames, err := c.request(ctx, atMostOnce, m.AppendTo)
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streamWatch is a conversation on which a node tells of the streams that a filter matches, and of each that appears or changes later.
+// streamWatch is a conversation in which a node reports the streams that a filter matches, and later each new or changed
+// one. With it, members of consumers join new partitions at once.
 type streamWatch struct {
 	c      *Client
 	filter string
@@ -48,6 +49,7 @@ func (c *Client) watchStreams(ctx context.Context, filter string) {
 	}
 }
 
+// frame implements handler.
 func (w *streamWatch) frame(cn *conn, f wire.Frame, _ *buffer) error {
 	switch f.Op {
 	case wire.OpTopology:
@@ -79,6 +81,7 @@ func (w *streamWatch) frame(cn *conn, f wire.Frame, _ *buffer) error {
 	return protocolError("%s to a watch of streams", f.Op)
 }
 
+// lost implements handler. It starts the watch again on the next main connection.
 func (w *streamWatch) lost(*conn, error) {
 	w.forget()
 	w.c.spawn(func() { w.c.watchStreams(w.c.ctx, w.filter) })
@@ -108,7 +111,7 @@ func (c *Client) endWatches(needed map[string][]*member) {
 	}
 }
 
-// joinNew has the members with a filter join the partitions in top that they do not know.
+// joinNew makes the members with this filter join the partitions in top that are new to them.
 func (c *Client) joinNew(filter string, top *wire.Topology) {
 	c.mu.Lock()
 	var members []*member

@@ -30,7 +30,7 @@ type Subscription struct {
 	filter string
 	window int64
 	room   link.Room // nil: the window does not grow
-	held   held
+	memory frameMemory
 	lent   bool // a record is valid only until the next one
 
 	bucket bool      // it serves KV.Watch; see kvremovals.go
@@ -45,7 +45,7 @@ type Subscription struct {
 	received       map[partitionKey]uint64 // by partition: the offset that the node sends next
 	queue          []item                  // frames that the iterating goroutine has not taken yet
 	unconsumed     int64                   // bytes of frames that arrived and are not consumed
-	lacks          int64                   // the subscription pauses, because held had no room for so many bytes
+	lacks          int64                   // if above 0, the subscription is paused until memory has room for this many bytes
 	main           *readSession            // reads all partitions that its node has; nil while it is being opened
 	extra          []*readSession          // read the partitions that the node of main does not have
 	opening        bool                    // reopenLocked runs
@@ -70,9 +70,9 @@ type item struct {
 	buf     *buffer
 	body    []byte // the body of the frame, in buf
 	size    int64  // the size of the frame, which counts against the window
-	cost    int64  // in Subscription.held
+	cost    int64  // the bytes that it counts in Subscription.memory
 	from    *readSession
-	created int64 // of its stream, as known at its arrival
+	created int64 // creation time of its stream, as known when the frame arrived
 	arrived int64 // Unix ms; only if it has no records
 	err     error
 }
@@ -101,7 +101,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		filter:   filter,
 		window:   int64(cfg.window),
 		room:     roomFor(ctx, cfg.fixed),
-		held:     held{link.MemoryOf(ctx)},
+		memory:   frameMemory{link.MemoryOf(ctx)},
 		lent:     cfg.lent,
 		atLeader: cfg.atLeader,
 		bucket:   cfg.bucket,
@@ -126,7 +126,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		} else if err == errNoStreamKnown {
 			refusal = errNoStreamKnown
 		}
-		if err = c.retry(ctx, attempt, false, err); err != nil {
+		if err = c.retry(ctx, attempt, repeatable, err); err != nil {
 			return nil, refusal.explain(ctx, err)
 		}
 	}
@@ -148,7 +148,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 			s.noteConnection()
 			return s, nil
 		}
-		if err = c.retry(ctx, attempt, false, err); err != nil {
+		if err = c.retry(ctx, attempt, repeatable, err); err != nil {
 			s.Close()
 			return nil, err
 		}
@@ -165,10 +165,12 @@ type readSession struct {
 	result chan error            // the answer to SUBSCRIBE; buffered
 
 	// Guarded by Subscription.mu.
-	live       bool  // neither side has ended the conversation
-	reserved   int64 // its part of the node's limit for the connection
-	granted    int64 // its part of the window
-	uncredited int64 // consumed bytes for which the node has no new credit yet; below 0 while more bytes wait than granted allows
+	live     bool  // neither side has ended the conversation
+	reserved int64 // its part of the node's limit for the connection
+	granted  int64 // its part of the window
+	// uncredited: consumed bytes for which the node has no new credit yet; below 0 while more bytes wait than granted
+	// allows.
+	uncredited int64
 	credit     int64 // what the node may still send, at most
 	gauge      link.Gauge
 	skipped    map[partitionKey]bool // partitions whose records were dropped, because another session reads them
@@ -215,9 +217,11 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 	var err error
 	if granted < 1 {
 		err = &Error{
-			Code:    wire.CodeLimit,
-			Message: fmt.Sprintf("the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or another client", cn.welcome.CreditLimit),
-			Value:   cn.welcome.CreditLimit,
+			Code: wire.CodeLimit,
+			Message: fmt.Sprintf(
+				"the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or another client",
+				cn.welcome.CreditLimit),
+			Value: cn.welcome.CreditLimit,
 		}
 	} else if corr, err = cn.openLocked(sub); err == nil {
 		cn.credit += granted
@@ -413,15 +417,16 @@ func (s *Subscription) reopenLocked(delay time.Duration) {
 	s.opening = s.c.spawn(func() {
 		err := error(nil)
 		if lacks > 0 {
-			err = s.held.Await(lacks)
+			err = s.memory.Await(lacks)
 		} else if delay > 0 {
 			err = s.c.sleep(s.c.ctx, 0, delay)
 		}
 		for attempt := 0; err == nil; attempt++ {
-			if err = s.openOnce(s.c.ctx); err == nil {
+			err = s.openOnce(s.c.ctx)
+			if err == nil {
 				break
 			}
-			err = s.c.retry(s.c.ctx, attempt, false, err)
+			err = s.c.retry(s.c.ctx, attempt, repeatable, err)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -483,7 +488,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		s.consumed(it)
 		return nil
 	}
-	it.cost, err = s.held.take(runs)
+	it.cost, err = s.memory.take(runs)
 	if err != nil {
 		s.lacks = it.cost
 		s.received[key] = max(s.received[key], h.First) // so it learns if retention passes it
@@ -505,8 +510,9 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	return nil
 }
 
-// dropsLocked reports whether the node has a replica, but another node already serves the partition. If that ends, this
-// session is still ahead by what was dropped, so it goes on dropping until keepMissingLocked has replaced it.
+// dropsLocked reports whether the main session must drop its records of a partition, because an extra session reads that
+// partition from another node. Once it has dropped records it is ahead, so it keeps dropping them even after the extra
+// session ends, until keepMissingLocked subscribes again.
 func (b *readSession) dropsLocked(key partitionKey) bool {
 	if b.parts != nil {
 		return false
@@ -538,7 +544,7 @@ func (s *Subscription) addLocked(it item) {
 func (s *Subscription) consumed(it item) {
 	s.mu.Lock()
 	s.unconsumed -= it.size
-	s.held.release(it.cost)
+	s.memory.release(it.cost)
 	if s.lacks > 0 {
 		s.reopenLocked(0)
 	}
@@ -600,7 +606,7 @@ func (s *Subscription) Close() error {
 func (s *Subscription) clearQueueLocked() {
 	for _, it := range s.queue {
 		s.unconsumed -= it.size
-		s.held.release(it.cost)
+		s.memory.release(it.cost)
 		it.buf.free()
 	}
 	clear(s.queue)

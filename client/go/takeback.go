@@ -1,7 +1,7 @@
 package client
 
-// takeBack removes the record of a Publish that has stopped waiting. It returns false if the record was sent or has its answer.
-// Unless it has its answer, the record counts as failed.
+// takeBack runs when a call of Publish stops waiting, and withdraws its record so that it is never sent. It returns false
+// if that is too late: the record was sent, or has its answer. Unless it has its answer, the record counts as failed.
 func (w *waiter) takeBack() bool {
 	for {
 		p := w.producer.Load()
@@ -14,15 +14,15 @@ func (w *waiter) takeBack() bool {
 	}
 }
 
-// takeBackLocked leaves the record's bytes in the batch. It removes them when
-// they are more than those of the waiting records, or when the batch is sent.
+// takeBackLocked implements takeBack. To save copying, it only marks the record. Marked records are removed from the batch
+// when they outweigh the others, or before the batch is sent.
 func (p *producer) takeBackLocked(w *waiter) bool {
 	b := w.batch
 	if len(w.done) > 0 {
 		return false
 	}
 	w.reported = 1
-	if b.whole {
+	if b.allOrNone {
 		w.reported = int(b.count)
 	}
 	p.c.stats.failed.Add(uint64(w.reported))
@@ -71,7 +71,8 @@ func (p *producer) removeTakenBackLocked(b *batch) {
 func (b *batch) removeTakenBack() (removed uint32) {
 	b.takenBackCost = 0
 	if b.cost == 0 {
-		removed, b.count = b.count, 0
+		removed = b.count
+		b.count = 0
 		return removed
 	}
 	return b.remove(func(_ uint32, done completion) bool { return done.wait != nil && done.wait.takenBack })

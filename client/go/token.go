@@ -58,11 +58,13 @@ func (c *config) tokens() (*bearer.Keeper, error) {
 	case *c.tokenSource == nil:
 		return nil, errors.New("tidewire: WithTokenSource: nil")
 	}
-	return bearer.New(*c.tokenSource, func(err error) { c.logger.Warn("the client gets no new token, and keeps asking", "error", err) }), nil
+	return bearer.New(*c.tokenSource, func(err error) {
+		c.logger.Warn("the client gets no new token, and keeps asking", "error", err)
+	}), nil
 }
 
 // token returns the token for a new connection or a call of the admin API. It is zero if the client has none.
-func (p *proof) token(ctx context.Context) (bearer.Token, error) {
+func (p *security) token(ctx context.Context) (bearer.Token, error) {
 	token, err := p.tokens.Get(ctx)
 	if err != nil {
 		return token, &Error{Code: wire.CodeAuth, Message: "the client has no valid token", Retriable: true, Err: err}
@@ -85,7 +87,7 @@ func authenticate(h *wire.Hello, token bearer.Token) {
 
 // tokenRefused completes the error with which a node has refused a HELLO or a call with this token. It makes the error
 // retriable if a later token can help.
-func (p *proof) tokenRefused(ctx context.Context, token bearer.Token, e *Error) {
+func (p *security) tokenRefused(ctx context.Context, token bearer.Token, e *Error) {
 	if e.Code == wire.CodeTooLarge && token.IsJWT() { // a node that takes JWTs takes the largest that the client sends
 		*e = Error{Code: wire.CodeUnsupported, Message: "the node takes no JWT: it has no issuer in its settings"}
 	}
@@ -101,16 +103,17 @@ func (p *proof) tokenRefused(ctx context.Context, token bearer.Token, e *Error) 
 
 // renews reports whether the client replaces the token of this connection while it is open.
 func (cn *conn) renews() bool {
-	return cn.c.proof.tokens.Renews() && cn.token.IsJWT()
+	return cn.c.security.tokens.Renews() && cn.token.IsJWT()
 }
 
 // renew sends each new token to the node, until ctx or the connection ends. If the node refuses one, the old token
 // stays in force there, and renew tries again with the newest.
 func (cn *conn) renew(ctx context.Context) {
 	c := cn.c
-	tokens := cn.c.proof.tokens
+	tokens := cn.c.security.tokens
 	last := cn.token
-	for attempt := 0; ; {
+	attempt := 0
+	for {
 		next, err := tokens.Next(ctx, last)
 		if err != nil {
 			return
@@ -149,8 +152,8 @@ func (cn *conn) renew(ctx context.Context) {
 	}
 }
 
-// withRefusal adds to the error of a context why the client is waiting for a token that the nodes accept, if it is.
-// It leaves a plain cancellation as it is. Any other cause may be a timeout, as that of link.WithStallTimeout.
+// withRefusal takes the error of a context. If the client is waiting for a token that the nodes accept, it adds their
+// refusal to it. It leaves a plain cancellation as it is; any other cause may be a timeout.
 func (c *Client) withRefusal(err error) error {
 	if why := c.unaccepted.Load(); why != nil && err != nil && !errors.Is(err, context.Canceled) {
 		return fmt.Errorf("%w: %w", err, *why)
@@ -168,7 +171,8 @@ func (c *Client) awaitRefusals() {
 	c.mu.Unlock()
 	for _, cn := range others {
 		ping := wire.Ping{Data: uint64(time.Now().UnixNano())}
-		if _, err := cn.call(ctx, func(dst []byte, corr uint32) []byte { return ping.AppendTo(dst, wire.OpPing, corr) }); err != nil {
+		encode := func(dst []byte, corr uint32) []byte { return ping.AppendTo(dst, wire.OpPing, corr) }
+		if _, err := cn.call(ctx, encode); err != nil {
 			select {
 			case <-cn.removed:
 			case <-ctx.Done():

@@ -19,7 +19,7 @@ type TombstoneCheck struct {
 
 func (t *TombstoneCheck) fetch(c *fetchConfig) { c.tombstones = t }
 
-// ask completes a FETCH. t may be nil.
+// ask sets the fields of a FETCH that request the check. t may be nil.
 func (t *TombstoneCheck) ask(m *wire.Fetch) {
 	if t == nil || m.Newest {
 		return
@@ -33,7 +33,7 @@ func (t *TombstoneCheck) ask(m *wire.Fetch) {
 	m.PageBytes = 0
 }
 
-// note takes the result of the FETCH. t may be nil.
+// note takes the error of the FETCH, so that the same removal is not reported again. t may be nil.
 func (t *TombstoneCheck) note(err error) {
 	if e, ok := errors.AsType[*Error](err); ok && t != nil && e.Detail == wire.DetailTombstonesGone {
 		t.since = time.Now()

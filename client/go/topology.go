@@ -48,8 +48,8 @@ type stream struct {
 	id       uint64
 	name     string
 	filters  []string      // guarded by topology.mu
-	namedFor []string      // see learnNamed; guarded by topology.mu
-	deleted  atomic.Bool   // deleted: the client must ask the cluster again
+	namedFor []string      // filters for which a node has returned this stream; see learnNamed. Guarded by topology.mu
+	deleted  atomic.Bool   // the stream was deleted, so the client must ask the cluster again
 	maxAge   atomic.Int64  // of its retention, as the client has last heard it
 	created  atomic.Int64  // Unix ms; it rises if a restored stream gets the same id
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
@@ -63,7 +63,7 @@ type stream struct {
 	mapVersion uint64
 	places     []place                     // by partition
 	producers  atomic.Pointer[[]*producer] // by partition; a producer opens no session before its first record
-	turn       int                         // counts reads, so that they use the replicas in turn
+	rotation   int                         // counts reads, so that they use the replicas in turn
 
 	lookup chan struct{} // not nil while refreshPlaces asks the cluster; closed when the answer is there
 }
@@ -145,7 +145,8 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 		// Nodes do not all know the same. A deposed leader, or a node that is behind, reports
 		// an older epoch. A node that knows no leader cannot tell that there is none.
 		if p.Leader != 0 && p.Epoch >= at.epoch {
-			at.leader, at.epoch = p.Leader, p.Epoch
+			at.leader = p.Leader
+			at.epoch = p.Epoch
 		}
 	}
 	st.mapVersion = max(st.mapVersion, info.MapVersion)
@@ -154,8 +155,8 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 		producers = *old
 	}
 	if len(producers) < len(st.places) || producers == nil {
-		// Records that are published from now on use the new partitions. What an existing producer has stays with it, because its partition may
-		// have stored some of that.
+		// Records that are published from now on use the new partitions. What an existing producer has stays with it,
+		// because its partition may have stored some of that.
 		grown := slices.Clone(producers)
 		for len(grown) < len(st.places) {
 			grown = append(grown, &producer{c: c, stream: st, partition: uint32(len(grown))})
@@ -182,7 +183,8 @@ func (st *stream) setLeader(partition uint32, node, epoch uint64) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if int(partition) < len(st.places) && epoch >= st.places[partition].epoch {
-		st.places[partition].leader, st.places[partition].epoch = node, epoch
+		st.places[partition].leader = node
+		st.places[partition].epoch = epoch
 	}
 }
 
@@ -191,7 +193,8 @@ func (st *stream) clearLeader(partition uint32, node uint64) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if int(partition) < len(st.places) && st.places[partition].leader == node {
-		st.places[partition].leader, st.places[partition].epoch = 0, 0
+		st.places[partition].leader = 0
+		st.places[partition].epoch = 0
 	}
 }
 
@@ -204,8 +207,8 @@ func (st *stream) readOrder(c *Client, partition uint32) []uint64 {
 		return at.replicas
 	}
 	st.mu.Lock()
-	st.turn++
-	turn := st.turn
+	st.rotation++
+	turn := st.rotation
 	st.mu.Unlock()
 	nodes := slices.DeleteFunc(slices.Clone(at.replicas), func(id uint64) bool { return id == at.leader })
 	turn %= len(nodes)
@@ -281,7 +284,7 @@ func (t *topology) captures(st *stream, subject string) bool {
 	return st.capturesLocked(subject)
 }
 
-// capturesLocked is topology.captures. The caller holds topology.mu.
+// capturesLocked reports whether one of the stream's filters matches the subject. The caller holds topology.mu.
 func (st *stream) capturesLocked(subject string) bool {
 	return slices.ContainsFunc(st.filters, func(f string) bool { return wire.Match(f, subject) })
 }
@@ -341,7 +344,7 @@ func (t *topology) addLocked(subject string, st *stream) *route {
 	if len(t.routes) >= maxRoutes {
 		clear(t.routes)
 	}
-	r := &route{subject, []byte(subject), st}
+	r := &route{subject: subject, key: []byte(subject), stream: st}
 	t.routes[subject] = r
 	t.last.Store(r)
 	return r
@@ -403,11 +406,12 @@ func (t *topology) nodeAt(address string) (node uint64, shared bool) {
 	return node, false
 }
 
-// metadata asks the cluster and stores the answer in the topology. It returns the answer of a node that is cut off only if no other node has a
-// better one.
+// metadata asks the cluster and stores the answer in the topology. It returns the answer of a node that is cut off only
+// if no other node has a better one.
 func (c *Client) metadata(ctx context.Context, m wire.Metadata) (*wire.Topology, error) {
-	for tried := []uint64(nil); ; {
-		frames, cn, err := c.requestAt(ctx, false, m.AppendTo)
+	var tried []uint64
+	for {
+		frames, cn, err := c.requestAt(ctx, repeatable, m.AppendTo)
 		if err != nil {
 			return nil, err
 		}
@@ -423,6 +427,7 @@ func (c *Client) metadata(ctx context.Context, m wire.Metadata) (*wire.Topology,
 	}
 }
 
+// learn decodes and merges the TOPOLOGY frames of one answer, and stores the result in the topology.
 func (c *Client) learn(frames []wire.Frame) (*wire.Topology, error) {
 	if err := expect(frames, wire.OpTopology); err != nil {
 		return nil, err
@@ -484,8 +489,11 @@ func (c *Client) askStreamOf(ctx context.Context, subject string, create bool) (
 			return st, nil
 		}
 	}
-	return nil, &Error{Code: wire.CodeUnknownStream, Subject: subject,
-		Message: fmt.Sprintf("no stream captures subject %q; create one with CreateStream", subject)}
+	return nil, &Error{
+		Code:    wire.CodeUnknownStream,
+		Subject: subject,
+		Message: fmt.Sprintf("no stream captures subject %q; create one with CreateStream", subject),
+	}
 }
 
 // streamByName finds a stream by its name.
@@ -609,7 +617,8 @@ func (c *Client) metadataOf(ctx context.Context, node uint64, m wire.Metadata) (
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, nodeTimeout, fmt.Errorf("%w: node %d: %w", ErrDisconnected, node, errSilent))
+	ctx, cancel := context.WithTimeoutCause(ctx, nodeTimeout,
+		fmt.Errorf("%w: node %d: %w", ErrDisconnected, node, errSilent))
 	defer cancel()
 	frames, err := cn.call(ctx, m.AppendTo)
 	if err != nil {

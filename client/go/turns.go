@@ -2,19 +2,20 @@ package client
 
 import "time"
 
-// A shared client sends the records of a partition in the order in which it has taken them. At the rate limit of a
-// stream, one caller's backlog would so delay all others. So it takes only what the rate pays for soon. The other records
-// wait for the budget, which serves one record of each caller in turn.
+// A shared client runs inside a node for many callers, and sends the records of a partition in the order in which it has
+// taken them. If a stream is at its rate limit, one caller's backlog would delay all others. So the client takes only as
+// many bytes as the rate allows in the next rateWindow. Further records wait for the budget, which serves the callers in
+// order of arrival, one record at a time.
 
 const (
-	// rateWindow is the time of a stream's rate for which a shared client takes records.
+	// rateWindow is how far ahead of a stream's rate limit a shared client takes records.
 	rateWindow = 500 * time.Millisecond
-	// outageAfter is when a stall is more than an election. From then on, the rules of stall.go decide who may wait.
+	// outageAfter is how long a stall must last to be more than an election. Then stall.go decides who may wait.
 	outageAfter = 3 * time.Second
 )
 
-// withinRate reports whether the rate limit of the stream lets the producer take n more bytes. A hot partition may use
-// the whole window, and the others always have an equal part.
+// withinRate reports whether the stream's rate limit lets the producer take n more bytes. Each partition may always use an
+// equal share of the window. A busy one may use more, as long as the whole stream stays within the window.
 func (p *producer) withinRate(n int64) bool {
 	shared := p.c.shared
 	if shared == nil || shared.RateLimit == nil {

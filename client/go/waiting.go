@@ -9,15 +9,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// declareWaiting declares the consumer of a member whose filters match no stream. So the consumer gets all records of a
-// later stream, even if the member has stopped by then. Once the member has an ID, the call only keeps it from expiring.
+// declareWaiting creates the consumer for a waiting member: one whose filters match no stream yet. The consumer then gets
+// all records of a later stream, even if the member has stopped by then. Once the consumer has an ID, the call only keeps
+// it from expiring.
 func (m *member) declareWaiting(ctx context.Context) error {
 	cn, err := m.c.main(ctx)
 	if err != nil {
 		return err
 	}
 	m.mu.Lock()
-	p := &memberPart{m: m, stream: new(stream), join: m.firstJoin}
+	p := &memberPart{m: m, stream: new(stream), join: m.firstJoin} // a placeholder, to build a CONSUME without a stream
 	p.kind = m.newPart(p)
 	if m.id != 0 {
 		p.join = wire.JoinAdded
@@ -48,8 +49,8 @@ func (m *member) declareWaiting(ctx context.Context) error {
 	return nil
 }
 
-// declareAgainLocked has a member declare its consumer in its first partition. While it waited, no leader knew of it, so
-// another consumer with its name may have got the stream.
+// declareAgainLocked makes a waiting member forget the consumer's ID, and declare the consumer again in its first
+// partition. No leader knew of the member while it waited, so another consumer with its name may have got the stream.
 func (m *member) declareAgainLocked() {
 	if m.joined {
 		return
@@ -62,7 +63,7 @@ func (m *member) declareAgainLocked() {
 	}
 }
 
-// renewWaiting calls declareWaiting for the members without a partition.
+// renewWaiting keeps the consumers of all waiting members from expiring.
 func (c *Client) renewWaiting() {
 	c.mu.Lock()
 	members := slices.Collect(maps.Keys(c.members))
@@ -74,13 +75,14 @@ func (c *Client) renewWaiting() {
 		waits := m.begun && m.err == nil && len(m.parts) == 0
 		return !waits || declaredInPartitions
 	})
-	ctx, cancel := context.WithTimeout(c.ctx, lookInterval)
+	ctx, cancel := context.WithTimeout(c.ctx, streamPollInterval)
 	defer cancel()
 	_ = inParallel(ctx, len(members), func(ctx context.Context, i int) error { // the next round tries again
 		if err := members[i].declareWaiting(ctx); errors.Is(err, ErrFenced) {
 			members[i].end(err)
 		} else if err != nil {
-			c.cfg.logger.Debug("a member without a stream could not renew its consumer", "consumer", members[i].ask.Consumer, "error", err)
+			c.cfg.logger.Debug("a member without a stream could not renew its consumer",
+				"consumer", members[i].ask.Consumer, "error", err)
 		}
 		return nil
 	})

@@ -10,7 +10,8 @@ import (
 // spareCredit is the part of a connection's credit limit that growing windows leave to later readers.
 const spareCredit = 16 * defaultWindow
 
-// roomFor returns what decides whether a window grows. It returns nil if the application has set the size.
+// roomFor returns the function that permits a reader's window to grow: that of ctx if it has one. Otherwise it returns nil
+// (never grow) if the application has fixed the size, or else a function that always permits it.
 func roomFor(ctx context.Context, fixed bool) link.Room {
 	if room := link.RoomOf(ctx); room != nil || fixed {
 		return room
@@ -18,7 +19,7 @@ func roomFor(ctx context.Context, fixed bool) link.Room {
 	return func(int64) bool { return true }
 }
 
-// widen reserves more credit for a reader whose window grows to a size, and reports whether there was room.
+// widen reserves more bytes of credit for a reader whose window grows to the given size. It reports whether there was room.
 func (cn *conn) widen(more, window int64, room link.Room) bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -40,32 +41,42 @@ func (b *readSession) widenLocked() {
 	}
 }
 
-// held counts the frames of a reader. The zero value has no limit.
-type held struct{ link.Memory }
+// frameMemory charges the frames that wait for a reader to a memory limit. The zero value has no limit.
+type frameMemory struct{ link.Memory }
 
-// frameCost is about what a frame that waits needs besides its bytes.
+// frameCost is the approximate overhead of a waiting frame, in bytes.
 const frameCost = 512
 
-// take counts a frame with these runs, including its largest batch after decompression.
-func (h held) take(runs []byte) (cost int64, err error) {
+// take charges a frame with these runs, plus room to decompress its largest batch, and returns the amount.
+func (h frameMemory) take(runs []byte) (cost int64, err error) {
 	if h.Memory == nil {
 		return 0, nil
 	}
 	raw := uint32(0)
-	for run, rest, err := wire.NextRun(runs); err == nil; run, rest, err = wire.NextRun(rest) {
-		for b, err := wire.ParseBatch(run.Batches); err == nil; b, err = wire.ParseBatch(run.Batches) {
+	runsLeft := runs
+	for { // stops at bytes that do not decode, which the iteration reports
+		run, rest, err := wire.NextRun(runsLeft)
+		if err != nil {
+			break
+		}
+		for {
+			b, err := wire.ParseBatch(run.Batches)
+			if err != nil {
+				break
+			}
 			raw = max(raw, b.DecompressedBytes())
 			run.Batches = run.Batches[len(b.Bytes):]
 		}
 		if len(rest) == 0 {
 			break
 		}
+		runsLeft = rest
 	}
 	cost = frameCost + int64(len(runs)) + int64(raw)
 	return cost, h.Take(cost)
 }
 
-func (h held) release(cost int64) {
+func (h frameMemory) release(cost int64) {
 	if cost > 0 {
 		h.Release(cost)
 	}

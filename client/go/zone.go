@@ -14,7 +14,7 @@ import (
 // Publishes, consumer groups and queues always go to the leader.
 func WithZone(zone string) Option { return func(c *config) { c.zone = zone } }
 
-// WithLocalReads is WithZone for a client that runs beside a node. Its zone is only the node that answers Connect.
+// WithLocalReads works like WithZone, for a client that runs beside a node. Its zone is only the node that answers Connect.
 func WithLocalReads() Option { return func(c *config) { c.localReads = true } }
 
 // zonePause is the shortest time between two attempts of a subscription to return to the client's zone.
