@@ -37,10 +37,11 @@ const (
 	DetailReadOnly       Detail = "READ_ONLY"       // the stream is a mirror, or moves to another cluster
 	DetailTombstonesGone Detail = "TOMBSTONES_GONE" // compaction may have dropped tombstones that the reader has not got
 
-	DetailTokenAudience   Detail = "TOKEN_AUDIENCE"   // the JWT is for another service
-	DetailTokenIssuer     Detail = "TOKEN_ISSUER"     // the issuer of the JWT is not in the settings
-	DetailTokenEarly      Detail = "TOKEN_EARLY"      // the JWT is from the future, so a clock is wrong
-	DetailTokenEnded      Detail = "TOKEN_ENDED"      // the JWT has expired during a call of gRPC or HTTP: call again with a new one
+	DetailTokenAudience Detail = "TOKEN_AUDIENCE" // the JWT is for another service
+	DetailTokenIssuer   Detail = "TOKEN_ISSUER"   // the issuer of the JWT is not in the settings
+	DetailTokenEarly    Detail = "TOKEN_EARLY"    // the JWT is from the future, so a clock is wrong
+	// The JWT has expired during a call of gRPC or HTTP: call again with a new one.
+	DetailTokenEnded      Detail = "TOKEN_ENDED"
 	DetailNeedsUpgrade    Detail = "NEEDS_UPGRADE"    // the cluster takes JWTs only after `tidewire cluster upgrade`
 	DetailIssuerDown      Detail = "ISSUER_DOWN"      // the node lacks the key of the JWT, and cannot get it now
 	DetailShutOut         Detail = "SHUT_OUT"         // an ACL denies the holder of the JWT everything
@@ -58,7 +59,8 @@ const (
 
 // Or returns a, with its empty fields taken from b.
 func (a About) Or(b About) About {
-	a.Stream, a.Subject = cmp.Or(a.Stream, b.Stream), cmp.Or(a.Subject, b.Subject)
+	a.Stream = cmp.Or(a.Stream, b.Stream)
+	a.Subject = cmp.Or(a.Subject, b.Subject)
 	a.Consumer = cmp.Or(a.Consumer, b.Consumer)
 	a.Detail = cmp.Or(a.Detail, b.Detail)
 	if !a.HasPartition && a.Stream == b.Stream {
@@ -85,7 +87,8 @@ func (d *decoder) about() (a About) {
 		a.Partition = partition - 1
 		a.HasPartition = true
 	}
-	a.Subject, a.Consumer = d.text("subject", MaxText), d.text("consumer", MaxText)
+	a.Subject = d.text("subject", MaxText)
+	a.Consumer = d.text("consumer", MaxText)
 	a.Detail = Detail(d.text("detail", MaxText))
 	return a
 }

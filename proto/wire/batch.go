@@ -6,8 +6,8 @@ import (
 	"hash/crc32"
 )
 
-// The producer encodes a record batch once. The same bytes are sent, replicated, stored and delivered. The node keeps the data that it adds
-// (offset, epoch and its own time) beside the batch.
+// The producer encodes a record batch once. The same bytes are sent, replicated, stored and delivered. The node keeps
+// the data that it adds (offset, epoch and its own time) beside the batch.
 //
 //	0        4     8        9            10      12         20         28              29
 //	+--------+-----+--------+------------+-------+----------+----------+---------------+---------+-- ... --+
@@ -98,7 +98,7 @@ func ParseBatch(b []byte) (Batch, error) {
 	}
 	size := uint64(binary.LittleEndian.Uint32(b)) + 4
 	if size > MaxLargeBatch {
-		return Batch{}, &TooLargeError{"batch", size, MaxLargeBatch}
+		return Batch{}, &TooLargeError{What: "batch", Size: size, Limit: MaxLargeBatch}
 	}
 	if size < MinBatch {
 		return Batch{}, malformed("batch", "size %d is below %d", size, MinBatch)
@@ -107,10 +107,10 @@ func ParseBatch(b []byte) (Batch, error) {
 		return Batch{}, ErrShort
 	}
 	if b[8] != batchFormat {
-		return Batch{}, &UnsupportedError{"batch format", uint64(b[8])}
+		return Batch{}, &UnsupportedError{What: "batch format", Value: uint64(b[8])}
 	}
 	if c := b[9] & byte(attrCompression); c > byte(AttrZstd) {
-		return Batch{}, &UnsupportedError{"batch compression", uint64(c)}
+		return Batch{}, &UnsupportedError{What: "batch compression", Value: uint64(c)}
 	}
 	b = b[:size:size]
 	h := Batch{
@@ -124,12 +124,13 @@ func ParseBatch(b []byte) (Batch, error) {
 	if n := int(b[28]); n > len(rest) {
 		return Batch{}, malformed("batch", "subject is cut short")
 	} else if n > 0 {
-		h.Subject, rest = rest[:n:n], rest[n:]
+		h.Subject = rest[:n:n]
+		rest = rest[n:]
 	}
 	h.Span = h.Count
 	switch {
 	case h.Large() && (h.Count > 1 || h.Compressed()):
-		return Batch{}, &TooLargeError{"batch", size, MaxBatch}
+		return Batch{}, &TooLargeError{What: "batch", Size: size, Limit: MaxBatch}
 	case h.Attributes&^(AttrZstd|AttrMixed|AttrFiltered) != 0:
 		return Batch{}, malformed("batch", "undefined attributes %#x", uint8(h.Attributes))
 	case h.Count == 0:
@@ -178,8 +179,9 @@ func (h *Batch) Verify() error {
 	return nil
 }
 
-// Raw returns the uncompressed records. They are part of the batch itself or, if the batch is compressed, of scratch. If scratch is too
-// small, Raw allocates a new one. To use the memory again after a compressed batch, pass raw[:0] as the next scratch.
+// Raw returns the uncompressed records. They are part of the batch itself or, if the batch is compressed, of scratch.
+// If scratch is too small, Raw allocates a new one. To use the memory again after a compressed batch, pass raw[:0] as
+// the next scratch.
 func (h *Batch) Raw(scratch []byte) (raw []byte, err error) {
 	if !h.Compressed() {
 		return h.records, nil
@@ -187,7 +189,8 @@ func (h *Batch) Raw(scratch []byte) (raw []byte, err error) {
 	return decompress(scratch, h.records[4:], int(binary.LittleEndian.Uint32(h.records)))
 }
 
-// Check checks that raw, which Raw returned, is exactly Count well-formed records with valid subjects. It does not allocate.
+// Check checks that raw, which Raw returned, is exactly Count well-formed records with valid subjects. It does not
+// allocate.
 //
 // Errors: *MalformedError; *NameError for a subject; *TooLargeError for a large batch.
 func (h *Batch) Check(raw []byte) error {

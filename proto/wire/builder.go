@@ -26,8 +26,9 @@ type Builder struct {
 // ErrFull means that the record does not fit into this batch. Call Finish and begin another batch.
 var ErrFull = errors.New("wire: the batch is full")
 
-// Reset begins a batch of at most limit bytes (and at most MaxBatch) after the contents of buf. If you pass buf[:HeaderBytes], there is
-// room for the frame header of a PUBLISH before the batch (see PutPublishHeader). buf belongs to the builder until Finish.
+// Reset begins a batch of at most limit bytes (and at most MaxBatch) after the contents of buf. If you pass
+// buf[:HeaderBytes], there is room for the frame header of a PUBLISH before the batch (see PutPublishHeader). buf
+// belongs to the builder until Finish.
 func (b *Builder) Reset(buf []byte, limit int) {
 	*b = Builder{buf: buf, start: len(buf), limit: min(limit, MaxBatch), subject: b.subject[:0], spare: b.spare[:0]}
 }
@@ -43,8 +44,8 @@ func (b *Builder) Size() int { return len(b.buf) - b.start }
 
 // Append adds a record. time is in Unix milliseconds. The builder does not keep the slices.
 //
-// Errors: ErrFull; *TooLargeError if the record is too large for any batch with this limit; *NameError for an invalid subject;
-// *MalformedError for an invalid header name. After an error the batch is unchanged.
+// Errors: ErrFull; *TooLargeError if the record is too large for any batch with this limit; *NameError for an invalid
+// subject; *MalformedError for an invalid header name. After an error the batch is unchanged.
 func (b *Builder) Append(subject string, key, value []byte, headers []Header, time int64) error {
 	first := b.count == 0
 	same := !first && !b.mixed && string(b.subject) == subject
@@ -59,14 +60,17 @@ func (b *Builder) Append(subject string, key, value []byte, headers []Header, ti
 	}
 	for _, h := range headers {
 		if !validHeaderName(h.Name) {
-			return malformed("record", "a header name of %d bytes: it must have 1 to %d bytes of UTF-8", len(h.Name), MaxHeaderName)
+			return malformed("record", "a header name of %d bytes: it must have 1 to %d bytes of UTF-8",
+				len(h.Name), MaxHeaderName)
 		}
 	}
-	size, limit := fieldBytes(key, value, headers), b.limit
-	switch alone := aloneBytes(subject, size); {
+	size := fieldBytes(key, value, headers)
+	limit := b.limit
+	alone := aloneBytes(subject, size)
+	switch {
 	case alone <= limit:
 	case !b.large || alone <= MaxBatch:
-		return &TooLargeError{"record", uint64(alone), uint64(limit)}
+		return &TooLargeError{What: "record", Size: uint64(alone), Limit: uint64(limit)}
 	case !first:
 		return ErrFull
 	default:
@@ -126,6 +130,7 @@ func aloneBytes(subject string, fields int) int {
 	return batchFixed + len(subject) + uvarintLen(uint64(fields+1)) + fields + 1
 }
 
+// begin appends the batch header, with the subject and time of the first record. Finish fills in the other fields.
 func (b *Builder) begin(subject string, time int64) {
 	b.baseTime = time
 	b.subject = append(b.subject[:0], subject...)
@@ -154,8 +159,8 @@ func (b *Builder) mix() {
 	}
 }
 
-// Finish completes the batch and returns the buffer that was given to Reset, with the batch after its earlier contents. The batch must have
-// a record. Call Reset before you use the builder again.
+// Finish completes the batch and returns the buffer that was given to Reset, with the batch after its earlier contents.
+// The batch must have a record. Call Reset before you use the builder again.
 //
 // If zstd is true, the records are compressed, unless that would make them longer or the batch is large.
 func (b *Builder) Finish(sequence uint64, zstd bool) []byte {

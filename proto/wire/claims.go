@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// MaxClaims is the largest number of claims in a CONSUME. So many always fit into a frame.
+// MaxClaims is the largest number of claims in a CONSUME. That many always fit into a frame.
 const MaxClaims = 1 << 15
 
-// Claims is what a worker brings from an earlier leader of the partition, in version 2 of CONSUME.
+// Claims lets a queue worker keep its delivered records (jobs) through a leader change. In version 2 of CONSUME, the worker
+// lists the jobs that it still holds from the earlier leader, and the acks that this leader has not confirmed.
 //
 //	Ticket uvarint
 //
@@ -57,7 +58,7 @@ func (r OffsetRange) append(dst []byte) []byte {
 
 // offsetRange decodes a range that begins at from or later.
 func (d *decoder) offsetRange(from uint64) OffsetRange {
-	r := OffsetRange{d.uvarint("offset"), d.uvarint("count")}
+	r := OffsetRange{Offset: d.uvarint("offset"), Count: d.uvarint("count")}
 	if d.err == nil && (r.Offset < from || r.End() <= r.Offset) {
 		d.fail("%d records from offset %d, after a range that ends at %d", r.Count, r.Offset, from)
 	}
@@ -103,7 +104,8 @@ func (d *decoder) claims() (c Claims) {
 		if job.Running() {
 			job.Key = d.u64("key")
 		}
-		c.Jobs, from = append(c.Jobs, job), job.End()
+		c.Jobs = append(c.Jobs, job)
+		from = job.End()
 	}
 	return c
 }
@@ -131,13 +133,15 @@ func (c *Claimed) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a CLAIMED.
 func (c *Claimed) Decode(body []byte) error {
 	d := decoder{what: "CLAIMED", b: body}
-	c.Ticket, c.Generation = d.uvarint("ticket"), d.uvarint("generation")
+	c.Ticket = d.uvarint("ticket")
+	c.Generation = d.uvarint("generation")
 	n := d.claimCount(2)
 	from := uint64(0)
 	c.Refused = sized[OffsetRange](n)
 	for range n {
 		r := d.offsetRange(from)
-		c.Refused, from = append(c.Refused, r), r.End()
+		c.Refused = append(c.Refused, r)
+		from = r.End()
 	}
 	return d.done()
 }

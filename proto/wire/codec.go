@@ -176,7 +176,8 @@ func (d *decoder) rest() []byte {
 	return p
 }
 
-// uvarint decodes a minimal uvarint. n is its size. n is 0 if b is too short, and -1 if the uvarint is not minimal or exceeds 64 bits.
+// uvarint decodes a minimal uvarint. n is its size. n is 0 if b is too short, and -1 if the uvarint is not minimal or
+// exceeds 64 bits.
 func uvarint(b []byte) (v uint64, n int) {
 	if len(b) > 0 && b[0] < 0x80 {
 		return uint64(b[0]), 1
@@ -217,8 +218,8 @@ func wholeMs(v time.Duration) uint64 {
 	return uint64((v-1)/time.Millisecond) + 1
 }
 
-// appendText appends a text for people or logs, such as an error message. It cuts the text to limit bytes and replaces invalid UTF-8, so
-// that the other side can always decode the frame.
+// appendText appends a text for people or logs, such as an error message. It cuts the text to limit bytes and replaces
+// invalid UTF-8, so that the other side can always decode the frame.
 func appendText(dst []byte, s string, limit int) []byte {
 	return appendString(dst, strings.ToValidUTF8(s[:min(len(s), limit)], "?"))
 }

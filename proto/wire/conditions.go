@@ -15,7 +15,8 @@ const (
 // ID identifies a record in its partition, whoever publishes it. The zero ID stands for none.
 type ID [IDBytes]byte
 
-// IDOf returns the ID of a record whose publisher calls it name: the first 16 bytes of the SHA-256 of name. An empty name gives the zero ID.
+// IDOf returns the ID of a record whose publisher calls it name: the first 16 bytes of the SHA-256 of name. An empty
+// name gives the zero ID.
 func IDOf(name string) ID {
 	if name == "" {
 		return ID{}
@@ -33,7 +34,8 @@ const (
 	KeyFree KeyCondition = 4 // the key must have no value: no record, or the newest one deletes it
 )
 
-// Conditions follow the batch in a PUBLISH of version 1 (FeatureConditions). If they do not hold, the node does not store the batch.
+// Conditions follow the batch in a PUBLISH of version 1 (FeatureConditions). If they do not hold, the node does not
+// store the batch.
 //
 //	Bits u8 | Skipped uvarint | Offset uvarint | IDs, to the end of the frame
 //
@@ -44,12 +46,16 @@ type Conditions struct {
 	Key      KeyCondition // bit 2 or 4; 0: none; not together with AtOffset
 	OnlyHere bool         // bit 8, with Key: the keys of the stream must not be scattered (FeatureScattered)
 	Offset   uint64       // 0 without AtOffset and KeyAt
-	// IDs has the ID of each record, one after the other. It is empty if no record has one. At most MaxIDs. The node stores no batch with an
-	// ID that the partition remembers, and answers with DUPLICATES.
+	// IDs has the ID of each record, one after the other. It is empty if no record has one. At most MaxIDs. The node
+	// stores no batch with an ID that the partition remembers, and answers with DUPLICATES.
 	IDs []byte
 }
 
-const conditionAtOffset, conditionOnlyHere = 1, 8
+// Bits of the encoded Conditions. The bits 2 and 4 are a KeyCondition.
+const (
+	conditionAtOffset = 1
+	conditionOnlyHere = 8
+)
 
 // AppendTo appends the encoded conditions to the batch dst.
 func (c *Conditions) AppendTo(dst []byte) []byte {
@@ -72,18 +78,21 @@ func (c *Conditions) Version() uint8 {
 	return 1
 }
 
-// PutConditionalHeader does what PutPublishHeader does, for a batch with conditions of n bytes together. version is that of the conditions.
+// PutConditionalHeader does what PutPublishHeader does, for a batch with conditions. n is the size of the batch and its
+// conditions together, and version comes from Conditions.Version.
 func PutConditionalHeader(dst []byte, corr uint32, n int, version uint8) {
 	appendHeader(dst[:0:HeaderBytes], OpPublish, Flags(version<<4), corr, n)
 }
 
-// ParseConditional decodes the body of a PUBLISH of version 1 or 2: a batch as in ParsePublish, and its conditions. Both refer to body.
+// ParseConditional decodes the body of a PUBLISH of version 1 or 2: a batch as in ParsePublish, and its conditions.
+// Both refer to body.
 func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err error) {
 	size := len(body)
 	if size >= 4 {
 		size = int(min(uint64(size), uint64(binary.LittleEndian.Uint32(body))+4))
 	}
-	if b, err = ParsePublish(body[:size:size]); err != nil {
+	b, err = ParsePublish(body[:size:size])
+	if err != nil {
 		return Batch{}, Conditions{}, err
 	}
 	d := decoder{what: "PUBLISH", b: body[size:]}
@@ -114,8 +123,8 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 	return b, c, d.done()
 }
 
-// Duplicates is the body of DUPLICATES. The node has not stored the batch that begins at Sequence, because the partition has records with
-// some of its IDs. These are on stable storage on Quorum of the partition's Voters.
+// Duplicates is the body of DUPLICATES. The node has not stored the batch that begins at Sequence, because the
+// partition has records with some of its IDs. These are on stable storage on Quorum of the partition's Voters.
 //
 //	Quorum u8 | Voters u8 | Sequence uvarint | uvarint count, then for each record: Index uvarint | Offset uvarint
 type Duplicates struct {
@@ -144,13 +153,15 @@ func (p *Duplicates) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a DUPLICATES.
 func (p *Duplicates) Decode(body []byte) error {
 	d := decoder{what: "DUPLICATES", b: body}
-	p.Quorum, p.Voters = d.u8("quorum"), d.u8("voters")
+	p.Quorum = d.u8("quorum")
+	p.Voters = d.u8("voters")
 	p.Sequence = d.uvarint("sequence")
 	n := d.count("records", 2)
 	p.Records = sized[Duplicate](n)
 	for i := range n {
-		r := Duplicate{d.uvarint32("index"), d.uvarint("offset")}
-		if d.err == nil && (r.Index >= MaxIDs || i > 0 && r.Index <= p.Records[i-1].Index) {
+		r := Duplicate{Index: d.uvarint32("index"), Offset: d.uvarint("offset")}
+		outOfOrder := i > 0 && r.Index <= p.Records[i-1].Index
+		if d.err == nil && (r.Index >= MaxIDs || outOfOrder) {
 			d.fail("index %d", r.Index)
 		}
 		p.Records = append(p.Records, r)

@@ -54,29 +54,31 @@ const (
 // WholeBatches as MaxBytes of a FETCH asks for batches as they are stored, also if a quota slows the client down.
 const WholeBatches = 1<<32 - 1
 
-// Fetch is the body of FETCH. One RECORDS with the same Corr answers it. If there is nothing to read below the high watermark, the node
-// waits up to MaxWait, and then answers without runs.
+// Fetch is the body of FETCH. One RECORDS with the same Corr answers it. If there is nothing to read below the high
+// watermark, the node waits up to MaxWait, and then answers without runs.
 //
 //	Stream uvarint | Partition uvarint | Start | MaxBytes uvarint | MaxWait ms | Read u8 | MinOffset uvarint
 //
 // If Filter is set, the body has version 1 (FeatureFilteredFetch), and Filter string follows.
 //
-// If Latest is set, the body has version 2 (FeatureLatest). It then asks for the newest records of one key, and these fields follow. The
-// answer has them in the order of their offsets, each in a run of its own, or no run if there is none. Start, MaxBytes and MaxWait are 0.
+// If Latest is set, the body has version 2 (FeatureLatest). It then asks for the newest records of one key, and these
+// fields follow. The answer has them in the order of their offsets, each in a run of its own, or no run if there is
+// none. Start, MaxBytes and MaxWait are 0.
 //
 //	Latest uvarint | Key bytes | Subject string
 //
-// If Newest is set, the body has version 3 (FeatureNewest). It then reads only the newest record of each key, and these fields follow.
-// MaxWait is 0.
+// If Newest is set, the body has version 3 (FeatureNewest). It then reads only the newest record of each key, and these
+// fields follow. MaxWait is 0.
 //
 //	Filter string | Bits u8
 //
-// If Below is set too with Latest, the body has version 4 (FeatureHistory). It has the fields of version 2, and then this one.
+// If Below is set too with Latest, the body has version 4 (FeatureHistory). It has the fields of version 2, and then
+// this one.
 //
 //	Below uvarint
 //
-// If PageBytes is set, the body has version 5 (FeaturePages), and these fields follow. Filter may be empty. Several RECORDS answer it, and
-// all except the last have FlagMore. MaxBytes applies to each of them.
+// If PageBytes is set, the body has version 5 (FeaturePages), and these fields follow. Filter may be empty. Several
+// RECORDS answer it, and all except the last have FlagMore. MaxBytes applies to each of them.
 //
 //	Filter string | PageBytes uvarint
 //
@@ -89,7 +91,7 @@ type Fetch struct {
 	Start     Start
 	MaxBytes  uint32        // size of the batches; if there is a batch, the answer has at least one
 	MaxWait   time.Duration // whole ms
-	Read      Read          // with ReadMinOffset; otherwise 0
+	Read      Read          // how current the answer must be
 	MinOffset uint64        // with ReadMinOffset, else 0
 	Filter    string        // read only records whose subject matches it (version 1); empty for version 0
 
@@ -221,7 +223,8 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	case 3:
 		f.Filter = d.string("filter")
 		bits := d.u8("bits")
-		f.KeysOnly, f.Bucket = bits&fetchKeysOnly != 0, bits&fetchBucket != 0
+		f.KeysOnly = bits&fetchKeysOnly != 0
+		f.Bucket = bits&fetchBucket != 0
 		if bits&^(fetchKeysOnly|fetchBucket) != 0 {
 			d.fail("bits %#x are undefined", bits)
 		}
@@ -274,8 +277,9 @@ type PartitionRef struct {
 //
 //	Bucket bool | Age uvarint
 type Subscribe struct {
-	Filter    string
-	Start     Start      // for partitions that are not in Positions; FromOffset is allowed only if the filter matches a single partition
+	Filter string
+	// Start: for partitions that are not in Positions; FromOffset is allowed only if the filter matches a single partition.
+	Start     Start
 	Credit    uint64     // how many bytes of RECORDS frames the node may send before the next CREDIT; at least 1
 	Consumer  string     // always empty: CONSUME serves consumers
 	Positions []Position // exact positions from which to continue
@@ -337,14 +341,21 @@ func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 	n := d.count("positions", 3)
 	s.Positions = sized[Position](n)
 	for range n {
-		s.Positions = append(s.Positions, Position{d.uvarint("stream"), d.uvarint32("partition"), d.uvarint("offset")})
+		s.Positions = append(s.Positions, Position{
+			Stream:    d.uvarint("stream"),
+			Partition: d.uvarint32("partition"),
+			Offset:    d.uvarint("offset"),
+		})
 	}
 	s.Partitions = nil
 	if version > 0 {
 		n = d.count("partitions", 2)
 		s.Partitions = sized[PartitionRef](n)
 		for range n {
-			s.Partitions = append(s.Partitions, PartitionRef{d.uvarint("stream"), d.uvarint32("partition")})
+			s.Partitions = append(s.Partitions, PartitionRef{
+				Stream:    d.uvarint("stream"),
+				Partition: d.uvarint32("partition"),
+			})
 		}
 		if d.err == nil && n == 0 && version == 1 {
 			d.fail("no partitions")
@@ -365,8 +376,9 @@ func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 	return d.done()
 }
 
-// Credit is the body of CREDIT. It allows the node to send that many more bytes to the subscription or member. Each RECORDS or DELIVER frame
-// uses credit for its whole size. The node sends while the credit is above 0, so the last frame may exceed it by up to one frame.
+// Credit is the body of CREDIT. It allows the node to send that many more bytes to the subscription or member. Each
+// RECORDS or DELIVER frame uses credit for its whole size. The node sends while the credit is above 0, so the last
+// frame may exceed it by up to one frame.
 //
 //	Bytes uvarint
 //
@@ -448,8 +460,9 @@ type RecordsHeader struct {
 	Partition     uint32
 	LogStart      uint64
 	HighWatermark uint64
-	First         uint64 // the reader's position; the first batch may begin earlier, and the reader must skip records below First
-	Next          uint64 // the position to continue from; all earlier records were sent, filtered out or, after DATA_LOSS, lost
+	// First: the reader's position; the first batch may begin earlier, and the reader must skip records below First.
+	First uint64
+	Next  uint64 // the position to continue from; all earlier records were sent, filtered out or, after DATA_LOSS, lost
 }
 
 // Run is a sequence of batches that follow each other. The first record
@@ -469,7 +482,7 @@ func BeginRecords(dst []byte, corr uint32, h *RecordsHeader) (out []byte, at int
 	return h.append(dst), at
 }
 
-// BeginMoreRecords is BeginRecords for a frame with FlagMore.
+// BeginMoreRecords does what BeginRecords does, for a frame with FlagMore.
 func BeginMoreRecords(dst []byte, corr uint32, h *RecordsHeader) (out []byte, at int) {
 	dst, at = begin(dst, OpRecords, FlagMore, corr)
 	return h.append(dst), at
@@ -529,8 +542,8 @@ func NextRun(runs []byte) (r Run, rest []byte, err error) {
 	return r, d.b, d.err
 }
 
-// NextBatch decodes the first batch of batches, which must not be empty, and returns the rest. The first batch of a run begins at the run's
-// Base. Each next batch begins b.Span offsets later.
+// NextBatch decodes the first batch of batches, which must not be empty, and returns the rest. The first batch of a run
+// begins at the run's Base. Each next batch begins b.Span offsets later.
 //
 // Errors: those of ParseBatch, but an incomplete batch is malformed.
 func NextBatch(batches []byte) (b Batch, rest []byte, err error) {

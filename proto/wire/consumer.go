@@ -18,16 +18,18 @@ const (
 
 // ConsumerConfig is what the node remembers of a consumer, besides its progress.
 //
-//	Kind u8 | filters: uvarint count, string… | AckWait ms | MaxDeliveries uvarint | backoff: uvarint count, ms… | DeadLetter string | Expire ms
+//	Kind u8 | filters: uvarint count, string… | AckWait ms | MaxDeliveries uvarint | backoff: uvarint count, ms… |
+//	DeadLetter string | Expire ms
 type ConsumerConfig struct {
 	Kind    ConsumerKind
 	Filters []string // the subjects that the consumer gets; 1 to MaxStreamSubjects
 
 	// These fields are for queues, and otherwise 0. Durations are whole ms.
-	AckWait       time.Duration   // a record that is not acknowledged for this long is delivered again; 0: the node's default
-	MaxDeliveries uint32          // after that many deliveries a record becomes a dead letter; 0: never
-	Backoff       []time.Duration // the delay after the first, second, … delivery that failed; the last one repeats; empty: the node's default
-	DeadLetter    string          // the subject under which the node publishes dead letters; empty: it drops them
+	AckWait       time.Duration // a record that is not acknowledged for this long is delivered again; 0: the node's default
+	MaxDeliveries uint32        // after that many deliveries a record becomes a dead letter; 0: never
+	// The delay after the first, second, … delivery that failed; the last one repeats; empty: the node's default.
+	Backoff    []time.Duration
+	DeadLetter string // the subject under which the node publishes dead letters; empty: it drops them
 
 	Expire time.Duration // the node forgets the consumer after this time without members; 0: never
 }
@@ -71,10 +73,11 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 	return c
 }
 
-// Consume is the body of CONSUME. It makes its Corr a member of a consumer in one partition. The leader of the partition answers with OK.
+// Consume is the body of CONSUME. It makes its Corr a member of a consumer in one partition. The leader of the
+// partition answers with OK.
 //
-//	Stream uvarint | Partition uvarint | Consumer string | Member string | ConsumerConfig | Start | Credit uvarint | MaxInFlight uvarint |
-//	Session ms
+//	Stream uvarint | Partition uvarint | Consumer string | Member string | ConsumerConfig | Start |
+//	Credit uvarint | MaxInFlight uvarint | Session ms
 //
 // If Keep is set, the body has version 1 (FeatureSettings). Then this field follows:
 //
@@ -84,7 +87,8 @@ func (d *decoder) consumerConfig() (c ConsumerConfig) {
 //
 //	Join u8 | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint | Claims
 //
-// If Rebalance or Shared is set, the body has version 3 (FeatureRejoin). It has the fields of version 2, with any Join, and then:
+// If Rebalance or Shared is set, the body has version 3 (FeatureRejoin). It has the fields of version 2, with any Join,
+// and then:
 //
 //	Keep u8 | Rebalance ms | Shared u8: 0 or 1
 type Consume struct {
@@ -93,10 +97,12 @@ type Consume struct {
 	Consumer  string // name of the consumer, like that of a stream
 	Member    string // a name that no other program uses in this consumer, the same in all partitions; at most MaxText bytes
 	Config    ConsumerConfig
-	Start     Start         // where a new consumer begins; one that exists goes on
-	Credit    uint64        // how many bytes of RECORDS or DELIVER frames the node may send before the next CREDIT
-	Session   time.Duration // the member is replaced when nothing arrived on the connection for this long; whole ms; 0: the node's default
-	// MaxInFlight is how many records of a queue the member may hold in this partition. At least 1 for a queue, otherwise 0.
+	Start     Start  // where a new consumer begins; one that exists goes on
+	Credit    uint64 // how many bytes of RECORDS or DELIVER frames the node may send before the next CREDIT
+	// The member is replaced when nothing arrived on the connection for this long; whole ms; 0: the node's default.
+	Session time.Duration
+	// MaxInFlight is how many records of a queue the member may hold in this partition. At least 1 for a queue,
+	// otherwise 0.
 	MaxInFlight uint32
 	// Keep names the settings that an existing consumer keeps. They are zero in Config.
 	Keep SettingBits
@@ -184,7 +190,8 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 		c.Join = Join(d.u8("join"))
 		c.Committed = d.uvarint("committed")
 		c.Time = d.uvarint("time")
-		c.ID, c.Revision = d.uvarint("id"), d.uvarint("revision")
+		c.ID = d.uvarint("id")
+		c.Revision = d.uvarint("revision")
 		c.Claims = d.claims()
 	}
 	c.Rebalance = 0
@@ -218,7 +225,7 @@ func (c *Consume) DecodeVersion(body []byte, version uint8) error {
 	return d.done()
 }
 
-// OwnershipChange says what happens to a partition of a consumer with positions.
+// OwnershipChange says how the ownership of a partition changes in a consumer group.
 type OwnershipChange uint8
 
 // These are the changes of version 1.
@@ -226,8 +233,10 @@ const (
 	OwnershipGranted  OwnershipChange = 1 // to client: the partition is the member's, from Offset on; RECORDS follow
 	OwnershipRecalled OwnershipChange = 2 // to client: commit what is finished, and send OwnershipReturned; no RECORDS follow
 	OwnershipReturned OwnershipChange = 3 // to node: the member has sent its last CONSUMED, and another one may go on
-	OwnershipLost     OwnershipChange = 4 // to client: the member does not continue where it was before this CONSUME (FeatureNotices)
-	OwnershipRewound  OwnershipChange = 5 // to node: send the records from Offset on again; to client: they follow (Consume.Shared)
+	// To client: the member does not continue where it was before this CONSUME (FeatureNotices).
+	OwnershipLost OwnershipChange = 4
+	// To node: send the records from Offset on again; to client: they follow (Consume.Shared).
+	OwnershipRewound OwnershipChange = 5
 )
 
 // Ownership is the body of OWNERSHIP.
@@ -259,9 +268,9 @@ func (o *Ownership) Decode(body []byte) error {
 	return d.done()
 }
 
-// DeliverHeader is the first part of the body of DELIVER. It is Deliveries, and then the same as in RECORDS: header and runs.
+// DeliverHeader is the first part of the body of DELIVER. The body is Deliveries, followed by the body of a RECORDS.
 type DeliverHeader struct {
-	Deliveries uint32 // how often these records were delivered, with this time; at least 1
+	Deliveries uint32 // how often these records were delivered, including this time; at least 1
 	Records    RecordsHeader
 }
 
@@ -286,17 +295,19 @@ func (h *DeliverHeader) Decode(body []byte) (runs []byte, err error) {
 // Outcome says how a member processed records.
 type Outcome uint8
 
-// These are the outcomes of version 1. A consumer with positions uses only OutcomeDone and OutcomeNoted.
+// These are the outcomes of version 1. A consumer group uses only OutcomeDone and OutcomeNoted.
 const (
 	OutcomeDone   Outcome = 1
 	OutcomeRetry  Outcome = 2 // deliver the records again after Delay; 0: as the consumer's Backoff says
 	OutcomeReject Outcome = 3 // never deliver them again; they become dead letters
 	OutcomeExtend Outcome = 4 // the member needs more time: Delay from now; 0: the consumer's AckWait
-	OutcomeReturn Outcome = 5 // the member has not begun with the records: any member gets them at once, and this delivery does not count
+	// The member has not begun with the records: any member gets them at once, and this delivery does not count.
+	OutcomeReturn Outcome = 5
 	// OutcomeBegun says that the member begins with records. Without it, a delivery that gets no answer does not count.
 	// The first delivery always counts, unless the member has FeatureSettings and the queue has MaxDeliveries.
 	OutcomeBegun Outcome = 6
-	// OutcomeNoted says that the program knows of the records below Offset+Count that retention has deleted (FeatureNotices).
+	// OutcomeNoted says that the program knows of the records below Offset+Count that retention has deleted
+	// (FeatureNotices).
 	OutcomeNoted Outcome = 7
 )
 
@@ -312,8 +323,8 @@ const MaxBackoff = 64
 // MaxReason is the largest size of the reason in CONSUMED, in bytes.
 const MaxReason = 255
 
-// Consumed is the body of CONSUMED. A member sends it after it has processed records. SETTLED answers it when the outcome is on stable
-// storage.
+// Consumed is the body of CONSUMED. A member sends it after it has processed records. SETTLED answers it when the
+// outcome is on stable storage.
 //
 //	Stream uvarint | Partition uvarint | Offset uvarint | Count uvarint | Outcome u8 | Delay ms
 //
@@ -327,7 +338,8 @@ type Consumed struct {
 	Count     uint64
 	Outcome   Outcome
 	Delay     time.Duration // with OutcomeRetry and OutcomeExtend; otherwise 0; whole ms
-	Reason    string        // why the records failed, with OutcomeRetry and OutcomeReject; dead letters have it; at most MaxReason bytes
+	// Reason: why the records failed, with OutcomeRetry and OutcomeReject; dead letters have it; at most MaxReason bytes.
+	Reason string
 }
 
 // AppendTo appends a CONSUMED frame; corr is the member.
@@ -380,8 +392,8 @@ func (c *Consumed) DecodeVersion(body []byte, version uint8) error {
 	return d.done()
 }
 
-// Settled is the body of SETTLED: the first Count CONSUMED frames of the member have been answered. Each is on stable storage, unless an
-// ERROR with its number has refused it.
+// Settled is the body of SETTLED: the first Count CONSUMED frames of the member have been answered. Each is on stable
+// storage, unless an ERROR with its number has refused it.
 //
 //	Count uvarint
 type Settled struct{ Count uint64 }

@@ -11,13 +11,21 @@ const DeletedHeader = "Tidewire-Deleted"
 // deletedHeaders are the encoded headers of a deletion: DeletedHeader with an empty value.
 var deletedHeaders = appendString(appendString(nil, DeletedHeader), "")
 
-// deletedEmptyKey are those of a deletion of the empty key.
+// deletedEmptyKey are the encoded headers of a deletion of the empty key, which Kafka clients can use.
 var deletedEmptyKey = appendString(appendString(bytes.Clone(deletedHeaders), KafkaHeader), KafkaEmptyKey)
 
-// Deletion returns the record that stands for r after r has expired in a stream that keeps the newest records of each key. It has the offset,
-// time, subject and key of r, no value, and the header DeletedHeader. Without it, a reader would take an older value for the newest.
+// Deletion returns the tombstone that readers get instead of r, after r has expired in a compacted stream. It has the
+// offset, time, subject and key of r, no value, and the header DeletedHeader. Without it, a reader would take an older
+// value of the key for the newest.
 func (r *Record) Deletion() Record {
-	d := Record{OffsetDelta: r.OffsetDelta, Time: r.Time, Subject: r.Subject, Key: r.Key, headers: deletedHeaders, headerCount: 1}
+	d := Record{
+		OffsetDelta: r.OffsetDelta,
+		Time:        r.Time,
+		Subject:     r.Subject,
+		Key:         r.Key,
+		headers:     deletedHeaders,
+		headerCount: 1,
+	}
 	if r.hasEmptyKey() {
 		d.headers = deletedEmptyKey
 		d.headerCount = 2
@@ -25,7 +33,7 @@ func (r *Record) Deletion() Record {
 	return d
 }
 
-// appendDeletion appends r.Deletion as a record of the filtered form of h.
+// appendDeletion appends r.Deletion, encoded as a record of a filtered batch that is derived from h.
 func (r *Record) appendDeletion(dst []byte, h *Batch) []byte {
 	var room [128]byte
 	b := binary.AppendVarint(room[:0], r.Time-h.BaseTime)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Code is the number of an error. Numbers are never reused. A client treats an unknown code as CodeInternal. Whether an error is retriable
-// depends on the frame's Bits, never on a table of the client.
+// Code is the number of an error. Numbers are never reused. A client treats an unknown code as CodeInternal. Whether an
+// error is retriable depends on the frame's Bits, never on a table of the client.
 type Code uint16
 
 // These are the codes of version 1. docs/protocol.md explains what a client must do for each.
@@ -55,17 +55,46 @@ const (
 )
 
 var codeNames = map[Code]string{
-	CodeInternal: "INTERNAL", CodeMalformed: "MALFORMED", CodeTooLarge: "TOO_LARGE", CodeUnsupported: "UNSUPPORTED",
-	CodeState: "STATE", CodeAuth: "AUTH", CodeDenied: "DENIED", CodeIdle: "IDLE", CodeShutdown: "SHUTDOWN",
-	CodeOverloaded: "OVERLOADED", CodeWrongCluster: "WRONG_CLUSTER", CodeUnknownStream: "UNKNOWN_STREAM",
-	CodeStreamExists: "STREAM_EXISTS", CodeSubjectOverlap: "SUBJECT_OVERLAP", CodeBadName: "BAD_NAME",
-	CodeSubjectMismatch: "SUBJECT_MISMATCH", CodeUnknownPart: "UNKNOWN_PARTITION", CodeNotLeader: "NOT_LEADER",
-	CodeStaleMap: "STALE_MAP", CodeLimit: "LIMIT", CodeBadChecksum: "BAD_CHECKSUM", CodeBadBatch: "BAD_BATCH",
-	CodeBadSequence: "BAD_SEQUENCE", CodeSequenceGap: "SEQUENCE_GAP", CodeProducerExpired: "PRODUCER_EXPIRED",
-	CodeProducerFenced: "PRODUCER_FENCED", CodeInFlight: "IN_FLIGHT", CodeUnknownOutcome: "UNKNOWN_OUTCOME",
-	CodeUndecided: "UNDECIDED", CodeWrongOffset: "UNEXPECTED_OFFSET", CodeDuplicate: "DUPLICATE", CodeKeyChanged: "KEY_CHANGED",
-	CodeOffsetRange: "OFFSET_RANGE", CodeDataLoss: "DATA_LOSS", CodeCredit: "CREDIT", CodeNotHeld: "NOT_HELD", CodeFenced: "FENCED", CodeConsumerExists: "CONSUMER_EXISTS",
-	CodeNoDeadLetters: "NO_DEAD_LETTERS", CodeDisconnected: "DISCONNECTED",
+	CodeInternal:        "INTERNAL",
+	CodeMalformed:       "MALFORMED",
+	CodeTooLarge:        "TOO_LARGE",
+	CodeUnsupported:     "UNSUPPORTED",
+	CodeState:           "STATE",
+	CodeAuth:            "AUTH",
+	CodeDenied:          "DENIED",
+	CodeIdle:            "IDLE",
+	CodeShutdown:        "SHUTDOWN",
+	CodeOverloaded:      "OVERLOADED",
+	CodeWrongCluster:    "WRONG_CLUSTER",
+	CodeUnknownStream:   "UNKNOWN_STREAM",
+	CodeStreamExists:    "STREAM_EXISTS",
+	CodeSubjectOverlap:  "SUBJECT_OVERLAP",
+	CodeBadName:         "BAD_NAME",
+	CodeSubjectMismatch: "SUBJECT_MISMATCH",
+	CodeUnknownPart:     "UNKNOWN_PARTITION",
+	CodeNotLeader:       "NOT_LEADER",
+	CodeStaleMap:        "STALE_MAP",
+	CodeLimit:           "LIMIT",
+	CodeBadChecksum:     "BAD_CHECKSUM",
+	CodeBadBatch:        "BAD_BATCH",
+	CodeBadSequence:     "BAD_SEQUENCE",
+	CodeSequenceGap:     "SEQUENCE_GAP",
+	CodeProducerExpired: "PRODUCER_EXPIRED",
+	CodeProducerFenced:  "PRODUCER_FENCED",
+	CodeInFlight:        "IN_FLIGHT",
+	CodeUnknownOutcome:  "UNKNOWN_OUTCOME",
+	CodeUndecided:       "UNDECIDED",
+	CodeWrongOffset:     "UNEXPECTED_OFFSET",
+	CodeDuplicate:       "DUPLICATE",
+	CodeKeyChanged:      "KEY_CHANGED",
+	CodeOffsetRange:     "OFFSET_RANGE",
+	CodeDataLoss:        "DATA_LOSS",
+	CodeCredit:          "CREDIT",
+	CodeNotHeld:         "NOT_HELD",
+	CodeFenced:          "FENCED",
+	CodeConsumerExists:  "CONSUMER_EXISTS",
+	CodeNoDeadLetters:   "NO_DEAD_LETTERS",
+	CodeDisconnected:    "DISCONNECTED",
 }
 
 // String returns the name that docs/protocol.md uses.
@@ -76,10 +105,10 @@ func (c Code) String() string {
 	return fmt.Sprintf("CODE(%d)", uint16(c))
 }
 
-// CodeNamed undoes Code.String.
+// CodeNamed returns the code with this name. It is the inverse of Code.String.
 func CodeNamed(name string) (c Code, ok bool) {
-	for c, its := range codeNames {
-		if its == name {
+	for c, codeName := range codeNames {
+		if codeName == name {
 			return c, true
 		}
 	}
@@ -104,25 +133,20 @@ const (
 
 // Error is the body of ERROR. It is also a Go error, so that a client can return it unchanged.
 //
+//	Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string |
+//	[Records bytes] | [About]
+//
 // Value depends on the code:
 //
 //   - SEQUENCE_GAP: the expected sequence
-//
-//   - OFFSET_RANGE: the nearest offset that exists, which is the log start for an offset below it, and the high watermark for one above
-//
+//   - OFFSET_RANGE: the nearest offset that exists, which is the log start for an offset below it, and the high
+//     watermark for one above
 //   - UNEXPECTED_OFFSET: the offset that the batch would get
-//
 //   - KEY_CHANGED: the offset after the newest record of the key; 0 if it has none
-//
 //   - DATA_LOSS: the first offset after the lost records
-//
 //   - TOO_LARGE, LIMIT, IN_FLIGHT and CREDIT: the limit
-//
 //   - NOT_HELD: which CONSUMED of the member it answers, from 1
-//
 //   - UNSUPPORTED as the answer to HELLO: the highest version that the node supports
-//
-//     Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string | [Records bytes] | [About]
 type Error struct {
 	Code       Code
 	Bits       ErrorBits
@@ -160,15 +184,15 @@ func (e *Error) Is(target error) bool {
 
 // AppendFor appends an ERROR frame with the fields that a client with these features can decode.
 func (e *Error) AppendFor(dst []byte, corr uint32, features Features) []byte {
-	told := *e
-	told.Bits &^= ErrorHasAbout
+	sent := *e
+	sent.Bits &^= ErrorHasAbout
 	if features&FeatureAbout != 0 {
-		told.Bits |= ErrorHasAbout
+		sent.Bits |= ErrorHasAbout
 	}
 	if features&FeatureRefusedRecords == 0 {
-		told.Records = ""
+		sent.Records = ""
 	}
-	return told.AppendTo(dst, corr)
+	return sent.AppendTo(dst, corr)
 }
 
 // AppendTo appends an ERROR frame.

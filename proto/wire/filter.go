@@ -2,25 +2,27 @@ package wire
 
 import "encoding/binary"
 
-// AppendFiltered appends a batch with only those records of h that keep accepts. The records stay as they are, each with its offset delta.
-// The new batch has AttrFiltered and its own CRC, is not compressed, and has at most MaxFilteredBatch bytes. raw is the result of h.Raw and
-// must not overlap dst. If keep accepts all records, AppendFiltered appends h unchanged. If keep accepts none, it returns dst unchanged.
+// AppendFiltered appends a batch with only those records of h that keep accepts. The records stay as they are, each
+// with its offset delta. The new batch has AttrFiltered and its own CRC, is not compressed, and has at most
+// MaxFilteredBatch bytes. raw is the result of h.Raw and must not overlap dst. If keep accepts all records,
+// AppendFiltered appends h unchanged. If keep accepts none, it returns dst unchanged.
 //
 // keep always gets the same *Record, which is overwritten each time. That is the only allocation.
 func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) ([]byte, error) {
 	return AppendStripping(dst, h, raw, keep, nil)
 }
 
-// AppendDeleting does what AppendFiltered does, but replaces each record that keep accepts and that has expired by its Deletion. stored and now
-// are as for Record.Expired. If now is 0, no record has expired.
+// AppendDeleting does what AppendFiltered does. In addition, it replaces each accepted record that has expired by its
+// tombstone (Record.Deletion). stored and now are as for Record.Expired. If now is 0, no record has expired.
 //
-// A deletion is up to 3 bytes longer than a record with almost no value. If tens of thousands of those would make the batch larger than
-// MaxFilteredBatch, the last ones are left out.
+// A deletion is up to 3 bytes longer than a record with almost no value. If tens of thousands of those would make the
+// batch larger than MaxFilteredBatch, the last ones are left out.
 func AppendDeleting(dst []byte, h *Batch, raw []byte, keep func(*Record) bool, stored, now int64) ([]byte, error) {
 	return AppendStripping(dst, h, raw, keep, func(r *Record) bool { return now != 0 && r.Expired(stored, now) })
 }
 
-// AppendStripping does what AppendDeleting does, but strip says which records have expired. If it is nil, none has.
+// AppendStripping does what AppendFiltered does. In addition, it replaces each accepted record for which strip returns
+// true by its tombstone (Record.Deletion), as far as these fit (see AppendDeleting). strip may be nil.
 func AppendStripping(dst []byte, h *Batch, raw []byte, keep, strip func(*Record) bool) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, h.Bytes[:batchFixed]...)
@@ -30,7 +32,8 @@ func AppendStripping(dst []byte, h *Batch, raw []byte, keep, strip func(*Record)
 	if !h.Filtered() {
 		spare -= 3 * int(h.Count) // for the offset deltas
 	}
-	kept, unchanged := 0, 0
+	kept := 0      // records in the new batch
+	unchanged := 0 // those of them that were not replaced by a tombstone
 	it := h.Iterate(raw)
 	var rec Record
 	for {
@@ -46,7 +49,7 @@ func AppendStripping(dst []byte, h *Batch, raw []byte, keep, strip func(*Record)
 			with := rec.appendDeletion(dst, h)
 			longer := len(with) - len(dst) - len(record)
 			if !h.Filtered() {
-				longer -= 3
+				longer -= 3 // spare has already paid for the offset delta
 			}
 			if longer <= spare {
 				dst = with
@@ -75,7 +78,8 @@ func AppendStripping(dst []byte, h *Batch, raw []byte, keep, strip func(*Record)
 	return dst, nil
 }
 
-// AppendKeys does what AppendFiltered does, but leaves out the values of the records for which keep returns value false.
+// AppendKeys does what AppendFiltered does, but can also drop values: keep says whether to keep a record, and whether
+// to keep its value.
 func AppendKeys(dst []byte, h *Batch, raw []byte, keep func(*Record) (keep, value bool)) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, h.Bytes[:batchFixed]...)

@@ -5,7 +5,8 @@ import "encoding/binary"
 // Flags are the low four bits of a frame's sixth byte.
 type Flags uint8
 
-// FlagMore means that another frame of the same answer follows. Only TOPOLOGY and RECORDS use it. The other bits are zero in version 1.
+// FlagMore means that another frame of the same answer follows. Only TOPOLOGY and RECORDS use it. The other bits are
+// zero in version 1.
 const FlagMore Flags = 1
 
 // Frame is one frame. Body refers to the bytes that the frame was decoded from.
@@ -17,8 +18,8 @@ type Frame struct {
 	Body    []byte
 }
 
-// Decode decodes the frame at the start of b. n is the size of the whole frame, with its header. limit is the largest Length that Decode
-// accepts. The frame's Body refers to b.
+// Decode decodes the frame at the start of b. n is the size of the whole frame, with its header. limit is the largest
+// Length that Decode accepts. The frame's Body refers to b.
 //
 // Errors: ErrShort while the frame is incomplete; *TooLargeError as soon as the length has arrived;
 // *MalformedError for a length below 6, op 0 or a flag that the op does not have. Decode accepts ops and
@@ -36,8 +37,8 @@ func Decode(b []byte, limit int) (f Frame, n int, err error) {
 	return f, n, nil
 }
 
-// DecodeHeader decodes the header at the start of b. It is for readers that read the body from the connection in parts. body is the size of
-// the body, and f.Body is nil. The errors are those of Decode.
+// DecodeHeader decodes the header at the start of b. It is for readers that read the body from the connection in parts.
+// body is the size of the body, and f.Body is nil. The errors are those of Decode.
 func DecodeHeader(b []byte, limit int) (f Frame, body int, err error) {
 	if len(b) < 4 {
 		return Frame{}, 0, ErrShort
@@ -47,7 +48,7 @@ func DecodeHeader(b []byte, limit int) (f Frame, body int, err error) {
 		return Frame{}, 0, malformed("frame", "length %d is below %d", length, HeaderBytes-4)
 	}
 	if uint64(length) > uint64(limit) {
-		return Frame{}, 0, &TooLargeError{"frame", uint64(length), uint64(limit)}
+		return Frame{}, 0, &TooLargeError{What: "frame", Size: uint64(length), Limit: uint64(limit)}
 	}
 	if len(b) < HeaderBytes {
 		return Frame{}, 0, ErrShort
@@ -61,7 +62,10 @@ func DecodeHeader(b []byte, limit int) (f Frame, body int, err error) {
 	if f.Op == 0 {
 		return Frame{}, 0, malformed("frame", "op 0")
 	}
-	if f.Flags&^FlagMore != 0 || f.Flags != 0 && f.Op != OpTopology && f.Op != OpRecords && f.Version == 0 && f.Op.Known() {
+	undefinedFlag := f.Flags&^FlagMore != 0
+	// An unknown op or a later body version may allow FlagMore.
+	misplacedMore := f.Flags != 0 && f.Op != OpTopology && f.Op != OpRecords && f.Version == 0 && f.Op.Known()
+	if undefinedFlag || misplacedMore {
 		return Frame{}, 0, malformed("frame", "undefined flags %#x of %s", uint8(f.Flags), f.Op)
 	}
 	return f, int(length) - (HeaderBytes - 4), nil

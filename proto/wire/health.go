@@ -2,15 +2,16 @@ package wire
 
 import "encoding/binary"
 
-// Health is the body of HEALTH. It replaces the last one of the connection.
+// Health is the body of HEALTH, in which a node lists the unhealthy nodes of the cluster. Each list replaces the
+// previous one.
 //
 //	nodes: uvarint count, (ID uvarint | Hangs u8)…
 type Health struct{ Sick []SickNode }
 
-// SickNode is a node that is sick or on probation. A client should read from other replicas.
+// SickNode is a node that is unhealthy, or still on probation after that. A client should read from other replicas.
 type SickNode struct {
 	ID    uint64
-	Hangs bool // its partitions elect other leaders, and it may not be able to say so
+	Hangs bool // it hangs: its partitions elect other leaders, and it may not be able to tell its clients
 }
 
 // AppendTo appends a HEALTH frame; corr is 0.
@@ -29,7 +30,7 @@ func (h *Health) Decode(body []byte) error {
 	count := d.count("nodes", 2)
 	h.Sick = sized[SickNode](count)
 	for i := 0; i < count && d.err == nil; i++ {
-		h.Sick = append(h.Sick, SickNode{d.uvarint("node id"), d.bool("hangs")})
+		h.Sick = append(h.Sick, SickNode{ID: d.uvarint("node id"), Hangs: d.bool("hangs")})
 	}
 	return d.done()
 }

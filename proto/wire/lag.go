@@ -50,7 +50,8 @@ func (b *Backlog) Decode(body []byte) error {
 	d := decoder{what: "BACKLOG", b: body}
 	b.Committed = d.uvarint("committed")
 	b.HighWatermark = d.uvarint("high watermark")
-	b.Records, b.Oldest = d.uvarint("records"), d.uvarint("oldest")
+	b.Records = d.uvarint("records")
+	b.Oldest = d.uvarint("oldest")
 	atMost := d.u8("at most")
 	b.AtMost = atMost == 1
 	if atMost > 1 {

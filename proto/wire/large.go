@@ -11,22 +11,26 @@ import (
 const (
 	// MaxRecord is the highest RecordLimit, in bytes.
 	MaxRecord = 16 << 20
-	// MaxLargeBatch is the size of the largest large batch. A frame with a large batch may exceed the frame limit by so much.
+	// MaxLargeBatch is the size of the largest large batch. A frame with a large batch may exceed the frame limit by so
+	// much.
 	MaxLargeBatch = MaxRecord + MaxBatch
 )
 
 // Large reports whether only a side with FeatureLarge can read the batch.
 func (h *Batch) Large() bool {
-	return len(h.Bytes) > MaxFilteredBatch || len(h.Bytes) > MaxBatch && !h.Filtered()
+	if h.Filtered() {
+		return len(h.Bytes) > MaxFilteredBatch
+	}
+	return len(h.Bytes) > MaxBatch
 }
 
 // checkLarge returns an error unless a large batch of this size may have a value of this size.
 func checkLarge(batch, value int) error {
 	switch {
 	case value > MaxRecord:
-		return &TooLargeError{"value", uint64(value), MaxRecord}
+		return &TooLargeError{What: "value", Size: uint64(value), Limit: MaxRecord}
 	case batch-value > MaxBatch:
-		return &TooLargeError{"record without its value", uint64(batch - value), MaxBatch}
+		return &TooLargeError{What: "record without its value", Size: uint64(batch - value), Limit: MaxBatch}
 	}
 	return nil
 }
@@ -49,7 +53,9 @@ func FirstLarge(runs []byte) (offset uint64, found bool) {
 
 // FirstLarge returns the offset of the first large batch of the run.
 func (r Run) FirstLarge() (offset uint64, found bool) {
-	for offset, rest := r.Base, r.Batches; len(rest) > MaxBatch; {
+	offset = r.Base
+	rest := r.Batches
+	for len(rest) > MaxBatch {
 		b, err := ParseBatch(rest)
 		if err != nil {
 			break
@@ -66,9 +72,14 @@ func (r Run) FirstLarge() (offset uint64, found bool) {
 // TooOld returns the error for a reader without FeatureLarge that has come to a large batch.
 func TooOld(about About, offset uint64) *Error {
 	about.Detail = DetailLargeRecord
-	return &Error{Code: CodeTooLarge, Value: MaxBatch, About: about, Message: fmt.Sprintf(
-		"stream %s, partition %d: the record at offset %d is larger than 1 MiB, and this client is too old to read it: update the client",
-		about.Stream, about.Partition, offset)}
+	return &Error{
+		Code:  CodeTooLarge,
+		Value: MaxBatch,
+		About: about,
+		Message: fmt.Sprintf(
+			"stream %s, partition %d: the record at offset %d is larger than 1 MiB, and this client is too old to read it: update the client",
+			about.Stream, about.Partition, offset),
+	}
 }
 
 // Size has the sizes that decide whether a stream takes a record, in bytes.
@@ -86,7 +97,7 @@ func SizeOf(subject string, key, value []byte, headers []Header) Size {
 	return s
 }
 
-// Size returns what Size.Record counts.
+// Size returns the bytes of the record's key, value and headers, as in Size.Record.
 func (r *Record) Size() int {
 	size := len(r.Key) + len(r.Value)
 	for h := range r.Headers {
@@ -99,7 +110,7 @@ func (r *Record) Size() int {
 // the default, MaxBatch. Up to the default, a record must also fit into an ordinary batch, so every client can read it.
 type RecordLimit uint32
 
-// Bytes returns the limit that holds.
+// Bytes returns the limit in bytes, with the default applied.
 func (l RecordLimit) Bytes() int {
 	if l == 0 {
 		return MaxBatch
@@ -123,8 +134,14 @@ func (l RecordLimit) Check(stream string, s Size) error {
 	if size > MaxRecord {
 		advice = fmt.Sprintf("it can be at most %d, so store the data elsewhere and publish a reference", MaxRecord)
 	}
-	return &Error{Code: CodeTooLarge, Value: uint64(l.Bytes()), Stream: stream, Detail: DetailRecordLimit,
-		Message: fmt.Sprintf("the record has %d bytes%s, and max_record_bytes of stream %q is %d: %s", size, counted, stream, l.Bytes(), advice)}
+	return &Error{
+		Code:   CodeTooLarge,
+		Value:  uint64(l.Bytes()),
+		Stream: stream,
+		Detail: DetailRecordLimit,
+		Message: fmt.Sprintf("the record has %d bytes%s, and max_record_bytes of stream %q is %d: %s",
+			size, counted, stream, l.Bytes(), advice),
+	}
 }
 
 // Announce is the body of ANNOUNCE, in which a producer asks for memory for its next batch, a large one. The node
@@ -137,7 +154,7 @@ type Announce struct {
 	BodyBytes   uint32 // of the PUBLISH
 }
 
-// announceSlack is more than a PUBLISH has besides Size.Record: framing, the subject and conditions.
+// announceSlack is an upper bound of what a PUBLISH has in addition to Size.Record: framing, the subject and conditions.
 const announceSlack = MaxBatch + 4<<10
 
 // AppendTo appends an ANNOUNCE frame; corr is the producer.

@@ -1,5 +1,5 @@
 package wire
 
-// PartKeyHeader is the header of a part of a dead letter that has a key of its own. Its value is the key of the record that the part comes from.
-// An erasure of that key removes the part too.
+// PartKeyHeader is a header of dead letters that are split into parts. A part with a key of its own has the key of the
+// original record in this header, so that an erasure of that key removes the part too.
 const PartKeyHeader = "Tidewire-Part-Key"

@@ -1,7 +1,8 @@
 package wire
 
-// Paused is the body of PAUSED, by which a member says whether its application has paused the partition. The node needs it
-// to tell a pause from a member that hangs. With Consume.Shared, the partition also leaves the budget to the others.
+// Paused is the body of PAUSED, in which a member says whether its application has paused the partition. The node needs
+// that to distinguish a paused member from one that hangs. With Consume.Shared, the node also gives the partition's
+// share of the budget to the member's other partitions.
 //
 //	Paused u8: 0 or 1
 type Paused struct{ Paused bool }

@@ -2,8 +2,8 @@ package wire
 
 import "encoding/binary"
 
-// Poll is the body of POLL. A worker sends it on its Corr. The node sends the last one back when the queue has no more
-// records that the worker can get now.
+// Poll is the body of POLL, with which a queue worker learns that it has received all records that are ready. The worker
+// sends it on its Corr. The node echoes the last POLL when it has no more records that the worker can get now.
 //
 //	Number uvarint
 type Poll struct {

@@ -82,14 +82,14 @@ func AppendPublish(dst []byte, corr uint32, batch []byte) []byte {
 	return append(dst, batch...)
 }
 
-// PutPublishHeader writes the header of a PUBLISH into dst[:HeaderBytes]. A batch of n bytes must follow it directly. So an encoder can
-// leave room for the header and need not copy the batch.
+// PutPublishHeader writes the header of a PUBLISH into dst[:HeaderBytes]. A batch of n bytes must follow it directly.
+// So an encoder can leave room for the header and need not copy the batch.
 func PutPublishHeader(dst []byte, corr uint32, n int) {
 	appendHeader(dst[:0:HeaderBytes], OpPublish, 0, corr, n)
 }
 
-// ParsePublish decodes the body of a PUBLISH, which must be exactly one batch that is not filtered. Like ParseBatch, it checks only the
-// header. Verify and Check do the rest.
+// ParsePublish decodes the body of a PUBLISH, which must be exactly one batch that is not filtered. Like ParseBatch, it
+// checks only the header. Verify and Check do the rest.
 //
 // Errors: *TooLargeError; *UnsupportedError; *MalformedError.
 func ParsePublish(body []byte) (Batch, error) {
@@ -107,8 +107,9 @@ func ParsePublish(body []byte) (Batch, error) {
 	return b, nil
 }
 
-// Ack is the body of ACK. The records [Sequence, Sequence+Count) of the producer have the offsets [Offset, Offset+Count). They were written
-// under the leader epoch Epoch, and are on stable storage on Quorum of the partition's Voters.
+// Ack is the body of ACK. The records [Sequence, Sequence+Count) of the producer have the offsets [Offset,
+// Offset+Count). They were written under the leader epoch Epoch, and are on stable storage on Quorum of the partition's
+// Voters.
 //
 //	Quorum u8 | Voters u8 | Sequence uvarint | Count uvarint | Offset uvarint | Epoch uvarint
 type Ack struct {
@@ -133,7 +134,8 @@ func (a *Ack) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of an ACK.
 func (a *Ack) Decode(body []byte) error {
 	d := decoder{what: "ACK", b: body}
-	a.Quorum, a.Voters = d.u8("quorum"), d.u8("voters")
+	a.Quorum = d.u8("quorum")
+	a.Voters = d.u8("voters")
 	a.Sequence = d.uvarint("sequence")
 	a.Count = d.uvarint("count")
 	a.Offset = d.uvarint("offset")
@@ -148,7 +150,8 @@ func (a *Ack) Decode(body []byte) error {
 	return d.done()
 }
 
-// Distance is the body of DISTANCE. It tells a producer how much of the time until an ACK the network between the nodes takes.
+// Distance is the body of DISTANCE. It tells a producer how much of the time until an ACK the network between the nodes
+// takes.
 //
 //	Microseconds uvarint
 type Distance struct{ Microseconds uint32 }

@@ -65,11 +65,20 @@ type Iterator struct {
 
 // Iterate returns an iterator at the first record of raw, which Raw returned.
 func (h *Batch) Iterate(raw []byte) Iterator {
-	return Iterator{rest: raw, subject: h.Subject, baseTime: h.BaseTime, last: -1,
-		count: h.Count, span: h.Span, mixed: h.Mixed(), filtered: h.Filtered()}
+	return Iterator{
+		rest:     raw,
+		subject:  h.Subject,
+		baseTime: h.BaseTime,
+		last:     -1,
+		count:    h.Count,
+		span:     h.Span,
+		mixed:    h.Mixed(),
+		filtered: h.Filtered(),
+	}
 }
 
-// Next reads the next record into r. It returns false if there is none, or if the record cannot be decoded. Err then returns the error.
+// Next reads the next record into r. It returns false if there is none, or if the record cannot be decoded. Err then
+// returns the error.
 func (it *Iterator) Next(r *Record) bool {
 	if it.err != nil || it.read == it.count {
 		if it.err == nil && len(it.rest) != 0 {
@@ -111,7 +120,8 @@ func (it *Iterator) Next(r *Record) bool {
 		r.Subject = it.subject
 	}
 	if len(b) >= 2 && b[0]|b[1] == 0 { // there is neither a key nor a header, as in most records
-		r.Key, r.Value = b[:0:0], b[2:]
+		r.Key = b[:0:0]
+		r.Value = b[2:]
 		r.headers = nil
 		r.headerCount = 0
 		it.read++
@@ -150,7 +160,8 @@ func (it *Iterator) fail(field string) bool {
 	return false
 }
 
-// cut returns the bytes field at the start of b, and the rest. If the field cannot be decoded, rest is nil; otherwise it is never nil.
+// cut returns the bytes field at the start of b, and the rest. If the field cannot be decoded, rest is nil; otherwise
+// it is never nil.
 func cut(b []byte) (field, rest []byte) {
 	n, size := uvarint(b)
 	if size <= 0 || n > uint64(len(b)-size) {

@@ -2,7 +2,7 @@ package wire
 
 import "encoding/binary"
 
-// Join says what a CONSUME may do to its consumer. Only JoinDeclare changes one that exists.
+// Join says whether a CONSUME may create or change its consumer. Only JoinDeclare changes an existing one.
 type Join uint8
 
 // These are the joins of version 1.
@@ -12,13 +12,14 @@ const (
 	JoinAdded   Join = 2 // the member adds the consumer if the partition lacks it, for example to a new partition
 )
 
-// Stored is the body of STORED: what a member needs for its later joins. It follows the OK of CONSUME, and each change.
+// Stored is the body of STORED: the consumer's definition and progress, which a member needs to join again later. The node
+// sends it after the OK of CONSUME, and after each change.
 //
 //	ConsumerConfig | Committed uvarint | Time uvarint | ID uvarint | Revision uvarint
 type Stored struct {
 	Config    ConsumerConfig
 	Committed uint64 // all records below this offset are committed or acked
-	Time      uint64 // they were stored by this time, Unix ms. Later ones below Committed show a restore
+	Time      uint64 // these records were stored by this time, Unix ms; a later one below Committed reveals a restore
 
 	// ID differs from that of any other consumer, and Revision rises with each change. Both are 0 if the catalog does not
 	// have the consumer.
@@ -38,6 +39,7 @@ func (s *Stored) Decode(body []byte) error {
 	s.Config = d.consumerConfig()
 	s.Committed = d.uvarint("committed")
 	s.Time = d.uvarint("time")
-	s.ID, s.Revision = d.uvarint("id"), d.uvarint("revision")
+	s.ID = d.uvarint("id")
+	s.Revision = d.uvarint("revision")
 	return d.done()
 }

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Removals is the body of REMOVALS, which tells a subscription with Bucket how keys leave a partition without a
-// tombstone. The node sends it before the first record of the partition, and after each change. It uses credit.
+// Removals is the body of REMOVALS. It tells a subscription with Subscribe.Bucket that keys may have left a partition
+// without a tombstone, for example by retention. The node sends it before the first record of the partition, and after
+// each change. It uses credit.
 //
 //	Stream uvarint | Partition uvarint | Revision u64 | LogStart uvarint | Scattered bool | MaxAge uvarint
 type Removals struct {

@@ -2,10 +2,11 @@ package wire
 
 import "encoding/binary"
 
-// AppendRenamed appends the batch h with other subjects. Everything else stays as it is: sequence, times, keys, headers, values, and the offsets
-// of the records.
+// AppendRenamed appends the batch h with other subjects. Everything else stays as it is: sequence, times, keys,
+// headers, values, and the offsets of the records.
 //
-// Errors: *TooLargeError if longer subjects make the batch too large; *MalformedError; *NameError for a new subject that is not valid.
+// Errors: *TooLargeError if longer subjects make the batch too large; *MalformedError; *NameError for a new subject
+// that is not valid.
 func AppendRenamed(dst []byte, h *Batch, rename func(subject []byte) string) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, h.Bytes[:batchFixed]...)
@@ -38,7 +39,7 @@ func AppendRenamed(dst []byte, h *Batch, rename func(subject []byte) string) ([]
 		limit = MaxFilteredBatch
 	}
 	if size := len(dst) - at; size > limit {
-		return dst[:at], &TooLargeError{"batch", uint64(size), uint64(limit)}
+		return dst[:at], &TooLargeError{What: "batch", Size: uint64(size), Limit: uint64(limit)}
 	}
 	seal(dst[at:])
 	return dst, nil
@@ -51,7 +52,8 @@ func (h *Batch) renamed(rename func(subject []byte) string) (out []byte, err err
 		return nil, err
 	}
 	it := h.Iterate(raw)
-	for rec := (Record{}); ; {
+	var rec Record
+	for {
 		before := it.rest
 		if !it.Next(&rec) {
 			break
@@ -63,7 +65,8 @@ func (h *Batch) renamed(rename func(subject []byte) string) (out []byte, err err
 		record := before[:len(before)-len(it.rest)]
 		if h.Filtered() {
 			_, n := binary.Uvarint(record) // OffsetDelta
-			out, record = append(out, record[:n]...), record[n:]
+			out = append(out, record[:n]...)
+			record = record[n:]
 		}
 		_, n := binary.Uvarint(record) // Length
 		record = record[n:]
@@ -75,7 +78,7 @@ func (h *Batch) renamed(rename func(subject []byte) string) (out []byte, err err
 		out = append(out, rest...)
 	}
 	if len(out) > MaxBatch && h.Compressed() {
-		return nil, &TooLargeError{"records of a batch", uint64(len(out)), MaxBatch}
+		return nil, &TooLargeError{What: "records of a batch", Size: uint64(len(out)), Limit: MaxBatch}
 	}
 	return out, it.Err()
 }

@@ -7,15 +7,16 @@ import (
 	"sync"
 )
 
-// Selector selects the records that a reader wants from stored batches, for a RECORDS frame. Set its exported fields before use.
+// Selector selects the records that a reader wants from stored batches, for a RECORDS frame. Set its exported fields
+// before use.
 type Selector struct {
 	Filter   string // matches subjects; several filters are separated by line ends; empty selects every record
 	From, To uint64 // wanted offsets: [From, To)
 	Limit    int    // largest size of the output, in bytes; a first batch that is large may exceed it
 	Now      int64  // leaves out records that have expired at this time, Unix ms; 0: none
-	Deleting bool   // does not leave them out, but replaces each by its Deletion
-	// Piece is the most records to take from one batch, and leaves out those below From. If the batch has more, its Span ends before the first of
-	// them, and the Selector is Full. 0 takes whole batches.
+	Deleting bool   // replaces expired records by tombstones (Record.Deletion), instead of leaving them out
+	// Piece, if not 0, is the most records to take from one batch, not counting those below From, which are left out. If
+	// the batch has more, its Span is cut to end before the first record that is not taken, and Full is set.
 	Piece int
 	// Allows selects among the subjects that Filter matches. Nil allows all.
 	Allows func(subject []byte) bool
@@ -44,7 +45,7 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 		}
 		next := offset + uint64(b.Span)
 		want := next > s.From && (b.Mixed() || s.wants(b.Subject))
-		if want && s.Piece == 0 && (s.wantsAll() || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
+		if want && s.copiesUnchanged(&b) {
 			s.Full = !s.fits(&b, s.whole+len(b.Bytes))
 			if s.Full {
 				break
@@ -67,6 +68,18 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 	}
 	s.appendWhole(run.Batches[:taken])
 	return s.dst, offset, nil
+}
+
+// copiesUnchanged reports whether a wanted batch can be copied without looking at its records.
+func (s *Selector) copiesUnchanged(b *Batch) bool {
+	wantsEveryRecord := s.wantsAll() || !b.Mixed()
+	if s.Piece != 0 || !wantsEveryRecord {
+		return false
+	}
+	if s.Now == 0 {
+		return true
+	}
+	return !b.Compressed() && !MayExpire(b.records)
 }
 
 func (s *Selector) wantsAll() bool { return s.Filter == "" && s.Allows == nil }
@@ -111,13 +124,14 @@ func (s *Selector) appendWhole(seen []byte) {
 // runHead is the largest size of the fields before the batches of a run, in bytes.
 const runHead = 4 * 10
 
-// filterBuffers holds the raw records of a batch while it is filtered, and the result. A small batch may expand to MaxBatch.
+// filterBuffers holds the raw records of a batch while it is filtered, and the result. A small batch may expand to
+// MaxBatch.
 type filterBuffers struct{ raw, part []byte }
 
 var filterPool = sync.Pool{New: func() any { return new(filterBuffers) }}
 
-// appendPart appends the wanted records of a batch, as a separate run. If it wants all, the batch stays as it is. If it sets Full, span is the number
-// of offsets that it has covered.
+// appendPart appends the wanted records of a batch, as a separate run. If it wants all, the batch stays as it is. If it
+// sets Full, span is the number of offsets that it has covered.
 func (s *Selector) appendPart(offset uint64, b *Batch) (span uint32, err error) {
 	o := filterPool.Get().(*filterBuffers)
 	defer filterPool.Put(o)

@@ -38,16 +38,18 @@ const (
 	FeatureNewest Features = 128
 	// FeatureWatch lets a client learn at once of new streams and partitions, with version 1 of METADATA.
 	FeatureWatch Features = 256
-	// FeatureNotices tells a member of a consumer whether it continues where it was (OwnershipLost), and lets it confirm that its program knows
-	// of deleted records (OutcomeNoted).
+	// FeatureNotices tells a member of a consumer whether it continues where it was (OwnershipLost), and lets it
+	// confirm that its program knows of deleted records (OutcomeNoted).
 	FeatureNotices Features = 512
 	// FeatureHistory lets a client read the records of a key that do not fit into one frame, with version 4 of FETCH.
 	FeatureHistory Features = 1024
 	// FeatureChanges tells a client that its CONSUME has changed a consumer, with a CodeConsumerExists that ends nothing.
 	FeatureChanges Features = 2048
-	// FeatureRates tells a client how fast it may publish (RATES), and lets the node send it a batch in pieces if it may only read slowly.
+	// FeatureRates tells a client how fast it may publish (RATES), and lets the node send it a batch in pieces if it
+	// may only read slowly.
 	FeatureRates Features = 4096
-	// FeatureDelays says that the queues of the node obey DelayHeader, and that the node refuses the header while another node does not.
+	// FeatureDelays says that the queues of the node obey DelayHeader, and that the node refuses the header while
+	// another node does not.
 	FeatureDelays Features = 8192
 	// FeatureSettings tells a worker the stored settings of its queue (SETTINGS), and lets it change only some of them,
 	// with version 1 of CONSUME. If the queue has MaxDeliveries, the worker sends OutcomeBegun for every record.
@@ -111,8 +113,9 @@ type Hello struct {
 	FrameLimit             uint32   // largest frame Length that the client accepts; MinFrameLimit..MaxFrameLimit
 	Cluster                [16]byte // the cluster that the client wants to reach; zero for any
 	Client                 string   // name and version of the software, for logs; at most MaxText bytes
-	Mechanism              string   // authentication mechanism: MechanismToken or MechanismJWT; empty for none, or for a TLS certificate
-	Credentials            []byte   // first step of the mechanism
+	// Authentication mechanism: MechanismToken or MechanismJWT; empty for none, or for a TLS certificate.
+	Mechanism   string
+	Credentials []byte // first step of the mechanism
 }
 
 // AppendTo appends a HELLO frame.
@@ -131,7 +134,8 @@ func (h *Hello) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a HELLO.
 func (h *Hello) Decode(body []byte) error {
 	d := decoder{what: "HELLO", b: body}
-	h.MinVersion, h.MaxVersion = d.u8("min version"), d.u8("max version")
+	h.MinVersion = d.u8("min version")
+	h.MaxVersion = d.u8("max version")
 	h.Role = Role(d.u8("role"))
 	h.Features = Features(d.u32("features"))
 	h.FrameLimit = d.u32("frame limit")
@@ -160,13 +164,14 @@ type Welcome struct {
 	Features        Features // features that both sides support
 	Cluster         [16]byte
 	Node            uint64
-	FrameLimit      uint32        // largest frame Length that the node accepts; MinFrameLimit..MaxFrameLimit
-	BatchLimit      uint32        // largest batch; MinBatchLimit..MaxBatch
-	InFlightBatches uint32        // unacknowledged batches for each producer and partition; 1..MaxInFlightBatches
-	InFlightBytes   uint64        // unacknowledged bytes of batches on this connection; at least BatchLimit
-	CreditLimit     uint64        // unused credit of all subscriptions on this connection; at least 1
-	Idle            time.Duration // the node closes a connection that is silent for so long (CodeIdle): send PING earlier; 0 for never; whole ms
-	Server          string
+	FrameLimit      uint32 // largest frame Length that the node accepts; MinFrameLimit..MaxFrameLimit
+	BatchLimit      uint32 // largest batch; MinBatchLimit..MaxBatch
+	InFlightBatches uint32 // unacknowledged batches for each producer and partition; 1..MaxInFlightBatches
+	InFlightBytes   uint64 // unacknowledged bytes of batches on this connection; at least BatchLimit
+	CreditLimit     uint64 // unused credit of all subscriptions on this connection; at least 1
+	// The node closes a connection that is silent for so long (CodeIdle): send PING earlier; 0 for never; whole ms.
+	Idle   time.Duration
+	Server string
 }
 
 // AppendTo appends a WELCOME frame.
@@ -218,7 +223,8 @@ func (w *Welcome) Decode(body []byte) error {
 	return d.done()
 }
 
-// Auth is the body of AUTH: a challenge from the node, or the client's answer. After WELCOME it is a new JWT (FeatureRenew).
+// Auth is the body of AUTH: a challenge from the node, or the client's answer. After WELCOME it is a new JWT
+// (FeatureRenew).
 //
 //	Mechanism string | Data bytes
 type Auth struct {

@@ -19,7 +19,14 @@ const (
 
 // Unset returns the settings that are zero or empty.
 func (c *ConsumerConfig) Unset() (bits SettingBits) {
-	for i, unset := range []bool{c.AckWait == 0, c.MaxDeliveries == 0, len(c.Backoff) == 0, c.DeadLetter == "", c.Expire == 0} {
+	isUnset := []bool{ // in the order of the bits
+		c.AckWait == 0,
+		c.MaxDeliveries == 0,
+		len(c.Backoff) == 0,
+		c.DeadLetter == "",
+		c.Expire == 0,
+	}
+	for i, unset := range isUnset {
 		if unset {
 			bits |= 1 << i
 		}

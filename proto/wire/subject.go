@@ -33,12 +33,13 @@ func (e *NameError) Error() string {
 }
 func (e *NameError) Unwrap() error { return ErrName }
 
-// ValidSubject returns an error if s is not a valid subject. A subject has 1 to 255 bytes of UTF-8 and consists of tokens with dots between
-// them. No token may be empty. White space, control characters and the characters * > \ are not allowed.
+// ValidSubject returns an error if s is not a valid subject. A subject has 1 to 255 bytes of UTF-8 and consists of
+// tokens with dots between them. No token may be empty. White space, control characters and the characters * > \ are
+// not allowed.
 func ValidSubject(s string) error { return checkTokens("subject", s, false) }
 
-// ValidFilter returns an error if s is not a valid filter. A filter is a subject in which any token may be *, which matches exactly one
-// token, and the last token may be >, which matches one or more tokens.
+// ValidFilter returns an error if s is not a valid filter. A filter is a subject in which any token may be *, which
+// matches exactly one token, and the last token may be >, which matches one or more tokens.
 func ValidFilter(s string) error { return checkTokens("filter", s, true) }
 
 // text is a string or a []byte. The subjects of records are []byte, and checking them must not copy them.
@@ -46,12 +47,13 @@ type text interface{ ~string | ~[]byte }
 
 // checkTokens returns an error if s does not follow the grammar. It allocates only for that error.
 func checkTokens[S text](kind string, s S, wildcards bool) error {
-	if plain(s) {
+	if isPlainSubject(s) {
 		return nil
 	}
 	bad := func(format string, args ...any) error {
-		return &NameError{kind, string(s), fmt.Sprintf(format, args...)}
+		return &NameError{Kind: kind, Name: string(s), Reason: fmt.Sprintf(format, args...)}
 	}
+	// The fast check has failed: s is invalid, has wildcards, or is not ASCII.
 	if len(s) == 0 {
 		return bad("is empty")
 	}
@@ -100,14 +102,15 @@ func checkTokens[S text](kind string, s S, wildcards bool) error {
 	return nil
 }
 
-// plain reports whether s is a valid subject in ASCII. Almost all subjects are.
-func plain[S text](s S) bool {
+// isPlainSubject reports whether s is a valid subject in ASCII. Almost all subjects are.
+func isPlainSubject[S text](s S) bool {
 	if len(s) > MaxSubject {
 		return false
 	}
 	dot := true // whether the previous character is a dot, or there is none
 	for i := range len(s) {
-		switch c := s[i]; {
+		c := s[i]
+		switch {
 		case c == '.':
 			if dot {
 				return false
@@ -122,23 +125,37 @@ func plain[S text](s S) bool {
 	return !dot
 }
 
-// ValidStreamName returns an error if s is not a valid stream name. A name has 1 to 128 characters of A-Z a-z 0-9 _ - and dot. No token
-// between dots may be empty, so every stream name is also a valid subject.
+// ValidStreamName returns an error if s is not a valid stream name. A name has 1 to 128 characters of A-Z a-z 0-9 _ -
+// and dot. No token between dots may be empty, so every stream name is also a valid subject.
 func ValidStreamName(s string) error {
 	switch {
 	case s == "":
-		return &NameError{"stream name", s, "is empty"}
+		return &NameError{Kind: "stream name", Name: s, Reason: "is empty"}
 	case len(s) > MaxStreamName:
-		return &NameError{"stream name", s, fmt.Sprintf("has %d bytes, limit %d", len(s), MaxStreamName)}
+		return &NameError{
+			Kind:   "stream name",
+			Name:   s,
+			Reason: fmt.Sprintf("has %d bytes, limit %d", len(s), MaxStreamName),
+		}
 	case s[0] == '.' || s[len(s)-1] == '.' || strings.Contains(s, ".."):
-		return &NameError{"stream name", s, "has an empty token: it begins or ends with a dot, or has two in a row"}
+		return &NameError{
+			Kind:   "stream name",
+			Name:   s,
+			Reason: "has an empty token: it begins or ends with a dot, or has two in a row",
+		}
 	}
 	for i := 0; i < len(s); i++ {
 		c := s[i]
-		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '_' || c == '-' || c == '.' {
+		isLetter := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+		isDigit := c >= '0' && c <= '9'
+		if isLetter || isDigit || c == '_' || c == '-' || c == '.' {
 			continue
 		}
-		return &NameError{"stream name", s, fmt.Sprintf("has %q; allowed are A-Z a-z 0-9 _ - and dot", c)}
+		return &NameError{
+			Kind:   "stream name",
+			Name:   s,
+			Reason: fmt.Sprintf("has %q; allowed are A-Z a-z 0-9 _ - and dot", c),
+		}
 	}
 	return nil
 }
@@ -185,7 +202,8 @@ func Overlap(a, b string) bool {
 		if x == ">" || y == ">" {
 			return true
 		}
-		if x != "*" && y != "*" && x != y || aMore != bMore {
+		tokensDiffer := x != "*" && y != "*" && x != y
+		if tokensDiffer || aMore != bMore {
 			return false
 		}
 		if !aMore {

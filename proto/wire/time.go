@@ -17,8 +17,11 @@ func CheckTime(ms int64) error {
 	if ms == ClampTime(ms) {
 		return nil
 	}
-	return &Error{Code: CodeBadBatch, Message: fmt.Sprintf("the timestamp %d is outside the years 1 to 9999: give it in milliseconds since 1970", ms)}
+	return &Error{
+		Code:    CodeBadBatch,
+		Message: fmt.Sprintf("the timestamp %d is outside the years 1 to 9999: give it in milliseconds since 1970", ms),
+	}
 }
 
-// CheckTimes is CheckTime for the records that Check has read.
+// CheckTimes returns the error of CheckTime if an earlier call of Check has found a record with an invalid time.
 func (h *Batch) CheckTimes() error { return CheckTime(h.badTime) }

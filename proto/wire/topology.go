@@ -20,8 +20,9 @@ const (
 //
 //	Select u8 | Name string | Create bool
 //
-// If Watch is set, the body has version 1 (FeatureWatch), and the same fields. Select must be SelectFilter. The conversation goes on after the
-// answer: the node sends another TOPOLOGY whenever a stream that matches appears or changes, until UNSUBSCRIBE.
+// If Watch is set, the body has version 1 (FeatureWatch), and the same fields. Select must be SelectFilter. The
+// conversation goes on after the answer: the node sends another TOPOLOGY whenever a stream that matches appears or
+// changes, until UNSUBSCRIBE.
 type Metadata struct {
 	Select Select
 	Name   string
@@ -66,12 +67,14 @@ func (m *Metadata) DecodeVersion(body []byte, version uint8) error {
 	return d.done()
 }
 
-// Topology is the body of TOPOLOGY. As the answer to METADATA, it has everything that was asked for. If the node sends it with Corr 0, it
-// has only the changes. An answer may have several frames; all except the last have FlagMore.
+// Topology is the body of TOPOLOGY. As the answer to METADATA, it has everything that was asked for. If the node sends
+// it with Corr 0, it has only the changes. An answer may have several frames; all except the last have FlagMore.
 //
 //	MapVersion uvarint | nodes: uvarint count, NodeInfo… | streams: uvarint count, StreamInfo…
 type Topology struct {
-	Version    uint8  // version of the body: 0, or 1 to 5 with FeatureReplicas, FeatureSkipped, FeatureZones, FeatureLastTime and FeatureLarge; set it before encoding or decoding
+	// Version of the body: 0, or 1 to 5 with FeatureReplicas, FeatureSkipped, FeatureZones, FeatureLastTime and
+	// FeatureLarge; set it before encoding or decoding.
+	Version    uint8
 	MapVersion uint64 // version of the catalog; grows with each change
 	Nodes      []NodeInfo
 	Streams    []StreamInfo
@@ -178,8 +181,8 @@ type PartitionInfo struct {
 	LastTime uint64   // version 4: no record below HighWatermark was stored later, Unix ms; 0 if unknown
 }
 
-// NodeList is a list of at most MaxReplicas node ids. Unlike a slice it can be compared with ==, and so can a PartitionInfo. The zero value
-// is empty.
+// NodeList is a list of at most MaxReplicas node ids. Unlike a slice it can be compared with ==, and so can a
+// PartitionInfo. The zero value is empty.
 type NodeList struct{ uvarints string }
 
 // NodeListOf returns a list of the first MaxReplicas ids.
@@ -333,7 +336,10 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 	s.Replicas = d.u8("replicas")
 	s.Retention = d.retention()
 	s.Subjects = d.subjects()
-	if other := s.Bits &^ StreamDeleted; other != 0 && (other&^(StreamScattered|StreamCompacted) != 0 || version < 3) {
+	other := s.Bits &^ StreamDeleted
+	unknown := other&^(StreamScattered|StreamCompacted) != 0
+	tooNew := other != 0 && version < 3
+	if unknown || tooNew {
 		d.fail("undefined stream bits %#x", uint8(s.Bits))
 	}
 	n := d.count("partitions", 5)

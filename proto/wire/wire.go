@@ -17,11 +17,12 @@
 // A conversation is a request with its answer, an open producer, or a subscription.
 // Its number can be used again after the frame that ends the conversation.
 //
-// Every body has exactly one encoding: varints are minimal, reserved bits are zero, and no byte follows the last field. If a decoder
-// accepts a body, encoding the result gives the same bytes.
+// Every body has exactly one encoding: varints are minimal, reserved bits are zero, and no byte follows the last field.
+// If a decoder accepts a body, encoding the result gives the same bytes.
 //
-// Decoded frames, batches and records refer to the bytes that they were decoded from, and are valid only as long as those. Decoders never
-// panic. They allocate at most a small multiple of their input, and decompression at most MaxBatch.
+// Decoded frames, batches and records refer to the bytes that they were decoded from, and are valid only as long as
+// those. Decoders never panic. They allocate at most a small multiple of their input, and decompression at most
+// MaxBatch.
 package wire
 
 // Magic is sent first on every connection. No text, TLS record or HTTP request begins with its first byte.
@@ -36,15 +37,15 @@ const (
 
 	// MaxHelloFrame limits a frame before the handshake is done.
 	MaxHelloFrame = 4 << 10
-	// MaxTokenHello takes its place for a HELLO with MechanismJWT.
+	// MaxTokenHello replaces MaxHelloFrame for a HELLO with MechanismJWT.
 	MaxTokenHello = MaxHelloFrame + 16<<10
 	// MaxBatch is the size of the largest batch that a producer may send, with its Length field, unless it is a large
 	// batch (see MaxLargeBatch). It is also the largest size of the decompressed records of a batch.
 	MaxBatch = 1 << 20
 	// MinBatchLimit is the smallest batch limit that a node may announce.
 	MinBatchLimit = 64 << 10
-	// MaxFilteredBatch is the size of the largest batch that a node may create by filtering: the records of any batch, with an offset delta
-	// of up to three bytes before each of 65,535 records.
+	// MaxFilteredBatch is the size of the largest batch that a node may create by filtering: the records of any batch,
+	// with an offset delta of up to three bytes before each of 65,535 records.
 	MaxFilteredBatch = MaxBatch + 256<<10
 	// MinFrameLimit is the smallest frame limit that a side may announce. A RECORDS frame with any batch fits into it.
 	MinFrameLimit = MaxFilteredBatch + 4<<10
@@ -63,8 +64,8 @@ const (
 const (
 	// MaxInFlightBatches is how many unacknowledged batches a producer may have in one partition.
 	MaxInFlightBatches = 256
-	// MaxPartitions limits the partitions of a stream, MaxStreamSubjects the filters of a stream, and MaxReplicas the replicas that
-	// TOPOLOGY lists for a partition. So the description of one stream always fits into a frame.
+	// MaxPartitions limits the partitions of a stream, MaxStreamSubjects the filters of a stream, and MaxReplicas the
+	// replicas that TOPOLOGY lists for a partition. So the description of one stream always fits into a frame.
 	MaxPartitions     = 4096
 	MaxStreamSubjects = 256
 	MaxReplicas       = 16
@@ -72,5 +73,6 @@ const (
 
 var (
 	_ = [1]struct{}{}[HeaderBytes-(4+1+1+4)] // compile-time check: the header above has 10 bytes
+	// Compile-time check: any batch, with a Span and an offset delta for each record, fits into MaxFilteredBatch.
 	_ = [1]struct{}{}[max(0, batchFixed+MaxSubject+2+MaxBatch+3*65535-MaxFilteredBatch)]
 )

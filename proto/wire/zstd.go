@@ -7,9 +7,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// The whole process shares one decoder and one encoder. DecodeAll and EncodeAll are safe for concurrent use and keep no state between
-// calls. They are created on first use, because most programs never compress. The decoder allows more concurrent calls than a node has
-// event loops and readers. Otherwise an event loop could block while it waits for a free one.
+// The whole process shares one decoder and one encoder. DecodeAll and EncodeAll are safe for concurrent use and keep no
+// state between calls. They are created on first use, because most programs never compress. The decoder allows more
+// concurrent calls than a node has event loops and readers. Otherwise an event loop could block while it waits for a
+// free one.
 var (
 	zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
 		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(runtime.NumCPU()+16), zstd.WithDecodeAllCapLimit(true),
@@ -29,8 +30,9 @@ var (
 	})
 )
 
-// decompress decompresses src, which must be one zstd frame with exactly want bytes of content. It uses scratch, or new memory if scratch
-// is too small. If the frame has more content, decompression stops after want bytes, so a wrong length costs at most MaxBatch.
+// decompress decompresses src, which must be one zstd frame with exactly want bytes of content. It uses scratch, or new
+// memory if scratch is too small. If the frame has more content, decompression stops after want bytes, so a wrong
+// length costs at most MaxBatch.
 func decompress(scratch, src []byte, want int) ([]byte, error) {
 	if err := oneZstdFrame(src); err != nil {
 		return nil, err
@@ -48,8 +50,9 @@ func decompress(scratch, src []byte, want int) ([]byte, error) {
 	return scratch[:want], nil // because of the capacity limit, DecodeAll never moves its destination
 }
 
-// oneZstdFrame checks that src is exactly one frame without a dictionary (RFC 8878 §3.1.1). zstd libraries handle several frames, or bytes
-// after the first one, in different ways. But every reader must get the same records from a batch.
+// oneZstdFrame checks that src is exactly one frame without a dictionary (RFC 8878 §3.1.1). zstd libraries handle
+// several frames, or bytes after the first one, in different ways. But every reader must get the same records from a
+// batch.
 func oneZstdFrame(src []byte) error {
 	var h zstd.Header
 	if err := h.Decode(src); err != nil {
@@ -58,10 +61,12 @@ func oneZstdFrame(src []byte) error {
 	if h.Skippable || h.DictionaryID != 0 {
 		return malformed("batch", "zstd: a skippable frame, or one with a dictionary")
 	}
-	for rest := src[h.HeaderSize:]; ; {
+	rest := src[h.HeaderSize:]
+	for {
 		if len(rest) < 3 {
 			return malformed("batch", "zstd: cut short")
 		}
+		// A block header has 3 bytes: 1 bit for the last block, 2 bits for the type, and 21 bits for the size.
 		block := uint32(rest[0]) | uint32(rest[1])<<8 | uint32(rest[2])<<16
 		size := int(block >> 3)
 		if block>>1&3 == 1 { // RLE: a single byte that is repeated
