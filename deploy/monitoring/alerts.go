@@ -14,14 +14,15 @@ var alerts string
 // Runbooks is the page with a chapter for each alert, where the packages and the image install it.
 const Runbooks = "file:///usr/share/doc/tidewire/docs/runbooks.md"
 
-// DefaultJob matches the job tidewire, and the jobs of the Helm chart. The Prometheus operator names these after a service, such as tidewire-nodes.
+// DefaultJob matches the job tidewire, and the jobs of the Helm chart. The Prometheus operator names these after a
+// service, such as tidewire-nodes.
 const DefaultJob = "tidewire|.*tidewire.*-nodes"
 
 // Options adapt the alert rules and dashboards to a Prometheus server.
 type Options struct {
 	// Job is a regular expression for the names of the Prometheus jobs that scrape nodes. Default DefaultJob.
 	Job string
-	// ClusterLabel is the label of the metrics that tells clusters apart. Default "job", with which the rules also tell namespaces apart.
+	// ClusterLabel is the label that distinguishes clusters. Default "job"; the rules then also group by namespace.
 	ClusterLabel string
 	// Runbooks is the address of the page with the runbooks. Default Runbooks.
 	Runbooks string
@@ -60,6 +61,7 @@ func Alerts(o Options) (string, error) {
 	if cluster == "job" {
 		cluster = "job, namespace" // releases with the same name have the same job
 	}
+	// alerts.yaml is written for the default options, so replace each default where it appears.
 	return strings.NewReplacer(
 		"job=~"+strconv.Quote(DefaultJob), "job=~"+strconv.Quote(o.Job),
 		"(job, namespace", "("+cluster,

@@ -45,8 +45,8 @@ type step struct {
 // query is an expression of PromQL. name is the legend, or the title of the column in a table.
 type query struct{ name, expr string }
 
-// bad colours everything above 0 red.
-var bad = []step{{0, "green"}, {0.001, "red"}}
+// redAboveZero are the thresholds for a number that should be 0.
+var redAboveZero = []step{{from: 0, color: "green"}, {from: 0.001, color: "red"}}
 
 const (
 	columns = 24 // of Grafana's grid
@@ -66,7 +66,7 @@ func Dashboards(o Options) ([]File, error) {
 		if err != nil {
 			return nil, err
 		}
-		files = append(files, File{"tidewire-" + d.name + ".json", string(b) + "\n"})
+		files = append(files, File{Name: "tidewire-" + d.name + ".json", Text: string(b) + "\n"})
 	}
 	return files, nil
 }
@@ -76,9 +76,16 @@ type object = map[string]any
 
 var source = object{"type": "prometheus", "uid": "${datasource}"}
 
+// model returns the dashboard in Grafana's JSON model. It lays the panels out from left to right, row by row.
 func (d *dashboard) model(clusterLabel string) object {
 	nodes := clusterLabel + `="$cluster"`
-	variables := []object{{"type": "datasource", "name": "datasource", "label": "Prometheus", "query": "prometheus", "refresh": 1},
+	variables := []object{{
+		"type":    "datasource",
+		"name":    "datasource",
+		"label":   "Prometheus",
+		"query":   "prometheus",
+		"refresh": 1,
+	},
 		variable{name: "cluster", title: "Cluster", label: clusterLabel, metric: "tidewire_build_info"}.model("")}
 	for _, v := range d.variables {
 		variables = append(variables, v.model(nodes))
@@ -96,7 +103,8 @@ func (d *dashboard) model(clusterLabel string) object {
 	for _, r := range d.rows {
 		add(columns, 1, 0, object{"type": "row", "title": r.title, "collapsed": false, "panels": []object{}})
 		y++
-		x, height := 0, 0
+		x := 0
+		height := 0 // of the last panel
 		for _, p := range r.panels {
 			width, high := columns/2, 8
 			switch p.kind {
@@ -106,29 +114,59 @@ func (d *dashboard) model(clusterLabel string) object {
 				width = columns
 			}
 			if x+width > columns {
-				x, y = 0, y+height
+				x = 0
+				y += height
 			}
 			add(width, high, x, p.model(nodes))
-			x, height = x+width, high
+			x += width
+			height = high
 		}
 		y += height
 	}
 	return object{
-		"uid": "tidewire-" + d.name, "title": d.title, "description": d.help, "tags": []string{"tidewire"}, "schemaVersion": schema,
-		"editable": true, "graphTooltip": 1, "refresh": "30s", "time": object{"from": "now-3h", "to": "now"}, "timezone": "browser",
-		"templating": object{"list": variables}, "annotations": object{"list": []object{}}, "panels": panels,
-		"links": []object{{"type": "dashboards", "title": "Tidewire", "icon": "external link", "tooltip": "", "tags": []string{"tidewire"},
-			"asDropdown": false, "targetBlank": false, "includeVars": true, "keepTime": true}},
+		"uid":           "tidewire-" + d.name,
+		"title":         d.title,
+		"description":   d.help,
+		"tags":          []string{"tidewire"},
+		"schemaVersion": schema,
+		"editable":      true,
+		"graphTooltip":  1,
+		"refresh":       "30s",
+		"time":          object{"from": "now-3h", "to": "now"},
+		"timezone":      "browser",
+		"templating":    object{"list": variables},
+		"annotations":   object{"list": []object{}},
+		"panels":        panels,
+		"links": []object{{
+			"type":        "dashboards",
+			"title":       "Tidewire",
+			"icon":        "external link",
+			"tooltip":     "",
+			"tags":        []string{"tidewire"},
+			"asDropdown":  false,
+			"targetBlank": false,
+			"includeVars": true,
+			"keepTime":    true,
+		}},
 	}
 }
 
+// model returns the variable in Grafana's JSON model. nodes is a label selector that limits its values, or "".
 func (v variable) model(nodes string) object {
 	ask := fmt.Sprintf("label_values(%s, %s)", v.metric, v.label)
 	if nodes != "" {
 		ask = fmt.Sprintf("label_values(%s{%s}, %s)", v.metric, nodes, v.label)
 	}
-	o := object{"type": "query", "name": v.name, "label": v.title, "datasource": source, "definition": ask,
-		"query": object{"query": ask, "refId": "values"}, "refresh": 2, "sort": 1}
+	o := object{
+		"type":       "query",
+		"name":       v.name,
+		"label":      v.title,
+		"datasource": source,
+		"definition": ask,
+		"query":      object{"query": ask, "refId": "values"},
+		"refresh":    2,
+		"sort":       1,
+	}
 	if v.many {
 		o["multi"], o["includeAll"], o["allValue"] = true, true, ".*"
 		o["current"] = object{"text": []string{"All"}, "value": []string{"$__all"}}
@@ -136,10 +174,16 @@ func (v variable) model(nodes string) object {
 	return o
 }
 
+// model returns the panel in Grafana's JSON model. The label selector nodes replaces NODES in its queries.
 func (p *panel) model(nodes string) object {
 	var targets []object
 	for i, q := range p.queries {
-		t := object{"refId": string(rune('A' + i)), "datasource": source, "expr": strings.ReplaceAll(q.expr, "NODES", nodes), "legendFormat": q.name}
+		t := object{
+			"refId":        string(rune('A' + i)),
+			"datasource":   source,
+			"expr":         strings.ReplaceAll(q.expr, "NODES", nodes),
+			"legendFormat": q.name,
+		}
 		switch p.kind {
 		case "stat":
 			t["instant"], t["range"] = true, false
@@ -170,8 +214,17 @@ func (p *panel) model(nodes string) object {
 		if p.unit == "" { // the legend is the text
 			text = "name"
 		}
-		o["options"] = object{"graphMode": "none", "colorMode": "value", "justifyMode": "auto", "textMode": text, "wideLayout": true, "showPercentChange": false,
-			"percentChangeColorMode": "standard", "orientation": "auto", "reduceOptions": object{"calcs": []string{"lastNotNull"}, "values": false, "fields": ""}}
+		o["options"] = object{
+			"graphMode":              "none",
+			"colorMode":              "value",
+			"justifyMode":            "auto",
+			"textMode":               text,
+			"wideLayout":             true,
+			"showPercentChange":      false,
+			"percentChangeColorMode": "standard",
+			"orientation":            "auto",
+			"reduceOptions":          object{"calcs": []string{"lastNotNull"}, "values": false, "fields": ""},
+		}
 	case "table":
 		names := object{}
 		units := []object{}
@@ -183,17 +236,24 @@ func (p *panel) model(nodes string) object {
 			}
 			names[column] = title
 			if unit != "" {
-				units = append(units, object{"matcher": object{"id": "byName", "options": title}, "properties": []object{{"id": "unit", "value": unit}}})
+				units = append(units, object{
+					"matcher":    object{"id": "byName", "options": title},
+					"properties": []object{{"id": "unit", "value": unit}},
+				})
 			}
 		}
 		config["overrides"] = units
 		o["options"] = object{"showHeader": true, "frameIndex": 0}
-		o["transformations"] = []object{{"id": "merge", "options": object{}},
-			{"id": "organize", "options": object{"excludeByName": object{"Time": true}, "renameByName": names}}}
+		o["transformations"] = []object{
+			{"id": "merge", "options": object{}},
+			{"id": "organize", "options": object{"excludeByName": object{"Time": true}, "renameByName": names}},
+		}
 	default:
 		o["type"] = "timeseries"
-		o["options"] = object{"legend": object{"displayMode": "list", "placement": "bottom", "showLegend": true, "calcs": []string{}},
-			"tooltip": object{"mode": "multi", "sort": "desc"}}
+		o["options"] = object{
+			"legend":  object{"displayMode": "list", "placement": "bottom", "showLegend": true, "calcs": []string{}},
+			"tooltip": object{"mode": "multi", "sort": "desc"},
+		}
 		defaults["color"] = object{"mode": "palette-classic"}
 		style := object{"fillOpacity": 10, "showPoints": "never"}
 		if len(p.steps) > 1 {

@@ -22,6 +22,7 @@ func ConfigMap(files []File, labels map[string]string) string {
 	return b.String()
 }
 
+// header returns the first lines of a Kubernetes object in YAML, up to the end of its metadata.
 func header(version, kind, name string, labels map[string]string) string {
 	s := fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n", version, kind, name)
 	if len(labels) > 0 {

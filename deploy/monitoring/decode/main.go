@@ -38,14 +38,14 @@ func decode(file string) error {
 		return err
 	}
 	var d dashboard.Dashboard
-	if err := found(d.UnmarshalJSONStrict(b)); err != nil {
+	if err := nilIfEmpty(d.UnmarshalJSONStrict(b)); err != nil {
 		return err
 	}
-	return found(d.Validate())
+	return nilIfEmpty(d.Validate())
 }
 
-// found returns nil for an empty list of errors, which is how these functions say that there is none.
-func found(err error) error {
+// nilIfEmpty returns nil if err is an empty list of errors, which is how Grafana's SDK reports success.
+func nilIfEmpty(err error) error {
 	if all := cog.BuildErrors(nil); errors.As(err, &all) && len(all) == 0 {
 		return nil
 	}
