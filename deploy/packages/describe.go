@@ -24,10 +24,11 @@ import (
 	"github.com/google/licensecheck"
 )
 
-// shared is where the files are that are the same on every platform.
+// shared returns the path of a staged file that is the same on every platform.
 func (r *release) shared(name string) string { return filepath.Join(r.stage, "shared", name) }
 
-// describe makes everything that is the same on every platform: it runs the program for that, and reads the licences of the libraries.
+// describe generates the files that are the same on every platform: shell completions, the example configuration, manual
+// pages, changelogs, licences and the SBOM. It runs the tidewire binary for the first three.
 func (r *release) describe() error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
 	program := r.binary(here)
@@ -38,7 +39,8 @@ func (r *release) describe() error {
 		}
 	}
 	var err error
-	if r.version, err = ownVersion(program); err != nil {
+	r.version, err = ownVersion(program)
+	if err != nil {
 		return err
 	}
 	for name, args := range map[string][]string{
@@ -78,7 +80,8 @@ func (r *release) describe() error {
 	if err := writePacked(r.shared("changelog.gz"), changes); err != nil {
 		return err
 	}
-	debian := fmt.Sprintf("tidewire (%s-1) stable; urgency=medium\n\n  * See changelog.gz.\n\n -- %s  %s\n", r.version, maintainer, r.time.Format(time.RFC1123Z))
+	debian := fmt.Sprintf("tidewire (%s-1) stable; urgency=medium\n\n  * See changelog.gz.\n\n -- %s  %s\n",
+		r.version, maintainer, r.time.Format(time.RFC1123Z))
 	if err := writePacked(r.shared("changelog.Debian.gz"), []byte(debian)); err != nil {
 		return err
 	}
@@ -130,8 +133,10 @@ func (r *release) withoutSourceLinks(page string, text []byte) []byte {
 	})
 }
 
+// inManual reports whether a path is part of the manual: everything in docs, and the Markdown files at the root.
 func inManual(path string) bool {
-	return strings.HasPrefix(path, "docs/") || filepath.Dir(path) == "." && strings.HasSuffix(path, ".md")
+	isRootPage := filepath.Dir(path) == "." && strings.HasSuffix(path, ".md")
+	return strings.HasPrefix(path, "docs/") || isRootPage
 }
 
 func write(name string, text []byte) error {
@@ -155,9 +160,9 @@ func writePacked(name string, text []byte) error {
 // library is a module inside the program.
 type library struct {
 	Path, Version string
-	Dir           string // of its source on this machine
-	licence       string // the text of its licence and notices
-	ids           []string
+	Dir           string   // of its source on this machine
+	licence       string   // the text of its licence and notices
+	ids           []string // SPDX ids of its licences
 }
 
 // libraries lists the modules inside the programs of all platforms, and the standard library.
@@ -178,13 +183,15 @@ func (r *release) libraries() ([]*library, error) {
 		}
 	}
 	c := exec.Command("go", append([]string{"mod", "download", "-json"}, slices.Sorted(maps.Keys(found))...)...)
-	c.Dir, c.Stderr = r.root, os.Stderr
+	c.Dir = r.root
+	c.Stderr = os.Stderr
 	out, err := c.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go mod download: %w", err)
 	}
 	var all []*library
-	for d := json.NewDecoder(bytes.NewReader(out)); ; {
+	d := json.NewDecoder(bytes.NewReader(out))
+	for {
 		l := &library{}
 		if err := d.Decode(l); errors.Is(err, io.EOF) {
 			break
@@ -197,7 +204,11 @@ func (r *release) libraries() ([]*library, error) {
 	if err != nil {
 		return nil, err
 	}
-	all = append(all, &library{Path: "std", Version: strings.TrimPrefix(goVersion, "go"), Dir: strings.TrimSpace(string(goroot))})
+	all = append(all, &library{
+		Path:    "std",
+		Version: strings.TrimPrefix(goVersion, "go"),
+		Dir:     strings.TrimSpace(string(goroot)),
+	})
 	slices.SortFunc(all, func(a, b *library) int { return cmp.Compare(a.Path, b.Path) })
 	for _, l := range all {
 		if err := l.read(); err != nil {
@@ -209,6 +220,7 @@ func (r *release) libraries() ([]*library, error) {
 
 var licenceFile = regexp.MustCompile(`(?i)^(un)?(licen[cs]e|copying|notice)`)
 
+// read collects the library's licence texts from its directory, and identifies their SPDX ids.
 func (l *library) read() error {
 	files, err := os.ReadDir(l.Dir)
 	if err != nil {
@@ -235,16 +247,18 @@ func (l *library) read() error {
 	return nil
 }
 
-// licences writes the texts that whoever passes on the program must pass on with it.
+// licences writes the file copyright, with all licence texts that must be distributed with the binary.
 func (r *release) licences(libraries []*library) error {
 	own, err := os.ReadFile(filepath.Join(r.root, "LICENSE"))
 	if err != nil {
 		return err
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "Tidewire %s\n\n%s\n\nThe program contains the following libraries.\n\n", r.version, strings.TrimSpace(string(own)))
+	fmt.Fprintf(&b, "Tidewire %s\n\n%s\n\nThe program contains the following libraries.\n\n",
+		r.version, strings.TrimSpace(string(own)))
 	for _, l := range libraries {
-		fmt.Fprintf(&b, "%s\n%s %s\nSource: https://pkg.go.dev/%s\n\n%s", strings.Repeat("=", 80), l.Path, l.Version, l.Path, l.licence)
+		fmt.Fprintf(&b, "%s\n%s %s\nSource: https://pkg.go.dev/%s\n\n%s",
+			strings.Repeat("=", 80), l.Path, l.Version, l.Path, l.licence)
 	}
 	console, err := os.ReadFile(filepath.Join(r.root, "broker/internal/frontend/console/dist/licences.txt"))
 	if err != nil {
@@ -269,14 +283,16 @@ func (r *release) consolePackages() (map[string]consolePackage, error) {
 	if err := json.Unmarshal(text, &lock); err != nil {
 		return nil, fmt.Errorf("package-lock.json of the console: %w", err)
 	}
-	maps.DeleteFunc(lock.Packages, func(dir string, p consolePackage) bool { return dir == "" || p.Dev }) // "" is the console itself
+	// "" is the console itself.
+	maps.DeleteFunc(lock.Packages, func(dir string, p consolePackage) bool { return dir == "" || p.Dev })
 	return lock.Packages, nil
 }
 
-// bom writes the list of the libraries in the format CycloneDX, which scanners for known vulnerabilities read.
+// bom writes the software bill of materials (SBOM) in the CycloneDX format, which vulnerability scanners read.
 func (r *release) bom(libraries []*library) error {
 	component := func(kind cdx.ComponentType, ecosystem, path, version string, ids []string) cdx.Component {
-		purl := "pkg:" + ecosystem + "/" + strings.ReplaceAll(path, "@", "%40") + "@" + strings.ReplaceAll(version, "+", "%2B")
+		purl := "pkg:" + ecosystem + "/" + strings.ReplaceAll(path, "@", "%40") + "@" + strings.ReplaceAll(version,
+			"+", "%2B")
 		c := cdx.Component{BOMRef: purl, Type: kind, Name: path, Version: version, PackageURL: purl}
 		if len(ids) > 0 {
 			list := cdx.Licenses{}
@@ -287,7 +303,8 @@ func (r *release) bom(libraries []*library) error {
 		}
 		return c
 	}
-	self := component(cdx.ComponentTypeApplication, "golang", "github.com/tidewire/tidewire", "v"+r.version, []string{"Apache-2.0"})
+	self := component(cdx.ComponentTypeApplication, "golang", "github.com/tidewire/tidewire",
+		"v"+r.version, []string{"Apache-2.0"})
 	var inside []cdx.Component
 	for _, l := range libraries {
 		inside = append(inside, component(cdx.ComponentTypeLibrary, "golang", l.Path, l.Version, l.ids))
@@ -297,11 +314,13 @@ func (r *release) bom(libraries []*library) error {
 		return err
 	}
 	for _, dir := range slices.Sorted(maps.Keys(console)) {
-		p, names := console[dir], strings.Split(dir, "node_modules/")
+		p := console[dir]
+		names := strings.Split(dir, "node_modules/")
 		if p.License == "" {
 			return fmt.Errorf("%s of the console has no licence", dir)
 		}
-		inside = append(inside, component(cdx.ComponentTypeLibrary, "npm", names[len(names)-1], p.Version, []string{p.License}))
+		inside = append(inside,
+			component(cdx.ComponentTypeLibrary, "npm", names[len(names)-1], p.Version, []string{p.License}))
 	}
 	var refs []string
 	for _, c := range inside {

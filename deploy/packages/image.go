@@ -16,8 +16,8 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// image writes the context of deploy/image/Dockerfile: all files of the image but the program, and the program of each architecture. Then
-// it builds tidewire_VERSION_image.tar, which has the image for all architectures in the format of the Open Container Initiative.
+// image builds tidewire_VERSION_image.tar, the container image for all architectures in OCI format. It first writes the
+// build context of deploy/image/Dockerfile: the common files, and the binary of each architecture.
 func (r *release) image(architectures []string) error {
 	context := filepath.Join(r.stage, "image")
 	if err := r.imageFiles(filepath.Join(context, "files")); err != nil {
@@ -37,7 +37,8 @@ func (r *release) image(architectures []string) error {
 		return nil
 	}
 	layout := filepath.Join(r.stage, "layout")
-	c := exec.Command(filepath.Join(r.root, "deploy/image/build.sh"), context, strings.Join(architectures, ","), r.version, layout)
+	c := exec.Command(filepath.Join(r.root, "deploy/image/build.sh"), context, strings.Join(architectures, ","),
+		r.version, layout)
 	if out, err := c.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
@@ -56,11 +57,12 @@ func (r *release) image(architectures []string) error {
 	return errors.Join(err, t.Close(), f.Close())
 }
 
-// imageFiles writes the files that every program expects, but an empty image does not have.
+// imageFiles writes what an empty base image lacks: root certificates, users and time zones. It adds the licences and
+// the manual.
 func (r *release) imageFiles(dir string) error {
 	var roots strings.Builder
 	for root := range bundle.Roots() {
-		if root.Constraint == nil { // a file of certificates cannot say what the others may not sign
+		if root.Constraint == nil { // a PEM file cannot express constraints, so roots that have them are left out
 			if err := pem.Encode(&roots, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}); err != nil {
 				return err
 			}

@@ -1,11 +1,12 @@
-// Command packages builds everything that a release has, into build/release: archives with the program for Linux and macOS, packages
-// for Debian and Red Hat, the container image, a list of the libraries inside (SBOM), and checksums.
+// Command packages builds everything that a release has, into build/release: archives with the program for Linux and
+// macOS, packages for Debian and Red Hat, the container image, a list of the libraries inside (SBOM), and checksums.
 //
 //	make release                        everything
 //	make release PLATFORMS=linux/amd64  only what this platform needs
 //	make release ONLY=image             only the container image
 //
-// The same commit, built with the same version of Go, gives the same bytes: every file has the time of the commit, or of SOURCE_DATE_EPOCH.
+// The same commit, built with the same version of Go, gives the same bytes: every file has the time of the commit, or
+// of SOURCE_DATE_EPOCH.
 package main
 
 import (
@@ -31,12 +32,12 @@ type release struct {
 	out       string // where the finished files go
 	stage     string // where the files that go into archives and packages are prepared
 	commit    string // what git describe prints
-	version   string // of the program, as it says itself
+	version   string // as `tidewire version` reports it
 	time      time.Time
 	platforms []platform
-	only      []string // of archive, deb, rpm and image
+	only      []string // what to build: any of archive, deb, rpm and image
 	quick     bool     // compress the packages less
-	program   string   // a program for this machine that is there already; empty: build one
+	program   string   // an existing binary for this machine; empty: build one
 	sources   []string // the files of copySources, such as proto/log/v1/log.proto
 }
 
@@ -46,7 +47,8 @@ func (p platform) String() string { return p.os + "/" + p.arch }
 
 func main() {
 	r := &release{}
-	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64", "what to build for, separated by commas")
+	platforms := flag.String("platforms", "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64",
+		"what to build for, separated by commas")
 	flag.StringVar(&r.commit, "commit", "", "what git describe prints, for example v0.2.0")
 	flag.StringVar(&r.out, "out", "build/release", "directory for the finished files; its old contents are deleted")
 	only := flag.String("only", "archive,deb,rpm,image", "what to build, separated by commas")
@@ -59,6 +61,7 @@ func main() {
 	}
 }
 
+// run checks the arguments, empties the output and staging directories, and builds the release.
 func (r *release) run(platforms, only string) error {
 	for kind := range strings.SplitSeq(only, ",") {
 		if !slices.Contains([]string{"archive", "deb", "rpm", "image"}, kind) {
@@ -68,20 +71,24 @@ func (r *release) run(platforms, only string) error {
 	}
 	for name := range strings.SplitSeq(platforms, ",") {
 		goos, arch, ok := strings.Cut(strings.TrimSpace(name), "/")
-		if !ok || goos != "linux" && goos != "darwin" || arch != "amd64" && arch != "arm64" {
+		knownOS := goos == "linux" || goos == "darwin"
+		knownArch := arch == "amd64" || arch == "arm64"
+		if !ok || !knownOS || !knownArch {
 			return fmt.Errorf("%q is not one of linux/amd64, linux/arm64, darwin/amd64 and darwin/arm64", name)
 		}
 		r.platforms = append(r.platforms, platform{goos, arch})
 	}
 	var err error
-	if r.root, err = filepath.Abs("../.."); err != nil { // make release runs this program in its own directory
+	r.root, err = filepath.Abs("../..")
+	if err != nil { // make release runs this program in its own directory
 		return err
 	}
 	if !filepath.IsAbs(r.out) {
 		r.out = filepath.Join(r.root, r.out)
 	}
 	r.stage = r.out + ".stage"
-	if r.time, err = r.sourceTime(); err != nil {
+	r.time, err = r.sourceTime()
+	if err != nil {
 		return err
 	}
 	for _, dir := range []string{r.out, r.stage} {
@@ -104,7 +111,9 @@ func (r *release) sourceTime() (time.Time, error) {
 		c.Dir = r.root
 		out, err := c.Output()
 		if err != nil {
-			return time.Time{}, fmt.Errorf("git does not know the time of the commit: run make release in a clone, or set SOURCE_DATE_EPOCH: %w", err)
+			return time.Time{}, fmt.Errorf(
+				"git does not know the time of the commit: run make release in a clone, or set SOURCE_DATE_EPOCH: %w",
+				err)
 		}
 		text = strings.TrimSpace(string(out))
 	}
@@ -116,6 +125,7 @@ func (r *release) sourceTime() (time.Time, error) {
 	return time.Unix(seconds, 0).UTC(), os.Setenv("SOURCE_DATE_EPOCH", text)
 }
 
+// build runs all steps in order, and prints the time of each.
 func (r *release) build() error {
 	type step struct {
 		what string
@@ -124,27 +134,33 @@ func (r *release) build() error {
 	var steps []step
 	var linux []string // architectures
 	for _, p := range r.platforms {
-		steps = append(steps, step{"program for " + p.String(), func() error { return r.compile(p, r.binary(p)) }})
+		steps = append(steps, step{
+			what: "program for " + p.String(),
+			do:   func() error { return r.compile(p, r.binary(p)) },
+		})
 		if p.os == "linux" {
 			linux = append(linux, p.arch)
 		}
 	}
-	steps = append(steps, step{"manual pages, completions and licences", r.describe}, step{".proto files", r.copySources})
+	steps = append(steps, step{
+		what: "manual pages, completions and licences",
+		do:   r.describe,
+	}, step{what: ".proto files", do: r.copySources})
 	for _, kind := range r.only {
 		switch {
 		case kind == "archive":
 			for _, p := range r.platforms {
-				steps = append(steps, step{"archive for " + p.String(), func() error { return r.archive(p) }})
+				steps = append(steps, step{what: "archive for " + p.String(), do: func() error { return r.archive(p) }})
 			}
 		case kind == "image" && len(linux) > 0:
-			steps = append(steps, step{"container image", func() error { return r.image(linux) }})
+			steps = append(steps, step{what: "container image", do: func() error { return r.image(linux) }})
 		case kind != "image":
 			for _, arch := range linux {
-				steps = append(steps, step{kind + " for " + arch, func() error { return r.pack(kind, arch) }})
+				steps = append(steps, step{what: kind + " for " + arch, do: func() error { return r.pack(kind, arch) }})
 			}
 		}
 	}
-	steps = append(steps, step{"checksums", r.sums})
+	steps = append(steps, step{what: "checksums", do: r.sums})
 	for i, s := range steps {
 		fmt.Printf("%2d/%d %s", i+1, len(steps), s.what)
 		began := time.Now()
@@ -161,7 +177,7 @@ func (r *release) binary(p platform) string {
 	return filepath.Join(r.stage, p.os+"_"+p.arch, "tidewire")
 }
 
-// compile builds a program that needs no library of the system.
+// compile builds a statically linked binary for a platform.
 func (r *release) compile(p platform, out string) error {
 	if r.program != "" && p == (platform{runtime.GOOS, runtime.GOARCH}) {
 		program, err := os.ReadFile(r.program)
@@ -173,14 +189,16 @@ func (r *release) compile(p platform, out string) error {
 		}
 		return os.Chmod(out, 0o755)
 	}
-	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.commit="+r.commit, "-o", out, "./cmd/tidewire")
+	c := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.commit="+r.commit,
+		"-o", out, "./cmd/tidewire")
 	c.Dir = r.root
-	c.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+p.os, "GOARCH="+p.arch, "GOAMD64=v1", "GOARM64=v8.0", "GOFLAGS=", "GOWORK=off")
+	c.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+p.os, "GOARCH="+p.arch,
+		"GOAMD64=v1", "GOARM64=v8.0", "GOFLAGS=", "GOWORK=off")
 	c.Stderr = os.Stderr
 	return c.Run()
 }
 
-// output runs the program of this machine, and returns what it prints.
+// output runs a program, and returns what it prints.
 func output(program string, args ...string) ([]byte, error) {
 	var stderr bytes.Buffer
 	c := exec.Command(program, args...)
@@ -202,6 +220,7 @@ func ownVersion(program string) (string, error) {
 	return v.Version, json.Unmarshal(out, &v)
 }
 
+// sums writes SHA256SUMS, with the checksum of each finished file.
 func (r *release) sums() error {
 	files, err := os.ReadDir(r.out)
 	if err != nil {

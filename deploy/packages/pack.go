@@ -31,15 +31,15 @@ func (r *release) archive(p platform) error {
 		mode     int64
 	}
 	files := []file{
-		{r.binary(p), "tidewire", 0o755},
-		{filepath.Join(r.root, "LICENSE"), "LICENSE", 0o644},
-		{r.shared("copyright"), "LICENSES-OF-LIBRARIES", 0o644},
-		{r.shared("completions/tidewire.bash"), "completions/tidewire.bash", 0o644},
-		{r.shared("completions/_tidewire"), "completions/_tidewire", 0o644},
-		{r.shared("completions/tidewire.fish"), "completions/tidewire.fish", 0o644},
+		{from: r.binary(p), to: "tidewire", mode: 0o755},
+		{from: filepath.Join(r.root, "LICENSE"), to: "LICENSE", mode: 0o644},
+		{from: r.shared("copyright"), to: "LICENSES-OF-LIBRARIES", mode: 0o644},
+		{from: r.shared("completions/tidewire.bash"), to: "completions/tidewire.bash", mode: 0o644},
+		{from: r.shared("completions/_tidewire"), to: "completions/_tidewire", mode: 0o644},
+		{from: r.shared("completions/tidewire.fish"), to: "completions/tidewire.fish", mode: 0o644},
 	}
 	for _, path := range r.sources {
-		files = append(files, file{r.shared(path), path, 0o644})
+		files = append(files, file{from: r.shared(path), to: path, mode: 0o644})
 	}
 	for _, file := range files {
 		if err == nil {
@@ -49,6 +49,7 @@ func (r *release) archive(p platform) error {
 	return errors.Join(err, t.Close(), z.Close(), f.Close())
 }
 
+// add copies the file from into the archive, under the name to and with the time of the release.
 func (r *release) add(t *tar.Writer, from, to string, mode int64) error {
 	f, err := os.Open(from)
 	if err != nil {
@@ -72,8 +73,16 @@ func (r *release) pack(format, arch string) error {
 	if err != nil {
 		return err
 	}
-	variables := map[string]string{"ARCH": arch, "VERSION": r.version, "MAINTAINER": maintainer, "STAGE": r.stage, "DEPLOY": filepath.Dir(here)}
-	config, err := nfpm.Parse(strings.NewReader(os.Expand(string(text), func(name string) string { return variables[name] })))
+	variables := map[string]string{
+		"ARCH":       arch,
+		"VERSION":    r.version,
+		"MAINTAINER": maintainer,
+		"STAGE":      r.stage,
+		"DEPLOY":     filepath.Dir(here),
+	}
+	config, err := nfpm.Parse(strings.NewReader(os.Expand(string(text), func(name string) string {
+		return variables[name]
+	})))
 	if err != nil {
 		return err
 	}
@@ -83,7 +92,8 @@ func (r *release) pack(format, arch string) error {
 	}
 	info.MTime = r.time
 	if r.quick {
-		info.Deb.Compression, info.RPM.Compression = "gzip", "gzip"
+		info.Deb.Compression = "gzip"
+		info.RPM.Compression = "gzip"
 	}
 	info = nfpm.WithDefaults(info)
 	if err := nfpm.PrepareForPackager(info, format); err != nil {
