@@ -6,6 +6,7 @@ import (
 	"strings"
 )
 
+// target is a fuzz function, and the import path of its package.
 type target struct{ pkg, name string }
 
 // fuzzTargets returns every fuzz target of the module.
@@ -22,7 +23,7 @@ func fuzzTargets() ([]target, error) {
 		}
 		for line := range strings.Lines(string(out)) {
 			if name := strings.TrimSpace(line); strings.HasPrefix(name, "Fuzz") {
-				targets = append(targets, target{pkg, name})
+				targets = append(targets, target{pkg: pkg, name: name})
 			}
 		}
 	}

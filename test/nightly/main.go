@@ -1,5 +1,5 @@
-// Command nightly runs the tests that take too long for every change: hundreds of power cuts and kills, every fuzz target for minutes, a restart
-// with 2 GiB, and an idle node. It writes a page with the results:
+// Command nightly runs the tests that take too long for every change: hundreds of power cuts and kills, every fuzz
+// target for minutes, a restart with 2 GiB, and an idle node. It writes a page with the results:
 //
 //	go run ./test/nightly                         everything, over two hours; as root, on Linux
 //	go run ./test/nightly -cuts 50 -fuzz 10s      a shorter run
@@ -64,6 +64,7 @@ func main() {
 	}
 }
 
+// run runs the chosen steps one after the other, and writes the page with their results.
 func run(o options) error {
 	dir, err := os.MkdirTemp("", "tidewire-nightly-")
 	if err != nil {
@@ -108,18 +109,25 @@ func run(o options) error {
 // tests returns the steps that are tests of ./test.
 func tests(o options) []step {
 	test := func(name, run string, env ...string) step {
-		return step{name: name, env: env, args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,python,long,nightly", "-run", run, "./test"}}
+		return step{
+			name: name,
+			env:  env,
+			args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,python,long,nightly",
+				"-run", run, "./test"},
+		}
 	}
 	return []step{
 		test("200 power cuts in a cluster", "^TestClusterPowerCut", "TIDEWIRE_POWER_CUTS=200"),
 		test("50 kills in a cluster", "^TestClusterKill$", "TIDEWIRE_KILLS=50"),
 		test("failover time in a cluster", "^TestFailover$"),
 		test("200 random faults in a cluster", "^TestClusterSchedule$", "TIDEWIRE_FAULTS=200"),
-		test("single faults in a cluster", "^(TestClusterPause|TestClusterRestart|TestClusterRefuses|TestClusterPartition|TestClusterDeposed|TestClusterDisk|TestClusterDamage)$",
+		test("single faults in a cluster",
+			"^(TestClusterPause|TestClusterRestart|TestClusterRefuses|TestClusterPartition|TestClusterDeposed|TestClusterDisk|TestClusterDamage)$",
 			"TIDEWIRE_PAUSE_SECONDS=30"),
 		test("troubles, their findings and their remedies", "^TestTroubles$", "TIDEWIRE_TROUBLES=all"),
 		test("no findings under bursts", "^TestHealthyBursts$"),
-		test("kills and cut networks under TLS", "^(TestClusterKill|TestClusterPartition|TestClusterDeposed)$", "TIDEWIRE_TLS=1"),
+		test("kills and cut networks under TLS", "^(TestClusterKill|TestClusterPartition|TestClusterDeposed)$",
+			"TIDEWIRE_TLS=1"),
 		test(fmt.Sprintf("%d power cuts", o.cuts), "^TestPowerCut", fmt.Sprintf("TIDEWIRE_POWER_CUTS=%d", o.cuts)),
 		test(fmt.Sprintf("%d kills", o.kills), "^TestKill$", fmt.Sprintf("TIDEWIRE_KILLS=%d", o.kills)),
 		test("disk faults", "^(TestFailedWrite|TestFailedSyncUnderLoad|TestDiskFull|TestDamage)"),
@@ -127,9 +135,13 @@ func tests(o options) []step {
 		test("restart with 2 GiB", "^TestRestart$"),
 		test("10,000 partitions", "^TestManyPartitionsFewFiles$", "TIDEWIRE_PARTITIONS=10000", "TIDEWIRE_FILES=20000"),
 		test("idle", "^TestIdle$"),
-		test("hostile clients", "^(TestHostile|TestHostileConnections|TestOutOfFiles|TestManyCursors|TestTopologyUnread|TestSmallCgroup)$"),
-		{name: "end to end under the race detector", args: []string{"go", "test", "-count=1", "-race", "-tags", "long", "-timeout", "1h",
-			"-run", "^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion)$", "./test"}},
+		test("hostile clients",
+			"^(TestHostile|TestHostileConnections|TestOutOfFiles|TestManyCursors|TestTopologyUnread|TestSmallCgroup)$"),
+		{
+			name: "end to end under the race detector",
+			args: []string{"go", "test", "-count=1", "-race", "-tags", "long", "-timeout", "1h",
+				"-run", "^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion)$", "./test"},
+		},
 	}
 }
 
@@ -141,13 +153,18 @@ func plan(o options) ([]step, error) {
 		if f.name == "FuzzConnection" {
 			continue
 		}
-		steps = append(steps, step{name: fmt.Sprintf("fuzz %s %s", f.name, f.pkg),
-			args: []string{"go", "test", "-run", "^$", "-fuzz", "^" + f.name + "$", "-fuzztime", o.fuzz.String(), f.pkg}})
+		steps = append(steps, step{
+			name: fmt.Sprintf("fuzz %s %s", f.name, f.pkg),
+			args: []string{"go", "test", "-run", "^$", "-fuzz", "^" + f.name + "$", "-fuzztime", o.fuzz.String(), f.pkg},
+		})
 	}
-	// FuzzConnection gets more time than the others, since a connection has more states than a decoder. Its two workers wait a fifth of the
-	// time, so 40 minutes take about an hour of CPU.
-	steps = append(steps, step{name: "fuzz FuzzConnection", args: []string{"go", "test", "-run", "^$", "-fuzz", "^FuzzConnection$",
-		"-fuzztime", o.connection.String(), "-parallel", "2", "./broker/internal/frontend/native"}})
+	// FuzzConnection gets more time than the others, since a connection has more states than a decoder. Its two workers
+	// wait a fifth of the time, so 40 minutes take about an hour of CPU.
+	steps = append(steps, step{
+		name: "fuzz FuzzConnection",
+		args: []string{"go", "test", "-run", "^$", "-fuzz", "^FuzzConnection$",
+			"-fuzztime", o.connection.String(), "-parallel", "2", "./broker/internal/frontend/native"},
+	})
 	return steps, err
 }
 
@@ -163,10 +180,11 @@ func (s *step) run() {
 	s.took = time.Since(began)
 }
 
-// fuzzerTimedOut reports whether go test -fuzz failed without a finding: at the end of -fuzztime the fuzzer may report its own deadline as
-// an error. When it finds something, it writes the input to a file and says so.
+// fuzzerTimedOut reports whether go test -fuzz failed without a finding: at the end of -fuzztime the fuzzer may report
+// its own deadline as an error. When it finds something, it writes the input to a file and says so.
 func fuzzerTimedOut(out []byte) bool {
-	return bytes.Contains(out, []byte("--- FAIL: Fuzz")) && bytes.Contains(out, []byte("\n    context deadline exceeded\n")) &&
+	return bytes.Contains(out, []byte("--- FAIL: Fuzz")) &&
+		bytes.Contains(out, []byte("\n    context deadline exceeded\n")) &&
 		!bytes.Contains(out, []byte("Failing input written to"))
 }
 

@@ -20,7 +20,8 @@ func write(path, command string, began time.Time, steps []step, figures string) 
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# Nightly run\n\nWritten by `%s`; not edited by hand.\n\n", command)
 	fmt.Fprintf(&b, "| | |\n|---|---|\n")
-	fmt.Fprintf(&b, "| begun | %s, took %s |\n", began.UTC().Format("2006-01-02 15:04 MST"), time.Since(began).Round(time.Second))
+	fmt.Fprintf(&b, "| begun | %s, took %s |\n",
+		began.UTC().Format("2006-01-02 15:04 MST"), time.Since(began).Round(time.Second))
 	fmt.Fprintf(&b, "| commit | %s |\n", commit())
 	fmt.Fprintf(&b, "| machine | %d cores, %s, %s |\n", runtime.NumCPU(), output("uname", "-srm"), cpu())
 	fmt.Fprintf(&b, "| Go | %s |\n", runtime.Version())
@@ -43,7 +44,8 @@ func write(path, command string, began time.Time, steps []step, figures string) 
 		if s.err != nil {
 			result = "**failed**: " + cell(s.err.Error())
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", cell(s.name), s.took.Round(time.Second), s.cpu.Round(time.Second), result)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n",
+			cell(s.name), s.took.Round(time.Second), s.cpu.Round(time.Second), result)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -51,6 +53,7 @@ func write(path, command string, began time.Time, steps []step, figures string) 
 	return os.WriteFile(path, b.Bytes(), 0o644)
 }
 
+// readFigures reads the measurements that the tests have reported, one JSON object a line.
 func readFigures(path string) (all []harness.Figure, err error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -69,6 +72,7 @@ func readFigures(path string) (all []harness.Figure, err error) {
 	return all, nil
 }
 
+// cell escapes a text for a cell of a Markdown table.
 func cell(s string) string {
 	return strings.NewReplacer("|", "\\|", "\n", " ").Replace(s)
 }
@@ -82,6 +86,7 @@ func commit() string {
 	return id
 }
 
+// cpu returns the model name of the processor, or else its architecture.
 func cpu() string {
 	b, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
