@@ -198,24 +198,24 @@ func (l *Log) publish(entries []Entry, at, end mark, commit Index) {
 	l.commit = min(max(l.commit, commit), end.index)
 }
 
-// grow makes sure that zeros follow the bytes that are about to be written to [from, end). It writes them first, and
-// always up to the end of a block, so a file with any other length was cut by somebody else.
+// grow makes sure that zeros follow the bytes that are about to be written to [from, end). It writes the zeros first,
+// and always up to the end of a block. So if a file has any other length, something else has truncated it.
 func (l *Log) grow(s *segment, from, end int64) error {
 	target := s.zeroedTo(end)
 	if target <= s.ready {
 		return nil
 	}
-	if !s.large(end-from) && !l.cfg.WAL.running() {
-		step := min(max(s.ready, s.leastGrowth()), maxGrowth)
+	if !s.isLargeWrite(end-from) && !l.cfg.WAL.running() {
+		step := min(max(s.ready, s.minGrowthBytes()), maxGrowth)
 		target = max(min(roundUp(target, step), s.meta.capacity), target)
 	} else if last := roundUp(end, indexBlock) - indexBlock; from <= s.ready && last > s.ready {
 		s.ready = last // the write itself fills everything before the last block
 	}
-	return l.zero(s, target)
+	return l.extendWithZeros(s, target)
 }
 
-// zero writes zeros from s.ready up to end.
-func (l *Log) zero(s *segment, end int64) error {
+// extendWithZeros writes zeros from s.ready up to end.
+func (l *Log) extendWithZeros(s *segment, end int64) error {
 	if l.cfg.Observer != nil && end > s.ready {
 		l.cfg.Observer.Grew(end - s.ready)
 	}
@@ -284,14 +284,14 @@ func (l *Log) roll(size int64) (*segment, error) {
 	if n := len(l.manifest.segments); n > 0 {
 		last := &l.manifest.segments[n-1]
 		used := last.end.position
-		full := true
+		full := true // false if the segment ended because it has too many entries: it would not fill a larger one
 		if !last.sealed {
 			used = at.position
-			full = entries < maxItems // a segment that ended because it has too many entries would not fill a larger one
+			full = entries < maxItems
 		}
 		next.capacity = l.nextCapacity(last.capacity, full && used > last.capacity/2)
 	} else {
-		next.capacity = l.nextCapacity(0, true)
+		next.capacity = l.firstCapacity()
 	}
 	next.capacity = max(next.capacity, roundUp(headerBytes+size, indexBlock))
 	s, err := l.createSegment(next)
@@ -315,7 +315,7 @@ func (l *Log) roll(size int64) (*segment, error) {
 	}
 	l.mu.Lock()
 	l.segments = append(l.segments, s)
-	l.index = newDense(next.first)
+	l.index = newDenseIndex(next.first)
 	l.tail.position = headerBytes
 	l.tail.crc = s.seed
 	l.mu.Unlock()
@@ -325,17 +325,20 @@ func (l *Log) roll(size int64) (*segment, error) {
 	return s, nil
 }
 
-// nextCapacity returns the capacity of the segment that follows one of the given capacity: twice as much, if that one
-// was filled.
+// nextCapacity returns the capacity of a new segment, given the capacity of the previous segment (0 if there is none).
+// The capacity doubles if the previous segment was filled.
 func (l *Log) nextCapacity(capacity int64, filled bool) int64 {
 	switch {
 	case capacity == 0:
-		return min(firstSegmentBytes, l.segmentBytes())
+		return l.firstCapacity()
 	case filled:
 		return min(2*capacity, l.segmentBytes())
 	}
 	return min(capacity, l.segmentBytes())
 }
+
+// firstCapacity returns the capacity of a log's first segment.
+func (l *Log) firstCapacity() int64 { return min(firstSegmentBytes, l.segmentBytes()) }
 
 // LimitSegments keeps the active segment and later ones below Config.SegmentBytes, so that retention can free the log
 // in smaller steps. 0 ends that. The log does not store the limit.
@@ -344,6 +347,7 @@ func (l *Log) LimitSegments(bytes int64) { l.segmentLimit.Store(roundUp(bytes, i
 // SegmentLimit returns what LimitSegments has set.
 func (l *Log) SegmentLimit() int64 { return l.segmentLimit.Load() }
 
+// segmentBytes returns the size of the largest segment: Config.SegmentBytes, or a lower limit from LimitSegments.
 func (l *Log) segmentBytes() int64 {
 	return min(cmp.Or(l.SegmentLimit(), l.cfg.SegmentBytes), l.cfg.SegmentBytes)
 }
@@ -351,13 +355,13 @@ func (l *Log) segmentBytes() int64 {
 // seal makes s read-only in memory too, after the manifest has sealed it at the end of the log, and writes its index.
 func (l *Log) seal(s *segment) {
 	items := l.index.sparse() // only writers change the index, so reading it needs no lock yet
-	counted := tally{l.tail.position, l.index.bookkeeping}
+	counted := tally{end: l.tail.position, bookkeeping: l.index.bookkeeping}
 	l.mu.Lock()
 	s.meta.sealed = true
 	s.meta.end = l.tail
 	s.meta.maxTime = l.index.maxTime
 	s.tally = counted
-	l.index = newDense(l.tail.index + 1)
+	l.index = newDenseIndex(l.tail.index + 1)
 	l.countSealedLocked()
 	l.seals++
 	l.mu.Unlock()

@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// Bookkeeping is the frames without records: Raft's own entries, and what the caller replicates beside its records. It
-// does not count for a size limit. The log counts it as it writes, and keeps the count of a sealed segment in the index
-// file. A compacted segment has none.
+// "Bookkeeping" means the frames without records: Raft's own entries, and the state that the caller replicates beside
+// its records. These bytes do not count toward a size limit. The log counts them as it writes, and stores the count of
+// a sealed segment in its index file. A compacted segment has no bookkeeping.
 
-// tally is the size of the bookkeeping in a segment up to a position. It does not hold for a segment with another end.
+// tally is the number of bookkeeping bytes in a segment that ends at position end. It is invalid once the segment has
+// another end.
 type tally struct{ end, bookkeeping int64 }
 
 // Usage describes what a segment holds.
@@ -59,7 +60,7 @@ func (l *Log) bookkeepingLocked(s *segment) int64 {
 // sealedBookkeeping returns the bookkeeping of a sealed segment, and whether that is known. The caller holds Log.mu.
 func (s *segment) sealedBookkeeping() (bytes int64, known bool) {
 	switch m := &s.meta; {
-	case m.thin:
+	case m.compacted:
 		return 0, true
 	case m.end.offset == m.base:
 		return m.end.position - headerBytes, true
@@ -69,9 +70,9 @@ func (s *segment) sealedBookkeeping() (bytes int64, known bool) {
 	return 0, false
 }
 
-// CountBookkeeping learns the bookkeeping of the segments that were sealed before the log was opened, newest first. If
-// an index file lacks the count, it reads the whole segment and writes that file again. It reads no further segment
-// after maxBytes, and returns how many bytes it has read. A later call continues.
+// CountBookkeeping counts the bookkeeping bytes of the segments that were sealed before the log was opened, newest
+// first. If an index file lacks the count, CountBookkeeping scans the segment and rewrites the index file. It begins no
+// further scan once it has read maxBytes, and returns how many bytes it has read. A later call continues the work.
 //
 // Errors: ErrClosed; errors from reading the disk.
 func (l *Log) CountBookkeeping(maxBytes int64) (read int64, err error) {

@@ -7,7 +7,7 @@ import (
 
 // SealedSegment describes a sealed segment.
 type SealedSegment struct {
-	ID     uint64 // a segment that is written again has a new one
+	ID     uint64 // changes when the segment is rewritten
 	Bytes  int64
 	Newest int64 // greatest time of an entry with records, Unix milliseconds; MinInt64 if there is none
 }
@@ -38,9 +38,11 @@ func (l *Log) SegmentIDs() (ids []uint64) {
 // pauseBytes is how much Check reads between two calls of pause.
 const pauseBytes = 1 << 20
 
-// Check reads a segment and returns its damaged ranges. Nobody may have read it for years, so a caller that wants to
-// know of damage while other replicas are still good checks each segment from time to time. Check calls pause after
-// each MiB or so, with the number of bytes. pause may wait. If it returns an error, Check returns that error.
+// Check scrubs a segment: it reads all of it and returns the damaged ranges. Old segments may go unread for years, so
+// the caller checks each from time to time, to find damage while other replicas still have a good copy.
+//
+// Check calls pause after about each MiB, with the number of bytes read. pause may wait. If it returns an error, Check
+// returns that error.
 //
 // Errors: ErrNotFound if the log no longer has the segment; ErrClosed; those of pause.
 func (l *Log) Check(id uint64, pause func(bytes int64) error) (damage []*CorruptError, err error) {
@@ -59,7 +61,7 @@ func (l *Log) Check(id uint64, pause func(bytes int64) error) (damage []*Corrupt
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()
-	err = l.gaps(s, end, pause, func(c *CorruptError) { damage = append(damage, c) })
+	err = l.scanForDamage(s, end, pause, func(c *CorruptError) { damage = append(damage, c) })
 	if errors.Is(err, errGone) {
 		err = errReplaced
 	}

@@ -52,12 +52,12 @@ type Config struct {
 	// Observer receives measurements of writes. Default: none.
 	Observer Observer
 
-	// Torn is called before Open changes a last write that is torn or corrupt, so that a replica can store first that it
-	// may have forgotten something. If it fails, Open changes nothing. Default: none.
+	// Torn is a callback that Open calls before it changes a last write that is torn or corrupt. A replica uses it to
+	// record first that it may have lost entries. If it fails, Open changes nothing. Default: none.
 	Torn func() error
 
-	// KeepTorn makes Open keep the good entries of such a write, and report the bad ones between them as damage. It is
-	// for a log whose other replicas can fill these holes. Default: the log ends before the first bad entry.
+	// KeepTorn makes Open keep the good entries of a torn last write, and report the bad entries between them as
+	// damage. Set it if other replicas can fill these holes. Default: the log ends before the first bad entry.
 	KeepTorn bool
 
 	// KeepCorrupt makes Open report bad entries of the last write as damage if none of their sectors is missing, so that

@@ -27,9 +27,9 @@ const (
 	maxItems = 1 << 16
 )
 
-// dense is the index of the active segment. It has an item for every entry. It grows in chunks, so adding an item
+// denseIndex is the index of the active segment. It has an item for every entry. It grows in chunks, so adding an item
 // copies no items once the first chunk is full. Log.mu guards it.
-type dense struct {
+type denseIndex struct {
 	first   Index
 	n       int
 	chunks  [][]item
@@ -38,11 +38,11 @@ type dense struct {
 	bookkeeping int64 // bytes in frames without records
 }
 
-func newDense(first Index) dense { return dense{first: first, maxTime: math.MinInt64} }
+func newDenseIndex(first Index) denseIndex { return denseIndex{first: first, maxTime: math.MinInt64} }
 
-func (d *dense) at(i int) *item { return &d.chunks[i/denseChunk][i%denseChunk] }
+func (d *denseIndex) at(i int) *item { return &d.chunks[i/denseChunk][i%denseChunk] }
 
-func (d *dense) add(it item) {
+func (d *denseIndex) add(it item) {
 	if d.n%denseChunk == 0 {
 		room := denseChunk
 		if d.n == 0 {
@@ -57,7 +57,7 @@ func (d *dense) add(it item) {
 }
 
 // count adds an item to maxTime and bookkeeping.
-func (d *dense) count(it *item) {
+func (d *denseIndex) count(it *item) {
 	if it.records == 0 && !it.damaged {
 		d.bookkeeping += frameSize(int(it.length))
 	}
@@ -67,7 +67,7 @@ func (d *dense) count(it *item) {
 }
 
 // cut keeps the first n items.
-func (d *dense) cut(n int) {
+func (d *denseIndex) cut(n int) {
 	d.n = n
 	d.chunks = d.chunks[:(n+denseChunk-1)/denseChunk]
 	if n%denseChunk != 0 {
@@ -81,14 +81,14 @@ func (d *dense) cut(n int) {
 }
 
 // clone returns a copy that the caller may cut. It shares the items, which never change.
-func (d *dense) clone() dense {
+func (d *denseIndex) clone() denseIndex {
 	c := *d
 	c.chunks = append([][]item(nil), d.chunks...)
 	return c
 }
 
 // entry returns the item of the entry at index, or nil.
-func (d *dense) entry(index Index) *item {
+func (d *denseIndex) entry(index Index) *item {
 	if index < d.first || index-d.first >= Index(d.n) {
 		return nil
 	}
@@ -97,13 +97,13 @@ func (d *dense) entry(index Index) *item {
 
 // find returns the index of the entry that holds offset. The caller has checked that there is one. It is the last entry
 // that begins at or before offset, because an entry without records begins at the same offset as the next one.
-func (d *dense) find(offset Offset) Index {
+func (d *denseIndex) find(offset Offset) Index {
 	i := sort.Search(d.n, func(i int) bool { return d.at(i).base > offset })
 	return d.first + Index(i) - 1
 }
 
 // sparse returns the sparse index of the entries in d.
-func (d *dense) sparse() []sparseItem {
+func (d *denseIndex) sparse() []sparseItem {
 	var b sparseBuilder
 	for i := range d.n {
 		if it := d.at(i); !it.damaged {

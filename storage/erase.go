@@ -35,14 +35,15 @@ func (p *Pool) Erase() error {
 	for _, l := range logs {
 		errs = append(errs, l.cutOldBytes())
 	}
-	errs = append(errs, p.deleteExcess(), p.fs.SyncDir(p.dir)) // with the segments that were dropped before their turn
+	// Logs may have dropped more segments meanwhile, so delete again.
+	errs = append(errs, p.deleteExcess(), p.fs.SyncDir(p.dir))
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("storage: erase recycled files: %w", err)
 	}
 	return nil
 }
 
-// deleteExcess deletes the files that are marked for it. Those that remain stay marked.
+// deleteExcess deletes the files in p.excess. A file that cannot be deleted stays in that list.
 func (p *Pool) deleteExcess() error {
 	p.mu.Lock()
 	files := p.excess
@@ -60,8 +61,8 @@ func (p *Pool) deleteExcess() error {
 	return errors.Join(errs...)
 }
 
-// EraseClosed does what Pool.Erase does to open logs, for a log that is closed. Nobody may open it meanwhile. cfg.FS is
-// required.
+// EraseClosed cuts off the old bytes in the recycled files of a closed log, as Pool.Erase does for open logs. The log
+// must not be opened meanwhile. cfg.FS is required.
 //
 // It refuses a log with a torn tail: the next Open must still find that, and report it. Other errors: those of Open.
 func EraseClosed(cfg Config) error {
@@ -75,7 +76,7 @@ func EraseClosed(cfg Config) error {
 		return err
 	}
 	torn := l.Recovered().CutNonZero
-	_ = l.Close() // it records nothing, and says so
+	_ = l.Close() // always fails, because a log that is open for inspection cannot write its manifest
 	if torn {
 		return fmt.Errorf("storage: the log in %s was not closed properly", cfg.Dir)
 	}
@@ -143,6 +144,7 @@ func (l *Log) cutAfterZeros(s *segment) error {
 	})
 }
 
+// cutSealed shortens the file of a sealed segment to its last block, and zeroes the rest of that block.
 func (l *Log) cutSealed(s *segment) error {
 	if err := s.hold(); errors.Is(err, errGone) || isMissing(err) {
 		return nil
@@ -154,9 +156,9 @@ func (l *Log) cutSealed(s *segment) error {
 	end := s.meta.end.position
 	l.mu.RUnlock()
 	size, err := s.file.Size()
-	if whole := roundUp(end, indexBlock); err == nil && size > whole {
-		size = whole
-		err = s.file.Truncate(whole)
+	if blockEnd := roundUp(end, indexBlock); err == nil && size > blockEnd {
+		size = blockEnd
+		err = s.file.Truncate(blockEnd)
 	}
 	if err == nil {
 		err = writeZeros(s.file, end, size) // removed entries may follow the end (Log.cut)

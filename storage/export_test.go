@@ -14,7 +14,7 @@ func NewIdlePool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 
 // Work does all the outstanding work of the pool.
 func (p *Pool) Work() {
-	for p.step() {
+	for p.deleteOne() {
 	}
 }
 

@@ -33,7 +33,7 @@ func (l *Log) checkOffsetLocked(offset Offset) error {
 // entry is the next one in the segment, which may have no records. The payload is valid only until read returns.
 // EntryAt is the fastest way to read a single record, because a Reader reads ahead.
 //
-// largest is a limit like Reader.Largest; 0 sets none.
+// If largest is above 0, EntryAt returns a *LargeError for an entry whose payload has more bytes.
 //
 // Errors: those of FindOffset, and that of read.
 func (l *Log) EntryAt(offset Offset, largest int, read func(Entry) error) error {
@@ -45,6 +45,7 @@ func (l *Log) EntryAt(offset Offset, largest int, read func(Entry) error) error 
 	}
 }
 
+// entryAt is one attempt of EntryAt. It returns errGone if the segment was recycled meanwhile.
 func (l *Log) entryAt(offset Offset, largest int, read func(Entry) error) error {
 	l.mu.RLock()
 	if err := l.checkOffsetLocked(offset); err != nil {
@@ -96,6 +97,7 @@ func (l *Log) entryAt(offset Offset, largest int, read func(Entry) error) error 
 	return err
 }
 
+// findOffset is one attempt of FindOffset. It returns errGone if the segment was recycled meanwhile.
 func (l *Log) findOffset(offset Offset) (Index, error) {
 	l.mu.RLock()
 	if err := l.checkOffsetLocked(offset); err != nil {
@@ -163,6 +165,7 @@ func (l *Log) FindTime(ms int64) (Offset, error) {
 	}
 }
 
+// findTime is one attempt of FindTime. It returns errGone if a segment was recycled meanwhile.
 func (l *Log) findTime(ms int64) (Offset, error) {
 	l.mu.RLock()
 	if l.closed {
@@ -193,7 +196,7 @@ func (l *Log) findTime(ms int64) (Offset, error) {
 	return end, nil
 }
 
-// findActiveTime does the same as findTime, for the active segment.
+// findActiveTime returns the first offset in the active segment with a time of ms or later. The caller holds l.mu.
 func (l *Log) findActiveTime(ms int64) (Offset, bool) {
 	if l.index.maxTime < ms {
 		return 0, false
@@ -206,7 +209,7 @@ func (l *Log) findActiveTime(ms int64) (Offset, bool) {
 	return 0, false
 }
 
-// findTimeIn does the same as findTime, for a sealed segment.
+// findTimeIn returns the first offset from start on, in the sealed segment at p, with a time of ms or later.
 func (l *Log) findTimeIn(p *place, ms int64, start Offset) (Offset, bool, error) {
 	s := p.segment
 	if err := s.hold(); err != nil {

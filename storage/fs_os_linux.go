@@ -75,7 +75,7 @@ func (o *osFile) Allocate(size int64) error {
 	if err != nil || have >= size {
 		return err
 	}
-	// Only the new part: XFS needs free space for the whole range, even where that has its blocks.
+	// Allocate only the new part: XFS needs free space for the whole range, even for blocks that the file already has.
 	return os.NewSyscallError("fallocate", unix.Fallocate(o.fd, 0, have, size-have))
 }
 

@@ -24,5 +24,5 @@ func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 // datasync calls os.File.Sync, which on darwin also flushes the drive's own cache.
 func (o *osFile) datasync() error { return o.f.Sync() }
 
-// space reports a file system without limit, because this system is not asked.
+// space reports a file system without limit, because this package measures free space only on Linux.
 func space(*os.File) (free, total int64, err error) { return math.MaxInt64, math.MaxInt64, nil }

@@ -30,7 +30,7 @@ func FuzzFrame(f *testing.F) {
 		again := make([]byte, got.size())
 		copy(again[frameBytes:], payload)
 		got.encode(again, seed, payload)
-		if pad := b[frameBytes+len(payload) : got.size()]; zero(pad) && !bytes.Equal(again, b[:got.size()]) {
+		if pad := b[frameBytes+len(payload) : got.size()]; isZeroed(pad) && !bytes.Equal(again, b[:got.size()]) {
 			t.Errorf("accepted %x, encodes as %x", b, again)
 		}
 	})
@@ -99,7 +99,7 @@ func FuzzManifest(f *testing.F) {
 	f.Add(encodeManifest(&manifest{nextFile: 9, clean: true, segments: []segmentMeta{{id: 1, capacity: 4096, first: 1,
 		end: mark{position: 64}, maxTime: math.MinInt64}}, snapshots: []SnapshotInfo{{Index: 1, file: 2}}}))
 	f.Add(encodeManifest(&manifest{nextFile: 5, head: mark{index: 3, offset: 9}, segments: []segmentMeta{{id: 1, capacity: 4096, first: 1, sealed: true,
-		thin: true, end: mark{position: 64, index: 3, offset: 9}, maxTime: math.MinInt64}}, snapshots: []SnapshotInfo{{Index: 3, file: 2}}}))
+		compacted: true, end: mark{position: 64, index: 3, offset: 9}, maxTime: math.MinInt64}}, snapshots: []SnapshotInfo{{Index: 3, file: 2}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fix(b) // so that the fuzzer passes the checksum
 		m, err := decodeManifest(b, "")

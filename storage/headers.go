@@ -2,11 +2,12 @@ package storage
 
 import "sync"
 
-// mostHeaders is enough for several followers that catch up at different places.
-const mostHeaders = 256
+// maxCachedHeaders is enough for several followers that catch up at different places in the log.
+const maxCachedHeaders = 256
 
-// headerCache has the headers of large entries that were read from sealed segments. Only the checksum of the entire
-// entry proves a header, and Raft asks for the same 32 headers before each append to a follower that catches up.
+// headerCache caches the headers of large entries that were read from sealed segments. Verifying a header means reading
+// the entire entry, because one checksum covers both. Without the cache, that would happen again and again: Raft asks
+// for the same 32 headers before each append to a follower that catches up.
 type headerCache struct {
 	mu      sync.Mutex
 	entries map[headerKey]Entry
@@ -14,7 +15,7 @@ type headerCache struct {
 
 type headerKey struct {
 	segment    *segment
-	generation uint64 // of the log
+	generation uint64 // Log.generation, so that a truncation invalidates the key
 	index      Index
 }
 
@@ -33,7 +34,7 @@ func (l *Log) readHeader(p place, key headerKey) (Entry, error) {
 	if large && p.sealed {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.entries == nil || len(c.entries) >= mostHeaders {
+		if c.entries == nil || len(c.entries) >= maxCachedHeaders {
 			c.entries = make(map[headerKey]Entry)
 		}
 		c.entries[key] = e

@@ -15,9 +15,9 @@ const (
 
 func hintName(dir string, id uint64) string { return join(dir, fmt.Sprintf("%020d.hint", id)) }
 
-// SaveHints stores data beside the settled segment called id, for example which keys it has, so that the caller need
-// not read the whole segment after a restart. The data go when the segment goes. They are not synced, so a crash may
-// lose them.
+// SaveHints stores data of the caller beside the settled segment id, for example the keys in the segment. The caller
+// then need not read the whole segment after a restart. The hints are deleted with the segment. They are not synced, so
+// a crash may lose them.
 func (l *Log) SaveHints(id uint64, data []byte) error {
 	if len(data) > MaxHintBytes {
 		return fmt.Errorf("%w: hints of %d bytes", ErrTooLarge, len(data))
@@ -73,8 +73,8 @@ func (l *Log) Hints(id uint64) ([]byte, error) {
 // logHintsName is the file of SaveLogHints. Its segment ID is 0.
 const logHintsName = "log.hint"
 
-// SaveLogHints is SaveHints for data about the whole log. They stay until the next call, which must not run at the same
-// time. A call without data removes them durably.
+// SaveLogHints stores data of the caller about the whole log, unsynced, and replaces the data of the previous call. A
+// call without data removes the hints durably. Calls must not overlap.
 func (l *Log) SaveLogHints(data []byte) error {
 	if len(data) > MaxHintBytes {
 		return fmt.Errorf("%w: hints of %d bytes", ErrTooLarge, len(data))

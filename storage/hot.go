@@ -5,8 +5,8 @@ import "sort"
 const (
 	// hotOverhead is the memory that an entry in the hot tail needs in addition to its payload, in bytes.
 	hotOverhead = 96
-	// leastRing is the smallest size of a ring that holds entries.
-	leastRing = 16
+	// minRing is the smallest size of a ring that holds entries.
+	minRing = 16
 )
 
 // hotTail keeps the newest entries of a log in memory. The ring holds entries with consecutive indexes, up to the log's
@@ -40,7 +40,7 @@ func (h *hotTail) push(e *Entry) {
 	for h.n > 0 && h.tooFull() {
 		h.drop()
 	}
-	if h.n == 0 && len(h.ring) > leastRing { // other logs use the budget; the ring itself is not counted, so free it
+	if h.n == 0 && len(h.ring) > minRing { // other logs use the budget; the ring itself is not counted, so free it
 		h.ring = nil
 		h.head = 0
 	}
@@ -53,11 +53,11 @@ func (h *hotTail) tooFull() bool {
 	if h.memory != nil && !h.memory.halfUsed() {
 		counted -= h.large
 	}
-	return counted > h.limit || h.memory.over()
+	return counted > h.limit || h.memory.exceeded()
 }
 
 func (h *hotTail) grow() {
-	ring := make([]Entry, max(leastRing, 2*len(h.ring)))
+	ring := make([]Entry, max(minRing, 2*len(h.ring)))
 	for i := range h.n {
 		ring[i] = *h.at(i)
 	}
@@ -97,6 +97,7 @@ func (h *hotTail) clear() {
 	h.head = 0
 }
 
+// account adds the cost n of one entry to the byte counts. n is negative if the entry is removed.
 func (h *hotTail) account(n int64) {
 	h.bytes += n
 	if n > LargeEntry || n < -LargeEntry {

@@ -5,18 +5,18 @@ import (
 	"fmt"
 )
 
-// Import brings a log up to a peer's snapshot if the peer has settled the entries in between, so that it cannot send
-// them. The records come from the peer instead, with the offsets that they have everywhere. Add collects them in files
-// that the log does not know yet, while it takes entries as usual. Commit then adds them to the log.
+// Import catches a log up to a peer's snapshot when the peer has settled the missing entries (see Log.Settle), so that
+// it can send only their records. The records keep their offsets. Add collects them in files that the manifest does not
+// list yet, while the log accepts entries as usual. Commit then adds the files to the log.
 type Import struct {
-	log   *Log
-	after Index  // the last entry of the log that stays
-	none  bool   // nothing of the log stays
-	from  Offset // the first offset to get
-	start Offset // log start of the peer
-	w     *thinWriter
-	full  []*thinWriter // finished segments
-	at    mark
+	log        *Log
+	after      Index            // the last entry of the log that stays
+	replaceAll bool             // the import replaces the whole log
+	from       Offset           // the first offset to get
+	start      Offset           // log start of the peer
+	w          *segmentWriter   // the segment that is being written; nil if there is none
+	full       []*segmentWriter // finished segments
+	at         mark             // the state after the last added entry
 }
 
 // Import begins an import. The entries up to after stay: they are committed, so the peer has the same. start is the
@@ -29,7 +29,7 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	}
 	im := &Import{log: l, after: after, start: start}
 	if after == 0 {
-		im.none = true
+		im.replaceAll = true
 		im.from = start
 		return im, nil
 	}
@@ -40,7 +40,7 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	_, end, err := l.endBefore(after + 1)
 	switch {
 	case errors.Is(err, ErrCorrupt), err == nil && end.offset < start:
-		im.none = true
+		im.replaceAll = true
 		im.from = start
 	case err != nil:
 		return nil, err
@@ -57,7 +57,7 @@ func (im *Import) From() Offset { return im.from }
 // Add adds an entry that a Reader of the peer returned. Entries must come in order. It does not keep the payload.
 func (im *Import) Add(e Entry) error {
 	first := im.w == nil && len(im.full) == 0
-	if im.none && first && e.Index > 0 {
+	if im.replaceAll && first && e.Index > 0 {
 		im.at = mark{index: e.Index - 1, offset: min(im.from, e.Base)} // the peer's log start may lie within an entry
 	}
 	indexFalls := !e.Lost() && e.Index < im.at.index
@@ -80,13 +80,15 @@ func (im *Import) Add(e Entry) error {
 	return im.w.add(e)
 }
 
+// begin starts a new segment, unless one is being written.
 func (im *Import) begin() (err error) {
 	if im.w == nil {
-		im.w, err = im.log.newThinWriter(im.at, nil)
+		im.w, err = im.log.newCompactedWriter(im.at, nil)
 	}
 	return err
 }
 
+// finish completes the segment that is being written.
 func (im *Import) finish(end mark) error {
 	if err := im.w.finish(end); err != nil {
 		return err
@@ -125,7 +127,7 @@ func (im *Import) Commit(s Snapshot) error {
 	if err := im.finish(mark{index: s.Index, term: s.Term, offset: s.Offset}); err != nil {
 		return err
 	}
-	if !im.none {
+	if !im.replaceAll {
 		if err := errors.Join(l.TruncateSuffix(im.after+1), l.Roll()); err != nil {
 			return err
 		}
@@ -134,7 +136,7 @@ func (im *Import) Commit(s Snapshot) error {
 		return err
 	}
 	defer l.writeMu.Unlock()
-	if !im.none && l.tail.index != im.after {
+	if !im.replaceAll && l.tail.index != im.after {
 		return fmt.Errorf("%w: the log ends at entry %d, not at %d", ErrSequence, l.tail.index, im.after)
 	}
 	return l.timed(func() error { return im.commit(&s) })
@@ -151,13 +153,13 @@ func (im *Import) commit(s *Snapshot) error {
 	if active != nil { // it is empty, or not needed
 		keep--
 	}
-	if im.none {
+	if im.replaceAll {
 		keep = 0
 	}
 	old := l.manifest.snapshots
 	head := mark{index: s.Index, term: s.Term, offset: s.Offset}
 	start := max(l.start, min(im.start, s.Offset))
-	if im.none {
+	if im.replaceAll {
 		start = min(im.start, s.Offset)
 	}
 	segments := append([]*segment(nil), l.segments[:keep]...)
@@ -185,7 +187,7 @@ func (im *Import) commit(s *Snapshot) error {
 	l.tail = segments[len(segments)-1].meta.end
 	l.start = start
 	l.commit = s.Index
-	l.index = newDense(s.Index + 1)
+	l.index = newDenseIndex(s.Index + 1)
 	l.countSealedLocked()
 	l.hot.clear()
 	l.generation++

@@ -83,9 +83,9 @@ func withTally(b []byte, t tally) []byte {
 // log then rebuilds the index, so no caller outside the package sees this error.
 var errBadIndex = errors.New("storage: bad index")
 
-// sparse reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not read
+// sparseIndex reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not read
 // all its pages. An item with a correct checksum is always a correct place to start reading the segment from.
-type sparse struct {
+type sparseIndex struct {
 	seed  uint32
 	items []byte
 	n     int
@@ -94,14 +94,17 @@ type sparse struct {
 }
 
 // openIndex checks the header of the index of segment id. b is mapped or in memory.
-func openIndex(b []byte, id uint64, seed uint32) (*sparse, error) {
-	index := &sparse{seed: seed}
+func openIndex(b []byte, id uint64, seed uint32) (*sparseIndex, error) {
+	index := &sparseIndex{seed: seed}
 	err := guarded(func() {
 		if len(b) < indexHead || openEnvelope(b[:indexHead], magicIndex, "") != nil {
 			panic(errBadIndex)
 		}
 		n := binary.LittleEndian.Uint64(b[24:])
-		t := tally{int64(binary.LittleEndian.Uint64(b[32:])), int64(binary.LittleEndian.Uint64(b[40:]))}
+		t := tally{
+			end:         int64(binary.LittleEndian.Uint64(b[32:])),
+			bookkeeping: int64(binary.LittleEndian.Uint64(b[40:])),
+		}
 		hasTally := binary.LittleEndian.Uint32(b[8:]) == tallyVersion
 		tallyFits := t.bookkeeping >= 0 && t.bookkeeping <= t.end && hasTally == (t != tally{})
 		sizeFits := (len(b)-indexHead)%indexItem == 0 && n == uint64(len(b)-indexHead)/indexItem
@@ -118,7 +121,7 @@ func openIndex(b []byte, id uint64, seed uint32) (*sparse, error) {
 	return index, nil
 }
 
-func (s *sparse) close() error {
+func (s *sparseIndex) close() error {
 	if s == nil || s.unmap == nil {
 		return nil
 	}
@@ -126,7 +129,7 @@ func (s *sparse) close() error {
 }
 
 // item decodes item i. It panics with errBadIndex if the item is bad, so call it only in guarded.
-func (s *sparse) item(i int) sparseItem {
+func (s *sparseIndex) item(i int) sparseItem {
 	p := s.items[i*indexItem : (i+1)*indexItem]
 	le := binary.LittleEndian
 	if crc32.Update(s.seed, castagnoli, p[:28]) != le.Uint32(p[28:]) {
@@ -143,7 +146,7 @@ func (s *sparse) item(i int) sparseItem {
 // find returns the last item for which before returns true. before must be true for some number of items from the first
 // on, and false for the rest. ok is false if it is true for none. If an item is bad or a page cannot be read, find
 // returns errBadIndex.
-func (s *sparse) find(before func(sparseItem) bool) (it sparseItem, ok bool, err error) {
+func (s *sparseIndex) find(before func(sparseItem) bool) (it sparseItem, ok bool, err error) {
 	err = guarded(func() {
 		if i := sort.Search(s.n, func(i int) bool { return !before(s.item(i)) }); i > 0 {
 			it = s.item(i - 1)

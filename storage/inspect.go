@@ -125,5 +125,5 @@ func (l *Log) verifySegment(p *place, damage *[]*CorruptError) error {
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()
-	return l.gaps(p.segment, p.end, nil, func(c *CorruptError) { *damage = append(*damage, c) })
+	return l.scanForDamage(p.segment, p.end, nil, func(c *CorruptError) { *damage = append(*damage, c) })
 }

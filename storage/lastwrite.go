@@ -2,8 +2,9 @@ package storage
 
 import "bytes"
 
-// No later write proves that the last one was synced. But a crash leaves sectors of a write out, and these still have
-// the zeros that the log wrote ahead. So a bad frame without such a sector has reached the disk, and was corrupted.
+// This file tells a corrupted last write from a torn one. No later write proves that the last write was synced. But a
+// crash omits whole sectors of a write, and these still hold the zeros that the log wrote ahead. So a bad frame without
+// a sector of zeros did reach the disk, and was corrupted afterwards.
 
 const (
 	sectorBytes = 512
@@ -11,8 +12,8 @@ const (
 	shortWriteBytes = 16
 )
 
-// arrived reports whether no sector of [from, to) is missing from a write that began at proven.
-func (s *segment) arrived(scan *scanner, proven, from, to int64) (bool, error) {
+// reachedDisk reports whether every sector of [from, to) was written, by a write that began at position proven.
+func (s *segment) reachedDisk(scan *scanner, proven, from, to int64) (bool, error) {
 	if s.meta.reused && to > s.zeroedTo(proven) { // a missing sector has old bytes there
 		return false, nil
 	}
@@ -32,8 +33,8 @@ func (s *segment) arrived(scan *scanner, proven, from, to int64) (bool, error) {
 
 func allZero(b []byte) bool { return bytes.Equal(b, zeros[:len(b)]) }
 
-// corruptTail returns the bad frames after the last good one that have arrived, have records, and whose headers
-// continue the log in the same term; nil if there is none.
+// corruptTail returns the range of frames after the last good one that are corrupt, not torn; nil if there are none.
+// Such a frame has reached the disk, has records, and has a header that continues the log in the same term.
 func (s *segment) corruptTail(scan *scanner, proven int64) (*gap, error) {
 	from := scan.at
 	for {
@@ -50,11 +51,11 @@ func (s *segment) corruptTail(scan *scanner, proven int64) (*gap, error) {
 		if int64(f.synced) == scan.at.position {
 			proven = scan.at.position
 		}
-		whole, err := s.arrived(scan, proven, scan.at.position, scan.at.position+f.size())
+		complete, err := s.reachedDisk(scan, proven, scan.at.position, scan.at.position+f.size())
 		if err != nil {
 			return nil, err
 		}
-		if !whole {
+		if !complete {
 			break
 		}
 		scan.advance(&f)

@@ -37,7 +37,7 @@ func (m *Memory) add(n int64) {
 	}
 }
 
-func (m *Memory) over() bool { return m != nil && m.used.Load() > m.limit.Load() }
+func (m *Memory) exceeded() bool { return m != nil && m.used.Load() > m.limit.Load() }
 
 // halfUsed reports whether more than half of the budget is in use.
 func (m *Memory) halfUsed() bool { return m != nil && m.used.Load() > m.limit.Load()/2 }
@@ -59,8 +59,9 @@ func (s *SyncLimit) sync(f File) error {
 	}
 	s.slots <- struct{}{}
 	defer func() { <-s.slots }()
-	for n := int64(len(s.slots)); ; {
-		if most := s.most.Load(); n <= most || s.most.CompareAndSwap(most, n) {
+	inUse := int64(len(s.slots))
+	for {
+		if most := s.most.Load(); inUse <= most || s.most.CompareAndSwap(most, inUse) {
 			return f.Sync()
 		}
 	}

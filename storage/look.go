@@ -1,8 +1,8 @@
 package storage
 
-// Look calls each for every entry with records of a settled segment, in order. Unlike a Reader, it also finds the
+// Look calls each for every entry with records in the settled segment id, in order. Unlike a Reader, it also finds
 // records below the log start whose bytes are still in the file. The payload is valid only until each returns. If each
-// returns an error, Look stops and returns that error. Close waits for it.
+// returns an error, Look stops and returns that error. Close waits until Look returns.
 //
 // Errors: ErrNotFound if the log no longer has the segment; *CorruptError if it is damaged; ErrClosed.
 func (l *Log) Look(id uint64, each func(Entry) error) error {
@@ -12,11 +12,13 @@ func (l *Log) Look(id uint64, each func(Entry) error) error {
 	}
 	defer l.reading.Done()
 	defer s.release()
-	return l.scanSettled(s, func(e Entry, _ int64) error { return each(e) }, func(g *gap) error { return l.corrupt(s, g) })
+	onEntry := func(e Entry, _ int64) error { return each(e) }
+	onDamage := func(g *gap) error { return l.corrupt(s, g) }
+	return l.scanSettled(s, onEntry, onDamage)
 }
 
-// scanSettled calls each for every entry with records of s, which the caller holds, with the bytes that were read since
-// the last call. For each damaged range it calls damaged.
+// scanSettled scans the segment s, which the caller holds. It calls each for every entry with records, and passes the
+// number of bytes read since the previous call. It calls damaged for every damaged range that has records.
 func (l *Log) scanSettled(s *segment, each func(Entry, int64) error, damaged func(*gap) error) error {
 	scan := s.scanner(s.meta.end)
 	read := scan.at.position
@@ -66,6 +68,6 @@ func (l *Log) SealBelow(to Offset) (Index, error) {
 	return last, nil
 }
 
-// Leaving returns how many files of removed or replaced segments still hold their bytes, because somebody reads them.
-// When it is 0, Pool.Erase destroys what was removed before.
+// Leaving returns how many files of removed or replaced segments are not recycled yet, because a reader still holds
+// them. Once it is 0, Pool.Erase can destroy all data that was removed earlier.
 func (l *Log) Leaving() int { return int(l.leaving.Load()) }

@@ -12,10 +12,16 @@ import (
 // ever.
 //
 // Errors: ErrNotFound outside [First, Last]; *CorruptError if the entry lies in a damaged range; ErrClosed.
-func (l *Log) Entry(i Index) (Entry, error) { return l.entry(i, true) }
+func (l *Log) Entry(i Index) (Entry, error) {
+	const withPayload = true
+	return l.entry(i, withPayload)
+}
 
 // Header returns the entry at index i without its payload. It reads no file for entries of the active segment.
-func (l *Log) Header(i Index) (Entry, error) { return l.entry(i, false) }
+func (l *Log) Header(i Index) (Entry, error) {
+	const withPayload = false
+	return l.entry(i, withPayload)
+}
 
 func (l *Log) entry(i Index, payload bool) (Entry, error) {
 	for {
@@ -53,7 +59,7 @@ func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
 		l.mu.RUnlock()
 		return e, nil
 	}
-	key := headerKey{p.segment, l.generation, i}
+	key := headerKey{segment: p.segment, generation: l.generation, index: i}
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()
@@ -108,7 +114,8 @@ func (p *place) scan(before func(sparseItem) bool) (scanner, error) {
 		return p.segment.locate(p.end, before)
 	}
 	scan := p.segment.scanner(p.end)
-	scan.moveTo(p.from, p.from.position == headerBytes)
+	crcKnown := p.from.position == headerBytes
+	scan.moveTo(p.from, crcKnown)
 	return scan, nil
 }
 
@@ -173,7 +180,8 @@ func (l *Log) Scan(from, to Index, each func(Entry) error) error {
 	return nil
 }
 
-// scanPlace is Scan within one segment. It returns the next entry to read, and the window to use again.
+// scanPlace calls each for the entries of [from, to] in one segment. It returns the next entry to read, and the window
+// for reuse.
 func (l *Log) scanPlace(
 	p place, from, to Index, window []byte, each func(Entry) error,
 ) (next Index, kept []byte, err error) {

@@ -2,8 +2,8 @@ package storage
 
 import "fmt"
 
-// AppendLost continues the log with entries of which no replica has a good copy. They keep their indexes and offsets,
-// and read as corrupt. last is the last of them, and commit is as for Append.
+// AppendLost appends placeholders for entries of which no replica has a good copy. They keep their indexes and offsets,
+// and reads report them as corrupt. last is the last lost entry. commit is the highest index known to be committed.
 //
 // Errors: ErrSequence, with nothing written; ErrClosed; *FailedError; those of the file system.
 func (l *Log) AppendLost(last Entry, commit Index) error {
@@ -19,13 +19,13 @@ func (l *Log) AppendLost(last Entry, commit Index) error {
 	}
 	defer l.writeMu.Unlock()
 	return l.timed(func() error {
-		size := frameBytes * int64(end.index-b.Last) // as much room as a scan expects
+		size := frameBytes * int64(end.index-b.Last) // scanner.plausible expects room for a header for each missing entry
 		s, err := l.roll(size)
 		if err != nil {
 			return err
 		}
 		end.position = headerBytes + size
-		if err := l.zero(s, roundUp(end.position, indexBlock)); err != nil {
+		if err := l.extendWithZeros(s, roundUp(end.position, indexBlock)); err != nil {
 			return l.fail("extend segment", err)
 		}
 		if err := l.cfg.Syncs.sync(s.file); err != nil {
@@ -46,7 +46,7 @@ func (l *Log) AppendLost(last Entry, commit Index) error {
 		s.meta.end = end
 		l.tail = end
 		l.commit = commit
-		l.index = newDense(end.index + 1)
+		l.index = newDenseIndex(end.index + 1)
 		l.hot.clear()
 		l.countSealedLocked()
 		l.seals++
@@ -61,7 +61,7 @@ func (l *Log) AppendLost(last Entry, commit Index) error {
 func (e Entry) Lost() bool { return e.Records > 0 && len(e.Payload) == 0 }
 
 // addLost leaves a gap for the offsets [from, to), between two frames without records.
-func (w *thinWriter) addLost(from, to Offset) error {
+func (w *segmentWriter) addLost(from, to Offset) error {
 	edge := Entry{Index: max(w.at.index, 1), Term: w.at.term, Base: max(from, w.at.offset)}
 	if edge.Base >= to {
 		return nil

@@ -48,25 +48,25 @@ type mark struct {
 
 // segmentMeta describes a segment in the manifest.
 type segmentMeta struct {
-	id       uint64
-	salt     uint64
-	capacity int64  // size at which the log seals it and begins the next
-	first    Index  // index of its first entry
-	base     Offset // offset of its first record
-	before   Term   // term of the entry before its first
-	sealed   bool   // the log no longer writes to it; only the last segment may be unsealed
-	reused   bool   // the file is recycled: old bytes may follow the zeros at its end
-	thin     bool   // a compacted segment: indexes and offsets may be missing
-	end      mark   // exact end if sealed; for the active segment, an end that was synced, from which recovery looks for more
-	maxTime  int64  // greatest Time of an entry with records, MinInt64 if there is none; not used for the active segment
+	id        uint64
+	salt      uint64
+	capacity  int64  // size at which the log seals it and begins the next
+	first     Index  // index of its first entry
+	base      Offset // offset of its first record
+	before    Term   // term of the entry before its first
+	sealed    bool   // the log no longer writes to it; only the last segment may be unsealed
+	reused    bool   // the file is recycled: old bytes may follow the zeros at its end
+	compacted bool   // a compacted segment: indexes and offsets may be missing
+	end       mark   // exact end if sealed; for the active segment, an end that was synced, from which recovery looks for more
+	maxTime   int64  // greatest Time of an entry with records, MinInt64 if there is none; not used for the active segment
 }
 
 const (
-	flagClean   = 1 << 0
-	flagRemoved = 1 << 1
-	flagSealed  = 1 << 0
-	flagReused  = 1 << 1
-	flagThin    = 1 << 2
+	flagClean     = 1 << 0
+	flagRemoved   = 1 << 1
+	flagSealed    = 1 << 0
+	flagReused    = 1 << 1
+	flagCompacted = 1 << 2
 )
 
 // encodeManifest returns the bytes of the manifest file:
@@ -94,8 +94,11 @@ func encodeManifest(m *manifest) []byte {
 	le := binary.LittleEndian
 	b := make([]byte, envelopeBytes, manifestHead+len(m.segments)*manifestSegment+len(m.snapshots)*manifestSnapshot)
 	b = append(b, m.cluster[:]...)
-	for _, v := range []uint64{m.partition, m.nextFile, uint64(m.start), uint64(m.head.index), uint64(m.head.term),
-		uint64(m.head.offset), uint64(m.commit)} {
+	for _, v := range []uint64{
+		m.partition, m.nextFile, uint64(m.start),
+		uint64(m.head.index), uint64(m.head.term), uint64(m.head.offset),
+		uint64(m.commit),
+	} {
 		b = le.AppendUint64(b, v)
 	}
 	b = le.AppendUint32(b, flag(m.clean, flagClean)|flag(m.removed, flagRemoved))
@@ -105,12 +108,15 @@ func encodeManifest(m *manifest) []byte {
 	}
 	for i := range m.segments {
 		s := &m.segments[i]
-		for _, v := range []uint64{s.id, s.salt, uint64(s.capacity), uint64(s.first), uint64(s.base), uint64(s.end.position),
-			uint64(s.end.index), uint64(s.end.term), uint64(s.end.offset), uint64(s.maxTime)} {
+		for _, v := range []uint64{
+			s.id, s.salt, uint64(s.capacity), uint64(s.first), uint64(s.base),
+			uint64(s.end.position), uint64(s.end.index), uint64(s.end.term), uint64(s.end.offset),
+			uint64(s.maxTime),
+		} {
 			b = le.AppendUint64(b, v)
 		}
 		b = le.AppendUint32(b, s.end.crc)
-		b = le.AppendUint32(b, flag(s.sealed, flagSealed)|flag(s.reused, flagReused)|flag(s.thin, flagThin))
+		b = le.AppendUint32(b, flag(s.sealed, flagSealed)|flag(s.reused, flagReused)|flag(s.compacted, flagCompacted))
 		b = le.AppendUint64(b, uint64(s.before))
 	}
 	for i := range m.snapshots {
@@ -156,7 +162,7 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 	version := le.Uint32(b[8:])
 	rest := uint64(len(b) - manifestHead)
 	switch {
-	case flags&^(flagClean|flagRemoved) != 0, !zero(b[92:96]), !zero(b[112:manifestHead]):
+	case flags&^(flagClean|flagRemoved) != 0, !isZeroed(b[92:96]), !isZeroed(b[112:manifestHead]):
 		return manifest{}, errors.New("unknown flags")
 	case segments > rest/manifestSegment, snapshots > rest/manifestSnapshot,
 		segments*manifestSegment+snapshots*manifestSnapshot != rest:
@@ -179,7 +185,7 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 		s.Offset = Offset(le.Uint64(b[24:]))
 		s.Bytes = int64(le.Uint64(b[32:]))
 		s.crc = le.Uint32(b[40:])
-		if !zero(b[44:48]) || s.Bytes < 0 {
+		if !isZeroed(b[44:48]) || s.Bytes < 0 {
 			return manifest{}, fmt.Errorf("snapshot %d is malformed", i)
 		}
 		b = b[manifestSnapshot:]
@@ -193,7 +199,7 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 // version returns the version of the manifest's format. It is settledVersion if the log has settled records. A program
 // that does not know them would delete them.
 func (m *manifest) version() uint32 {
-	if m.head.offset > m.start || slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.thin }) {
+	if m.head.offset > m.start || slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.compacted }) {
 		return settledVersion
 	}
 	return formatVersion
@@ -218,9 +224,9 @@ func (s *segmentMeta) decode(b []byte) error {
 	flags := le.Uint32(b[84:])
 	s.sealed = flags&flagSealed != 0
 	s.reused = flags&flagReused != 0
-	s.thin = flags&flagThin != 0
-	thinButActive := s.thin && !s.sealed
-	if flags&^(flagSealed|flagReused|flagThin) != 0 || thinButActive {
+	s.compacted = flags&flagCompacted != 0
+	compactedButActive := s.compacted && !s.sealed
+	if flags&^(flagSealed|flagReused|flagCompacted) != 0 || compactedButActive {
 		return errors.New("unknown flags")
 	}
 	capacityFits := s.capacity >= headerBytes && s.capacity <= maxSegmentBytes && s.capacity%indexBlock == 0
@@ -251,7 +257,7 @@ func (m *manifest) check() error {
 			return fmt.Errorf("segment file %d begins at entry %d, not %d", s.id, s.first, at.index+1)
 		case !s.sealed && i != len(m.segments)-1:
 			return fmt.Errorf("segment file %d is not sealed", s.id)
-		case s.thin && s.end.index > m.head.index:
+		case s.compacted && s.end.index > m.head.index:
 			return fmt.Errorf("segment file %d is compacted, but not settled", s.id)
 		}
 		at = s.end
@@ -348,7 +354,7 @@ func readFile(fsys FS, name string, limit int64) ([]byte, error) {
 
 func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-func zero(b []byte) bool {
+func isZeroed(b []byte) bool {
 	for _, v := range b {
 		if v != 0 {
 			return false

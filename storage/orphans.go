@@ -59,15 +59,15 @@ func (l *Log) holdsFrame(n string, number uint64) (bool, error) {
 	if _, err := f.ReadAt(b[:], 0); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
-	id, err := decodeHeader(b[:], n)
+	header, err := decodeHeader(b[:], n)
 	if _, newer := errors.AsType[*VersionError](err); newer {
 		return false, err
 	}
-	ours := id.cluster == l.cfg.Cluster && id.partition == l.cfg.Partition && id.id == number
+	ours := header.cluster == l.cfg.Cluster && header.partition == l.cfg.Partition && header.id == number
 	if err != nil || !ours {
 		return false, nil
 	}
-	scan := scanner{file: f, seed: id.seed(), chunk: scanChunk, end: size}
+	scan := scanner{file: f, seed: header.seed(), chunk: scanChunk, end: size}
 	_, _, reason, err := scan.frameAt(headerBytes)
 	return reason == "" && err == nil, err
 }

@@ -11,10 +11,14 @@ const (
 	defaultPoolBytes = 1 << 30
 	maxPoolFiles     = 4096
 
-	// zeroWrite is the size of one write of zeros. The page cache keeps pieces as large as the writes that made them,
-	// and a small write later goes through all blocks of its piece. Measured: the time of a write and its fdatasync,
-	// relative to pieces of 1 MiB, in two runs: 0.63 and 0.90 for 304 B, 1.01 and 0.87 for 12 KB, 1.12 and 1.00 for 1
-	// MiB.
+	// zeroWrite is the size of one write of zeros. It is small because the page cache keeps data in pieces as large as
+	// the writes that made them, and a later small write must walk all blocks of its piece.
+	//
+	// Measured time of a write and its fdatasync, relative to pieces of 1 MiB, in two runs:
+	//
+	//	write of 304 B   0.63  0.90
+	//	write of 12 KB   1.01  0.87
+	//	write of 1 MiB   1.12  1.00
 	zeroWrite = 64 << 10
 )
 
@@ -102,7 +106,7 @@ func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 			return nil, fmt.Errorf("storage: pool: %w", err)
 		}
 		p.next = max(p.next, number+1)
-		p.keep(poolFile{name, size})
+		p.keep(poolFile{name: name, size: size})
 	}
 	signal(p.wake)
 	return p, nil
@@ -167,7 +171,7 @@ func (p *Pool) put(name string) error {
 		return err
 	}
 	p.mu.Lock()
-	f := poolFile{p.newNameLocked(), size}
+	f := poolFile{name: p.newNameLocked(), size: size}
 	p.mu.Unlock()
 	if err := p.fs.Rename(name, f.name); err != nil {
 		return err
@@ -227,10 +231,11 @@ func (p *Pool) newNameLocked() string {
 	return join(p.dir, fmt.Sprintf("%020d.free", p.next-1))
 }
 
+// run is the pool's goroutine. It deletes excess files until Close.
 func (p *Pool) run() {
 	defer close(p.done)
 	for range p.wake {
-		for p.step() {
+		for p.deleteOne() {
 		}
 		p.mu.Lock()
 		closed := p.closed
@@ -241,8 +246,8 @@ func (p *Pool) run() {
 	}
 }
 
-// step deletes a file that exceeds the limit, and reports whether there was one.
-func (p *Pool) step() bool {
+// deleteOne deletes a file that exceeds the limit, and reports whether there was one.
+func (p *Pool) deleteOne() bool {
 	p.working.Lock()
 	defer p.working.Unlock()
 	p.mu.Lock()

@@ -48,8 +48,9 @@ func checkLargest(e *Entry, limit int) error {
 	return nil
 }
 
-// within returns entries that were read from memory, from an offset on. If the first one is too large, it moves back.
-func (r *Reader) within(entries []Entry, from Offset) ([]Entry, error) {
+// checkFirst returns entries, which were just read from offset from. If the first entry exceeds r.Largest, it moves the
+// reader back to from and returns a *LargeError instead.
+func (r *Reader) checkFirst(entries []Entry, from Offset) ([]Entry, error) {
 	if len(entries) > 0 {
 		if err := checkLargest(&entries[0], r.Largest); err != nil {
 			clear(r.entries)
@@ -60,12 +61,12 @@ func (r *Reader) within(entries []Entry, from Offset) ([]Entry, error) {
 	return entries, nil
 }
 
-// Older has records that the log has deleted after they were stored elsewhere.
+// Older is a source of records that the log has deleted after they were stored elsewhere, as in tiered storage.
 type Older interface {
 	// Has reports whether there are records from an offset on. It never blocks.
 	Has(Offset) bool
-	// Read does what Reader.Next does, from a position that it returns as it is afterwards. The entries stay valid. It
-	// may block for long.
+	// Read reads as Reader.Next does, starting at from, and returns the offset of the next read. The entries stay
+	// valid. It may block for a long time.
 	Read(from, limit Offset, maxBytes int) (entries []Entry, next Offset, err error)
 }
 
@@ -94,7 +95,7 @@ func (r *Reader) Position() Offset { return r.position }
 func (r *Reader) Seek(to Offset) {
 	if to != r.position {
 		r.position = to
-		r.leave()
+		r.releaseSegment()
 	}
 }
 
@@ -108,7 +109,7 @@ func (r *Reader) Holds() bool { return r.segment != nil }
 // used for a while. The result of the last call is then no longer valid. If Holds returns true, Leave may access the
 // disk. So may Seek and Close.
 func (r *Reader) Leave() {
-	r.leave()
+	r.releaseSegment()
 	if w := r.window; w != nil {
 		windowPool.Put(&w)
 		r.window = nil
@@ -120,8 +121,8 @@ func (r *Reader) Leave() {
 	clear(r.entries) // they refer to payloads that the log may have freed from its memory
 }
 
-// leave forgets the place in the file, but keeps the buffer for the next segment.
-func (r *Reader) leave() {
+// releaseSegment forgets the place in the file, but keeps the buffer for the next segment.
+func (r *Reader) releaseSegment() {
 	if r.segment == nil {
 		return
 	}
@@ -152,7 +153,7 @@ func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 	if !r.hotLocked(limit, maxBytes) {
 		return nil, ErrCold
 	}
-	return r.within(r.entries, from)
+	return r.checkFirst(r.entries, from)
 }
 
 // Next returns entries that hold records of [Position, limit), in order, and moves past them. If there is such an
@@ -172,7 +173,7 @@ func (r *Reader) Next(limit Offset, maxBytes int) ([]Entry, error) {
 		if !errors.Is(err, errGone) {
 			return entries, err
 		}
-		r.leave()
+		r.releaseSegment()
 	}
 }
 
@@ -189,7 +190,7 @@ func (r *Reader) checkLocked(limit Offset) (bool, error) {
 	return r.position < min(limit, l.tail.offset), nil
 }
 
-// isOlder reports whether err, of checkLocked, means that Older has the position.
+// isOlder reports whether err, from checkLocked, means that the position is below the log start, and r.Older has it.
 func (r *Reader) isOlder(err error) bool {
 	return r.Older != nil && errors.Is(err, ErrOutOfRange) && r.Older.Has(r.position)
 }
@@ -206,7 +207,7 @@ func (r *Reader) readOlder(limit Offset, maxBytes int) (entries []Entry, err err
 	}
 	from := r.position
 	r.position = next
-	return r.within(entries, from)
+	return r.checkFirst(entries, from)
 }
 
 // hotLocked reads from memory. It returns false if the position is not in memory.
@@ -239,7 +240,7 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 	if !more {
 		l.mu.RUnlock()
 		if err != nil {
-			r.leave() // release the segment: it lies below the log start and waits to be recycled
+			r.releaseSegment() // release the segment: it lies below the log start and waits to be recycled
 		}
 		if r.isOlder(err) {
 			return r.readOlder(limit, maxBytes)
@@ -248,8 +249,8 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 	}
 	if from := r.position; r.hotLocked(limit, maxBytes) {
 		l.mu.RUnlock()
-		r.leave()
-		return r.within(r.entries, from)
+		r.releaseSegment()
+		return r.checkFirst(r.entries, from)
 	}
 	p := l.placeOfLocked(r.position)
 	generation := l.generation
@@ -273,7 +274,7 @@ func (r *Reader) goTo(p place, generation uint64) error {
 		r.scan.known = p.end
 		return nil
 	}
-	r.leave()
+	r.releaseSegment()
 	if err := p.segment.hold(); err != nil {
 		return r.log.openError(p.segment, p.end, err)
 	}
@@ -309,14 +310,14 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 			if len(r.entries) > 0 {
 				return r.entries, nil
 			}
-			if r.scan.thin { // nothing is left of the records up to the end of the segment
+			if r.scan.compacted { // compaction has removed all records up to the end of the segment
 				r.position = min(r.scan.known.offset, limit)
 				return nil, errGone
 			}
 			panic(fmt.Sprintf("storage: %s ends at offset %d, but the scan did not find offset %d",
 				r.segment.name(), r.scan.known.offset, r.position))
 		case err != nil:
-			r.leave()
+			r.releaseSegment()
 			return nil, err
 		case g != nil && g.to.offset <= r.position:
 			continue // the gap lies before the position
@@ -325,7 +326,7 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 			return r.entries, nil
 		case g != nil:
 			err := r.log.corrupt(r.segment, g)
-			r.leave()
+			r.releaseSegment()
 			return nil, err
 		case f.records == 0 || f.end() <= r.position:
 			continue
@@ -335,7 +336,7 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 		if f.base >= limit || full {
 			r.scan.moveTo(before, chained)
 			if len(r.entries) == 0 {
-				r.position = limit // nothing is left of the records below it
+				r.position = limit // compaction has removed all records below limit
 			}
 			return r.entries, nil
 		}

@@ -165,7 +165,7 @@ func (l *Log) load(m *manifest) {
 		l.tail = m.segments[i].end
 	}
 	l.countSealedLocked()
-	l.index = newDense(l.tail.index + 1)
+	l.index = newDenseIndex(l.tail.index + 1)
 	if l.tail.index < l.head.index { // a trimmed segment remains that ends before the head
 		l.tail = l.head
 	}
@@ -203,7 +203,8 @@ func (l *Log) recoverActive() error {
 	for i := range found.gaps {
 		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &found.gaps[i]))
 	}
-	if cut := found.used - found.end.position; cut > 0 || size%indexBlock != 0 || found.torn {
+	cut := found.used - found.end.position
+	if cut > 0 || size%indexBlock != 0 || found.torn {
 		l.report.CutBytes = cut
 		l.report.CutNonZero = true
 		l.report.CutIndex = found.end.index + 1
@@ -256,13 +257,13 @@ func (l *Log) checkHeader(s *segment) error {
 	return nil
 }
 
-// found is the result of scanning the active segment.
-type found struct {
+// activeScan is the result of scanning the active segment.
+type activeScan struct {
 	end    mark
-	index  dense
+	index  denseIndex
 	commit Index
 	proven int64 // everything before this position was synced
-	gaps   []gap // damage before proven, and what Config keeps after it
+	gaps   []gap // damage before proven, and later gaps that stay because of Config.KeepCorrupt or Config.KeepTorn
 	torn   bool  // a gap after proven may come from a crash
 	used   int64 // end of the bytes to clear: the end of the last byte that is not zero, or of the last frame
 }
@@ -275,9 +276,12 @@ type found struct {
 // tail: the log ends there, whatever follows. Good frames of the same torn write may follow. They prove nothing,
 // because their Synced is the position where that write began.
 //
+// There are two exceptions. With cfg.KeepCorrupt, a gap whose sectors all reached the disk is damage, not a torn tail.
+// With cfg.KeepTorn, no gap ends the log: the good frames after it stay.
+//
 // In a recycled file, the bytes far after the end may belong to another segment. There, scanActive checks only the
 // bytes directly after the end, which every write clears. It also looks for good frames, which belong to a torn write.
-func scanActive(s *segment, size int64, cfg *Config) (found, error) {
+func scanActive(s *segment, size int64, cfg *Config) (activeScan, error) {
 	end := roundUp(max(size, s.meta.end.position), frameAlign)
 	scan := scanner{
 		file:    s.file,
@@ -288,35 +292,36 @@ func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 		at:      s.beginning(),
 		chained: true,
 	}
-	all := found{end: scan.at, index: newDense(s.meta.first), proven: s.meta.end.position}
-	type open struct {
+	result := activeScan{end: scan.at, index: newDenseIndex(s.meta.first), proven: s.meta.end.position}
+	// undecidedGap is a gap that may be damage or the torn tail. Later frames decide, because they can prove a sync.
+	type undecidedGap struct {
 		gap
-		items   int
-		commit  Index
-		arrived bool
+		items       int   // the number of index items before the gap
+		commit      Index // the commit index before the gap
+		corruptTail bool  // corruptTail has found the gap, so it is known to have reached the disk
 	}
-	var gaps []open
+	var gaps []undecidedGap
 	for {
 		pos := scan.at.position
 		f, _, g, err := scan.next()
 		atEnd := errors.Is(err, io.EOF)
 		if atEnd && cfg.KeepCorrupt {
-			g, err = s.corruptTail(&scan, all.proven)
+			g, err = s.corruptTail(&scan, result.proven)
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
-			return found{}, err
+			return activeScan{}, err
 		}
 		if atEnd && g == nil {
 			break
 		}
 		if g != nil {
-			gaps = append(gaps, open{*g, all.index.n, all.commit, atEnd})
+			gaps = append(gaps, undecidedGap{gap: *g, items: result.index.n, commit: result.commit, corruptTail: atEnd})
 			for range g.to.index - g.from.index {
-				all.index.add(item{base: g.from.offset, damaged: true})
+				result.index.add(item{base: g.from.offset, damaged: true})
 			}
 			continue
 		}
-		all.index.add(item{
+		result.index.add(item{
 			base:     f.base,
 			time:     f.time,
 			term:     f.term,
@@ -325,33 +330,36 @@ func scanActive(s *segment, size int64, cfg *Config) (found, error) {
 			records:  f.records,
 			kind:     f.kind,
 		})
-		all.commit = max(all.commit, f.commit)
-		all.proven = max(all.proven, int64(f.synced))
+		result.commit = max(result.commit, f.commit)
+		result.proven = max(result.proven, int64(f.synced))
 	}
-	all.end = scan.at
+	result.end = scan.at
 	lastFrame := scan.at.position
 	for _, g := range gaps {
-		if g.from.position >= all.proven && !g.arrived {
-			arrived, err := s.arrived(&scan, all.proven, g.from.position, g.to.position)
+		if g.from.position >= result.proven && !g.corruptTail {
+			onDisk, err := s.reachedDisk(&scan, result.proven, g.from.position, g.to.position)
 			if err != nil {
-				return found{}, err
+				return activeScan{}, err
 			}
-			all.torn = all.torn || !arrived || !cfg.KeepCorrupt
+			keepAsDamage := onDisk && cfg.KeepCorrupt
+			if !keepAsDamage {
+				result.torn = true
+			}
 		}
-		if all.torn && !cfg.KeepTorn {
-			all.end = g.from
-			all.commit = g.commit
-			all.index.cut(g.items)
+		if result.torn && !cfg.KeepTorn {
+			result.end = g.from
+			result.commit = g.commit
+			result.index.cut(g.items)
 			break
 		}
-		all.gaps = append(all.gaps, g.gap)
+		result.gaps = append(result.gaps, g.gap)
 	}
 	if s.meta.reused {
-		end = min(end, s.zeroedTo(all.end.position))
+		end = min(end, s.zeroedTo(result.end.position))
 	}
-	used, err := lastNonZero(&scan, all.end.position, end)
-	all.used = max(used, lastFrame)
-	return all, err
+	used, err := lastNonZero(&scan, result.end.position, end)
+	result.used = max(used, lastFrame)
+	return result, err
 }
 
 // lastNonZero returns the position after the last byte in [pos, end) that is not zero, or pos if all are zero.
@@ -384,7 +392,7 @@ func lastNonZero(scan *scanner, pos, end int64) (int64, error) {
 
 // repairFile makes the file, which has size bytes, match what the scan
 // found: only zeros follow the end, and everything before it is synced.
-func (l *Log) repairFile(s *segment, size int64, f found) error {
+func (l *Log) repairFile(s *segment, size int64, f activeScan) error {
 	s.ready = size
 	if s.meta.reused {
 		s.ready = min(size, s.zeroedTo(f.end.position))
@@ -414,10 +422,11 @@ func (l *Log) repairFile(s *segment, size int64, f found) error {
 	if err := writeZeros(s.file, f.end.position, used); err != nil {
 		return err
 	}
-	if err := l.zero(s, roundUp(max(s.ready, f.end.position), indexBlock)); err != nil {
+	if err := l.extendWithZeros(s, roundUp(max(s.ready, f.end.position), indexBlock)); err != nil {
 		return err
 	}
-	if odd := size % indexBlock; odd != 0 && size > s.ready { // a recycled file; the next start would take it for torn again
+	// A recycled file may still end within a block. The next start would take that for a torn tail again.
+	if odd := size % indexBlock; odd != 0 && size > s.ready {
 		if err := s.file.Truncate(size - odd); err != nil {
 			return err
 		}
@@ -442,7 +451,7 @@ func (l *Log) checkSealed() error {
 		case err != nil:
 			return fmt.Errorf("storage: size of %s: %w", s.name(), err)
 		case size < s.meta.end.position:
-			err := l.gaps(s, s.meta.end, nil, func(c *CorruptError) { l.report.Damaged = append(l.report.Damaged, c) })
+			err := l.scanForDamage(s, s.meta.end, nil, func(c *CorruptError) { l.report.Damaged = append(l.report.Damaged, c) })
 			if err != nil {
 				return err
 			}
@@ -451,9 +460,9 @@ func (l *Log) checkSealed() error {
 	return nil
 }
 
-// gaps scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or so it
+// scanForDamage scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or so it
 // calls pause, if that is not nil.
-func (l *Log) gaps(s *segment, end mark, pause func(bytes int64) error, report func(*CorruptError)) error {
+func (l *Log) scanForDamage(s *segment, end mark, pause func(bytes int64) error, report func(*CorruptError)) error {
 	if err := s.hold(); err != nil {
 		if damage, ok := errors.AsType[*CorruptError](l.openError(s, end, err)); ok {
 			report(damage)
@@ -463,7 +472,8 @@ func (l *Log) gaps(s *segment, end mark, pause func(bytes int64) error, report f
 	}
 	defer s.release()
 	scan := s.scanner(end)
-	for paused := int64(0); ; {
+	paused := int64(0) // the position at the last pause
+	for {
 		_, _, g, err := scan.next()
 		switch {
 		case errors.Is(err, io.EOF):

@@ -112,7 +112,7 @@ func TestRecoverTornTail(t *testing.T) {
 		t.Errorf("report is %+v", r)
 	}
 	b, err := os.ReadFile(f.path(1))
-	if err != nil || !zero(b[frameOf(5):]) {
+	if err != nil || !isZeroed(b[frameOf(5):]) {
 		t.Errorf("bytes of the cut tail are still there, %v", err)
 	}
 	f.append(5, 6)

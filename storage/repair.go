@@ -47,7 +47,7 @@ func (l *Log) Repair(i Index, how Repairing) (Repaired, error) {
 	if err != nil {
 		return Repaired{}, err
 	}
-	w, err := l.newWholeWriter(segmentMeta{first: meta.first, base: meta.base, before: meta.before}, how.Pause)
+	w, err := l.newSegmentWriter(segmentMeta{first: meta.first, base: meta.base, before: meta.before}, how.Pause)
 	if err != nil {
 		return Repaired{}, err
 	}
@@ -66,8 +66,8 @@ func (l *Log) Repair(i Index, how Repairing) (Repaired, error) {
 	return r.done, r.commit()
 }
 
-// sealedWith returns the segment that holds entry i, and its description, which must not change before the repair is
-// committed.
+// sealedWith returns the segment that holds entry i, and seals it if it is active. It also returns the segment's
+// metadata, so that the repair can check at its commit that the segment has not changed.
 func (l *Log) sealedWith(i Index) (*segment, segmentMeta, error) {
 	for {
 		l.mu.RLock()
@@ -76,7 +76,7 @@ func (l *Log) sealedWith(i Index) (*segment, segmentMeta, error) {
 			return nil, segmentMeta{}, ErrClosed
 		}
 		at := slices.IndexFunc(l.segments, func(s *segment) bool {
-			return i >= s.meta.first && i <= l.endLocked(s).index && !s.meta.thin
+			return i >= s.meta.first && i <= l.endLocked(s).index && !s.meta.compacted
 		})
 		if at < 0 {
 			l.mu.RUnlock()
@@ -94,13 +94,13 @@ func (l *Log) sealedWith(i Index) (*segment, segmentMeta, error) {
 	}
 }
 
-// repair is a call of Log.Repair.
+// repair is the state of one call of Log.Repair.
 type repair struct {
 	log  *Log
 	old  *segment
 	meta segmentMeta // of old
 	how  Repairing
-	w    *thinWriter
+	w    *segmentWriter
 	done Repaired
 
 	// These fields are about the damaged range that is being filled.
@@ -109,7 +109,7 @@ type repair struct {
 	copied bool  // its damaged bytes are in the new file
 }
 
-// run copies the good entries, and has the others filled. Close waits for it.
+// run writes the new segment: it copies the good entries, and asks how.Fill for the others. Close waits for it.
 func (r *repair) run() error {
 	l := r.log
 	l.mu.RLock()
@@ -141,6 +141,7 @@ func (r *repair) run() error {
 	return r.w.end()
 }
 
+// copy copies the good frames of the old segment, and calls fill for each gap.
 func (r *repair) copy() error {
 	scan := r.old.scanner(r.meta.end)
 	for {
@@ -165,7 +166,7 @@ func (r *repair) copy() error {
 	}
 }
 
-// fill has the caller fill the damaged range g.
+// fill asks how.Fill for the entries of the damaged range g, and records which ones it got.
 func (r *repair) fill(g *gap) error {
 	r.gap = g
 	r.began = r.w.at.position
@@ -186,7 +187,7 @@ func (r *repair) fill(g *gap) error {
 	if err != nil {
 		return err
 	}
-	return r.leave(g.to)
+	return r.leaveDamaged(g.to)
 }
 
 // add adds an entry of the damaged range. Everything before it that was not added stays damaged.
@@ -194,22 +195,25 @@ func (r *repair) add(e Entry) error {
 	at := r.w.at
 	to := r.gap.to
 	end := e.Base + Offset(e.Records)
-	switch {
-	case e.Index <= at.index, e.Index > to.index, e.Term < at.term, e.Term > to.term, e.Base < at.offset, end > to.offset,
-		e.Index == at.index+1 && e.Base != at.offset, e.Index == to.index && end != to.offset:
+	indexFits := e.Index > at.index && e.Index <= to.index
+	termFits := e.Term >= at.term && e.Term <= to.term
+	offsetsFit := e.Base >= at.offset && end <= to.offset
+	gapBefore := e.Index == at.index+1 && e.Base != at.offset // the range's next entry must leave no offsets out
+	gapAfter := e.Index == to.index && end != to.offset       // and so must its last one
+	if !indexFits || !termFits || !offsetsFit || gapBefore || gapAfter {
 		return fmt.Errorf("%w: entry %d of term %d with offsets [%d, %d) does not fit between "+
 			"entry %d of term %d, offset %d, and entry %d of term %d, offset %d",
 			ErrSequence, e.Index, e.Term, e.Base, end, at.index, at.term, at.offset, to.index+1, to.term, to.offset)
 	}
-	if err := r.leave(mark{index: e.Index - 1, term: at.term, offset: e.Base}); err != nil {
+	if err := r.leaveDamaged(mark{index: e.Index - 1, term: at.term, offset: e.Base}); err != nil {
 		return err
 	}
 	return r.w.add(e)
 }
 
-// leave leaves the entries up to the one at to damaged. The new file gets the damaged bytes, and at least as much room
-// as a scan expects (scanner.plausible).
-func (r *repair) leave(to mark) error {
+// leaveDamaged skips the entries up to to.index, which stay damaged. The new file gets their damaged bytes, padded to
+// at least one frame header for each entry, as scanner.plausible expects.
+func (r *repair) leaveDamaged(to mark) error {
 	at := r.w.at
 	if at.index == to.index && at.offset == to.offset {
 		return nil

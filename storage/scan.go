@@ -22,20 +22,26 @@ type scanner struct {
 	end   int64
 	known mark // the exact state at some position up to end; if its position is 0, none is known
 
-	at      mark // whether at.crc is known
-	chained bool // at.crc is known
+	at      mark // the state before the next frame
+	chained bool // at.crc is known, so the next frame must name it as its predecessor
 
 	window []byte
 	start  int64 // position of window[0]
 
-	largest int // see Reader.Largest
+	largest int // if above 0, a frame with more payload bytes is a *LargeError
 
-	thin    bool // the segment is compacted: indexes and offsets may be missing
-	lenient bool // treat unreadable blocks as damage, not as an error
-	inUse   bool // the caller still uses bytes of the window, so next must not search for the good frame after a bad one
+	compacted bool // the segment is compacted: indexes and offsets may be missing
+	lenient   bool // treat unreadable blocks as damage, not as an error
+	inUse     bool // the caller still uses bytes of the window, so next must not search for the good frame after a bad one
 }
 
-// moveTo makes the frame at m the next one. The window stays as it is.
+// These are the values for the argument chained of moveTo.
+const (
+	knownCRC   = true
+	unknownCRC = false
+)
+
+// moveTo makes the frame at m the next one. chained says whether m.crc is known. The window stays as it is.
 func (s *scanner) moveTo(m mark, chained bool) {
 	s.at = m
 	s.chained = chained
@@ -47,13 +53,14 @@ func (s *scanner) bytes(pos, n int64) ([]byte, error) {
 	if n <= 0 {
 		return nil, nil
 	}
-	if have := s.start + int64(len(s.window)); pos < s.start || pos+n > have {
+	if windowEnd := s.start + int64(len(s.window)); pos < s.start || pos+n > windowEnd {
 		if err := s.fill(pos, n); err != nil {
 			return nil, err
 		}
 	}
 	from := pos - s.start
-	return s.window[min(from, int64(len(s.window))):min(from+n, int64(len(s.window)))], nil
+	length := int64(len(s.window))
+	return s.window[min(from, length):min(from+n, length)], nil
 }
 
 // fill makes the window begin at pos and hold at least n bytes, if the file has that many.
@@ -64,7 +71,9 @@ func (s *scanner) fill(pos, n int64) error {
 	}
 	size := min(max(n, int64(s.chunk)), s.end-pos)
 	buf := s.window[:0]
-	if oversized := cap(buf) > LargeEntry && size <= LargeEntry; int64(cap(buf)) < size || oversized {
+	tooSmall := int64(cap(buf)) < size
+	oversized := cap(buf) > LargeEntry && size <= LargeEntry
+	if tooSmall || oversized {
 		buf = make([]byte, 0, size)
 	}
 	buf = append(buf, keep...)
@@ -152,10 +161,13 @@ func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, er
 
 // mismatch says why f, whose checksum is right, is not the expected next frame. It returns "" if it is.
 func (s *scanner) mismatch(f *frame) string {
+	// In a compacted segment, an index may repeat, and indexes and offsets may skip values.
+	indexFits := f.index == s.at.index+1 || (s.compacted && f.index >= s.at.index)
+	offsetFits := f.base == s.at.offset || (s.compacted && f.base > s.at.offset)
 	switch {
-	case f.index != s.at.index+1 && !(s.thin && f.index >= s.at.index):
+	case !indexFits:
 		return "the frame has the wrong index"
-	case f.base != s.at.offset && !(s.thin && f.base > s.at.offset):
+	case !offsetFits:
 		return "the frame has the wrong offset"
 	case s.chained && f.previous != s.at.crc:
 		return "the frame does not follow the previous one"
@@ -218,7 +230,7 @@ func (s *scanner) checkKnown() *gap {
 	if !short && !wrong {
 		return nil
 	}
-	s.moveTo(s.known, true)
+	s.moveTo(s.known, knownCRC)
 	return &gap{from: from, to: s.known, reason: "entries are missing"}
 }
 
@@ -262,11 +274,11 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 		}
 		// The term of the entry before f is unknown. f's own term is an upper bound, and the next frames are checked
 		// against it.
-		s.moveTo(mark{position: pos, index: f.index - 1, term: f.term, offset: f.base, crc: f.previous}, true)
+		s.moveTo(mark{position: pos, index: f.index - 1, term: f.term, offset: f.base, crc: f.previous}, knownCRC)
 		return &gap{from: from, to: s.at, reason: reason}, nil
 	}
 	if toKnown {
-		s.moveTo(s.known, true)
+		s.moveTo(s.known, knownCRC)
 		return &gap{from: from, to: s.known, reason: reason}, nil
 	}
 	return nil, io.EOF
@@ -276,6 +288,7 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 // header: they have the segment's tag and an index. It returns -1 if there is none before stop.
 // This is the inner loop of recovery, which also searches the zeros after the end of the log.
 func (s *scanner) candidate(pos, stop int64) (int64, error) {
+	const indexField, tagField = 16, 62 // positions in a frame header; see format.go
 	le := binary.LittleEndian
 	tag := uint16(s.seed)
 	for pos+frameBytes <= stop {
@@ -289,7 +302,7 @@ func (s *scanner) candidate(pos, stop int64) (int64, error) {
 		b = s.window[pos-s.start:]
 		b = b[:min(int64(len(b)), stop-pos)]
 		for len(b) >= frameBytes {
-			if le.Uint16(b[62:]) == tag && le.Uint64(b[16:]) != 0 {
+			if le.Uint16(b[tagField:]) == tag && le.Uint64(b[indexField:]) != 0 {
 				return pos, nil
 			}
 			b = b[frameAlign:]
@@ -302,7 +315,7 @@ func (s *scanner) candidate(pos, stop int64) (int64, error) {
 // plausible reports whether f can be at pos, if the state at from is known and everything in between is unreadable. It
 // checks that no more entries are missing than fit in between.
 func (s *scanner) plausible(f *frame, from mark, pos int64) bool {
-	if s.thin {
+	if s.compacted {
 		return f.index >= from.index && f.base >= from.offset && int64(f.synced) <= pos
 	}
 	room := Index(pos-from.position) / frameBytes

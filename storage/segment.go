@@ -23,7 +23,9 @@ type segment struct {
 	tally   tally             // zero until the sealed segment is counted
 	recycle func(name string) // gives the file to the pool
 
-	ready    int64 // end of the part that belongs to this segment, with the zeros after the frames; used only by the writer
+	// ready is the end of the part of the file that belongs to this segment: the frames, and the zeros after them. Only
+	// the writer uses it.
+	ready    int64
 	buffer   writeBuffer
 	hinted   atomic.Bool // there may be a file of hints
 	oldBytes atomic.Bool // bytes of a previous owner, or of removed entries, may follow the end
@@ -32,7 +34,7 @@ type segment struct {
 
 	mu      sync.Mutex // guards the fields below; taken after Log.mu, never before it
 	file    File
-	index   *sparse
+	index   *sparseIndex
 	holders int
 	dropped bool // no longer part of the log: the file is recycled when nobody holds it
 	gone    bool // recycled, or the log is closed
@@ -136,14 +138,14 @@ func (s *segment) scanner(end mark) scanner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	scan := scanner{
-		seed:    s.seed,
-		chunk:   scanChunk,
-		end:     end.position,
-		known:   end,
-		lenient: true,
-		thin:    s.meta.thin,
-		at:      s.beginning(),
-		chained: true,
+		seed:      s.seed,
+		chunk:     scanChunk,
+		end:       end.position,
+		known:     end,
+		lenient:   true,
+		compacted: s.meta.compacted,
+		at:        s.beginning(),
+		chained:   true,
 	}
 	if s.file != nil {
 		scan.file = s
@@ -151,14 +153,14 @@ func (s *segment) scanner(end mark) scanner {
 	return scan
 }
 
-// leastGrowth returns the least number of zeros that are written ahead of small writes.
-func (s *segment) leastGrowth() int64 { return min(minGrowth, s.meta.capacity/16) }
+// minGrowthBytes returns the least number of zeros that are written ahead of small writes.
+func (s *segment) minGrowthBytes() int64 { return min(minGrowth, s.meta.capacity/16) }
 
-// large reports whether a write of that many bytes is faster without zeros written ahead of it.
-func (s *segment) large(bytes int64) bool { return bytes >= s.leastGrowth() }
+// isLargeWrite reports whether a write of that many bytes is faster without zeros written ahead of it.
+func (s *segment) isLargeWrite(bytes int64) bool { return bytes >= s.minGrowthBytes() }
 
-// zeroedTo returns up to which position at least there must be zeros after frames that
-// end at end. In a new file the zeros reach to the end of the file, wherever that is.
+// zeroedTo returns the position up to which the file must have zeros, if its frames end at end. In a new file the zeros
+// continue to the end of the file.
 func (s *segment) zeroedTo(end int64) int64 {
 	end = roundUp(end, indexBlock)
 	if s.meta.reused {
@@ -194,13 +196,13 @@ func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error
 	if err != nil || !ok {
 		return scan, err
 	}
-	scan.moveTo(mark{position: it.position, index: it.index - 1, offset: it.offset}, false)
+	scan.moveTo(mark{position: it.position, index: it.index - 1, offset: it.offset}, unknownCRC)
 	return scan, nil
 }
 
 // loadIndex returns the index of a sealed segment. It maps the index file if that is good, else it rebuilds the index.
 // bad is an index that the caller found to be bad, or nil.
-func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
+func (s *segment) loadIndex(end mark, bad *sparseIndex) (*sparseIndex, error) {
 	s.building.Lock()
 	defer s.building.Unlock()
 	s.mu.Lock()
@@ -219,7 +221,7 @@ func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 		if err != nil {
 			return nil, err
 		}
-		index = &sparse{seed: s.seed, items: b[indexHead:], n: (len(b) - indexHead) / indexItem}
+		index = &sparseIndex{seed: s.seed, items: b[indexHead:], n: (len(b) - indexHead) / indexItem}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,7 +258,7 @@ func (s *segment) rebuildIndex(end mark) ([]byte, tally, error) {
 }
 
 // mapIndex maps the index file. It returns nil if there is no good one.
-func (s *segment) mapIndex() *sparse {
+func (s *segment) mapIndex() *sparseIndex {
 	f, err := s.fs.Open(indexName(s.dir, s.id.id))
 	if err != nil {
 		return nil

@@ -70,7 +70,7 @@ func (l *Log) Settled() []SettledSegment {
 			Base:       m.base,
 			End:        m.end.offset,
 			Bytes:      m.end.position,
-			Compacted:  m.thin,
+			Compacted:  m.compacted,
 			LastRecord: m.maxTime,
 		})
 	}
@@ -112,7 +112,7 @@ func (l *Log) Rewrite(segments []SettledSegment, how Rewriting) error {
 		return err
 	}
 	first := &old[0].meta
-	w, err := l.newThinWriter(mark{index: first.first - 1, term: first.before, offset: first.base}, how.Pause)
+	w, err := l.newCompactedWriter(mark{index: first.first - 1, term: first.before, offset: first.base}, how.Pause)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (l *Log) Rewrite(segments []SettledSegment, how Rewriting) error {
 
 var errReplaced = fmt.Errorf("%w: the segments were replaced or removed", ErrNotFound)
 
-// settledLocked returns the segments that the caller describes.
+// settledLocked looks up segments by their IDs. It returns errReplaced unless they are settled and consecutive.
 func (l *Log) settledLocked(segments []SettledSegment) ([]*segment, error) {
 	if l.closed {
 		return nil, ErrClosed
@@ -138,7 +138,7 @@ func (l *Log) settledLocked(segments []SettledSegment) ([]*segment, error) {
 }
 
 // rewrite copies what stays of the old segments to w, and finishes w. Close waits for it.
-func (l *Log) rewrite(old []*segment, w *thinWriter, how *Rewriting) error {
+func (l *Log) rewrite(old []*segment, w *segmentWriter, how *Rewriting) error {
 	l.mu.RLock()
 	if l.closed {
 		l.mu.RUnlock()
@@ -176,7 +176,7 @@ func (l *Log) findLocked(segments []SettledSegment) int {
 }
 
 // rewriteSegment copies what stays of s to w.
-func (l *Log) rewriteSegment(s *segment, w *thinWriter, how *Rewriting) error {
+func (l *Log) rewriteSegment(s *segment, w *segmentWriter, how *Rewriting) error {
 	if err := s.hold(); errors.Is(err, errGone) {
 		return errReplaced
 	} else if isMissing(err) {
@@ -185,16 +185,18 @@ func (l *Log) rewriteSegment(s *segment, w *thinWriter, how *Rewriting) error {
 		return err
 	}
 	defer s.release()
-	return l.scanSettled(s, func(e Entry, read int64) error {
+	onEntry := func(e Entry, read int64) error {
 		if err := how.Entry(e, w.add); err != nil {
 			return err
 		}
 		return w.pause(read)
-	}, func(g *gap) error { return l.rewriteDamaged(s, g, w, how) })
+	}
+	onDamage := func(g *gap) error { return l.rewriteDamaged(s, g, w, how) }
+	return l.scanSettled(s, onEntry, onDamage)
 }
 
 // rewriteDamaged writes to w what takes the place of the damaged range g.
-func (l *Log) rewriteDamaged(s *segment, g *gap, w *thinWriter, how *Rewriting) error {
+func (l *Log) rewriteDamaged(s *segment, g *gap, w *segmentWriter, how *Rewriting) error {
 	damage := l.corrupt(s, g)
 	if how.Damaged == nil {
 		return damage
@@ -204,7 +206,7 @@ func (l *Log) rewriteDamaged(s *segment, g *gap, w *thinWriter, how *Rewriting) 
 			return w.addLost(max(e.Base, g.from.offset), min(e.Base+Offset(e.Records), g.to.offset))
 		}
 		last := g.to.index
-		if s.meta.thin {
+		if s.meta.compacted {
 			last++ // the next good frame may be the rest of the same entry
 		}
 		end := e.Base + Offset(e.Records)
@@ -219,7 +221,7 @@ func (l *Log) rewriteDamaged(s *segment, g *gap, w *thinWriter, how *Rewriting) 
 }
 
 // replace commits the segment that w has written in place of the old ones.
-func (l *Log) replace(segments []SettledSegment, w *thinWriter) error {
+func (l *Log) replace(segments []SettledSegment, w *segmentWriter) error {
 	if err := l.beginWrite(); err != nil {
 		w.discard()
 		return err
@@ -234,7 +236,7 @@ func (l *Log) replace(segments []SettledSegment, w *thinWriter) error {
 }
 
 // exchange commits the segment that w has written in place of n segments, from the one at position at.
-func (l *Log) exchange(at, n int, w *thinWriter) error {
+func (l *Log) exchange(at, n int, w *segmentWriter) error {
 	return l.timed(func() error {
 		err := l.commitManifest(func(m *manifest) {
 			m.segments = append(append(m.segments[:at:at], w.segment.meta), m.segments[at+n:]...)

@@ -97,7 +97,8 @@ func (l *Log) SaveSnapshot(s Snapshot) error {
 	inLog := s.Index >= head.index && s.Index <= tail.index && s.Offset <= tail.offset
 	outdated := s.Index < newest.Index || s.Offset < newest.Offset
 	if !inLog || outdated {
-		return fmt.Errorf("%w: snapshot at entry %d, offset %d; the log holds (%d, %d] up to offset %d, the newest snapshot is at %d",
+		return fmt.Errorf(
+			"%w: snapshot at entry %d, offset %d; the log holds (%d, %d] up to offset %d, the newest snapshot is at %d",
 			ErrOutOfRange, s.Index, s.Offset, head.index, tail.index, tail.offset, newest.Index)
 	}
 	return l.timed(func() error {

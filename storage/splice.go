@@ -8,13 +8,16 @@ import (
 	"slices"
 )
 
-// Remains are the bytes of a corrupt entry, for Splice: the seed of its segment (u32), and its frame.
+// This file rebuilds an entry that is corrupt on every replica, if the copies are corrupt in different places. Each
+// replica sends the Remains of its copy, and Splice combines their good parts until the checksum matches.
+
+// Remains are the bytes of a corrupt entry: the seed of its segment (u32), followed by its frame.
 type Remains []byte
 
 const seedBytes = 4
 
-// Remains returns what is left of a corrupt entry; nil if it is not corrupt, or if its header cannot be found.
-// If the header makes no sense, it comes alone.
+// Remains returns the bytes of the corrupt entry i; nil if it is not corrupt, or if its header cannot be found. If the
+// header is invalid, or the payload cannot be read, the result has only the seed and the header.
 func (l *Log) Remains(i Index) Remains {
 	_, err := l.Entry(i)
 	damage, corrupt := errors.AsType[*CorruptError](err)
@@ -35,7 +38,8 @@ func (l *Log) Remains(i Index) Remains {
 	scan := s.scanner(end)
 	seed := binary.LittleEndian.AppendUint32(nil, s.seed)
 	var header Remains
-	if b, err := scan.bytes(damage.Position, frameBytes); err == nil && i == damage.FirstIndex && !allZero(b) {
+	b, err := scan.bytes(damage.Position, frameBytes)
+	if err == nil && i == damage.FirstIndex && !allZero(b) {
 		header = slices.Concat(seed, b)
 	}
 	for pos := damage.Position; ; {
@@ -57,8 +61,9 @@ func (l *Log) Remains(i Index) Remains {
 
 const (
 	maxRemains = 4 << 20
-	// Splice tries each of spliceCopies for each of splicePieces. With 243 attempts, the checksum accepts a wrong one
-	// less than once in ten million entries, and each batch has its own checksum too.
+	// Splice cuts the payload into at most splicePieces pieces, and tries each of at most spliceCopies copies for each
+	// piece: 3^5 = 243 combinations. So the checksum accepts a wrong combination less than once in ten million entries,
+	// and each batch has its own checksum too.
 	spliceCopies = 3
 	splicePieces = 5
 )
@@ -83,15 +88,19 @@ func (r Remains) Splice(others []Remains) (Entry, bool) {
 		}
 	}
 	out := slices.Clone(r)
+	// try fills the pieces between cuts with each combination of the copies, until out matches the checksum.
 	var try func(cuts []int) bool
 	try = func(cuts []int) bool {
 		if len(cuts) == 1 {
 			return f.verify(out[seedBytes:], seed)
 		}
-		return slices.ContainsFunc(copies, func(c []byte) bool {
+		for _, c := range copies {
 			copy(out[head+cuts[0]:], c[cuts[0]:cuts[1]])
-			return try(cuts[1:])
-		})
+			if try(cuts[1:]) {
+				return true
+			}
+		}
+		return false
 	}
 	if !try(cutsBetweenDifferences(copies)) {
 		return Entry{}, false
@@ -99,8 +108,11 @@ func (r Remains) Splice(others []Remains) (Entry, bool) {
 	return f.entry(out[head:][:f.length]), true
 }
 
-// Resembles reports whether e has the index, term and shape of r, and its time or payload. For another entry to do so,
-// the corruption must have turned the term into exactly that of e. If these fields are corrupt, the checksum decides.
+// Resembles reports whether r is a corrupt copy of e.
+//
+// If r's header has the index, term, type, offsets and length of e, then the time or the payload must match too. A copy
+// of another entry passes this test only if the corruption has turned its term into exactly that of e. If the header
+// differs, it may be the corrupt part. Then e must match the checksum in r.
 func (r Remains) Resembles(e Entry) bool {
 	if len(r) < seedBytes+frameBytes {
 		return false
@@ -116,11 +128,13 @@ func (r Remains) Resembles(e Entry) bool {
 	if f == want {
 		return f.time == e.Time || bytes.HasPrefix(r[seedBytes+frameBytes:], e.Payload)
 	}
+	// encode is called only to compute want.crc.
 	want.encode(make([]byte, frameBytes), binary.LittleEndian.Uint32(r), e.Payload)
 	return want.crc == f.crc
 }
 
-// cutsBetweenDifferences returns the edges of the pieces: both ends, and the longest runs in which the copies agree.
+// cutsBetweenDifferences returns the positions at which Splice cuts the copies into pieces: both ends, and the end of
+// each of the longest runs in which all copies agree.
 func cutsBetweenDifferences(copies [][]byte) []int {
 	type run struct{ end, length int }
 	var runs []run
@@ -128,7 +142,7 @@ func cutsBetweenDifferences(copies [][]byte) []int {
 	for i, b := range copies[0] {
 		if slices.ContainsFunc(copies[1:], func(c []byte) bool { return c[i] != b }) {
 			if last >= 0 && i > last+1 {
-				runs = append(runs, run{i, i - last})
+				runs = append(runs, run{end: i, length: i - last})
 			}
 			last = i
 		}

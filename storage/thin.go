@@ -5,10 +5,9 @@ import (
 	"math"
 )
 
-// thinWriter writes a segment that will take the place of others: a compacted one, or one that was damaged and is whole
-// again. The log does not know the file until the manifest lists it. If the node crashes before that, the next Open
-// removes the file.
-type thinWriter struct {
+// segmentWriter writes a sealed segment in one go, for compaction, repair or an import. The file is not part of the log
+// until the manifest lists it. If the node crashes before that, the next Open removes the file.
+type segmentWriter struct {
 	log     *Log
 	segment *segment
 	wait    func(bytes int64) error // Rewriting.Pause; may be nil
@@ -19,17 +18,17 @@ type thinWriter struct {
 	passed  int64 // bytes read and written since the last call of wait
 }
 
-// thinChunk is how many bytes are written and synced at a time. A large sync at the end would hold up the syncs of
+// rewriteChunk is how many bytes are written and synced at a time. A large sync at the end would hold up the syncs of
 // publishers.
-const thinChunk = 1 << 20
+const rewriteChunk = 1 << 20
 
-// newThinWriter creates the file of a segment that begins after the entry at before.
-func (l *Log) newThinWriter(before mark, wait func(int64) error) (*thinWriter, error) {
-	w, err := l.newWholeWriter(segmentMeta{
-		first:  before.index + 1,
-		base:   before.offset,
-		before: before.term,
-		thin:   true,
+// newCompactedWriter creates the file of a compacted segment that begins after the entry at before.
+func (l *Log) newCompactedWriter(before mark, wait func(int64) error) (*segmentWriter, error) {
+	w, err := l.newSegmentWriter(segmentMeta{
+		first:     before.index + 1,
+		base:      before.offset,
+		before:    before.term,
+		compacted: true,
 	}, wait)
 	if err == nil {
 		sealVersion(w.buffer, magicSegment, settledVersion)
@@ -37,36 +36,36 @@ func (l *Log) newThinWriter(before mark, wait func(int64) error) (*thinWriter, e
 	return w, err
 }
 
-// newWholeWriter creates the file of a segment with the beginning that meta describes. If meta.thin is not set, the
-// segment holds whole entries.
-func (l *Log) newWholeWriter(meta segmentMeta, wait func(int64) error) (*thinWriter, error) {
-	w := &thinWriter{log: l, wait: wait}
+// newSegmentWriter creates the file of a segment with the beginning that meta describes. Unless meta.compacted is set,
+// the segment holds complete entries without gaps.
+func (l *Log) newSegmentWriter(meta segmentMeta, wait func(int64) error) (*segmentWriter, error) {
+	w := &segmentWriter{log: l, wait: wait}
 	if err := w.create(meta); err != nil {
 		return nil, err
 	}
 	w.at = w.segment.beginning()
-	w.buffer = make([]byte, headerBytes, thinChunk+thinChunk/4)
+	w.buffer = make([]byte, headerBytes, rewriteChunk+rewriteChunk/4)
 	w.segment.id.encodeHeader(w.buffer)
 	return w, nil
 }
 
 // create creates the file. It first commits that the file's number is taken: if Open finds an unknown segment with a
 // number that is still free, it takes the manifest for an old one.
-func (w *thinWriter) create(meta segmentMeta) error {
+func (w *segmentWriter) create(meta segmentMeta) error {
 	l := w.log
 	if err := l.beginWrite(); err != nil {
 		return err
 	}
 	defer l.writeMu.Unlock()
 	w.segment = l.newSegment(segmentMeta{
-		id:      l.manifest.nextFile,
-		salt:    newSalt(),
-		first:   meta.first,
-		base:    meta.base,
-		before:  meta.before,
-		maxTime: math.MinInt64,
-		sealed:  true,
-		thin:    meta.thin,
+		id:        l.manifest.nextFile,
+		salt:      newSalt(),
+		first:     meta.first,
+		base:      meta.base,
+		before:    meta.before,
+		maxTime:   math.MinInt64,
+		sealed:    true,
+		compacted: meta.compacted,
 	})
 	return l.timed(func() error {
 		err := l.commitManifest(func(m *manifest) { m.nextFile++ })
@@ -82,7 +81,7 @@ func (w *thinWriter) create(meta segmentMeta) error {
 }
 
 // add appends e, or a part of an entry. It must not begin before the end of the last one.
-func (w *thinWriter) add(e Entry) error {
+func (w *segmentWriter) add(e Entry) error {
 	if e.Index < w.at.index || e.Base < w.at.offset {
 		panic(fmt.Sprintf("storage: entry %d at offset %d is added to a segment that ends at entry %d and offset %d",
 			e.Index, e.Base, w.at.index, w.at.offset))
@@ -103,33 +102,35 @@ func (w *thinWriter) add(e Entry) error {
 	}
 	var head [frameBytes]byte
 	f.encode(head[:], w.segment.seed, e.Payload)
-	w.buffer = append(append(append(w.buffer, head[:]...), e.Payload...), zeroPad[:padding(len(e.Payload))]...)
+	w.buffer = append(w.buffer, head[:]...)
+	w.buffer = append(w.buffer, e.Payload...)
+	w.buffer = append(w.buffer, zeroPad[:padding(len(e.Payload))]...)
 	w.index.add(e.Index, e.Base, e.Time, e.Records, w.at.position)
 	if e.Records > 0 {
 		w.segment.meta.maxTime = max(w.segment.meta.maxTime, e.Time)
 	}
 	w.at = mark{position: w.at.position + f.size(), index: e.Index, term: e.Term, offset: f.end(), crc: f.crc}
-	if len(w.buffer) >= thinChunk {
+	if len(w.buffer) >= rewriteChunk {
 		return w.flush()
 	}
 	return nil
 }
 
-// addBytes appends bytes that are no good frame.
-func (w *thinWriter) addBytes(b []byte) error {
+// addBytes appends raw bytes, such as those of a damaged range.
+func (w *segmentWriter) addBytes(b []byte) error {
 	if w.at.position+int64(len(b))+frameBytes > maxSegmentBytes {
 		return fmt.Errorf("%w: the segment would exceed %d bytes", ErrTooLarge, int64(maxSegmentBytes))
 	}
 	w.buffer = append(w.buffer, b...)
 	w.at.position += int64(len(b))
-	if len(w.buffer) >= thinChunk {
+	if len(w.buffer) >= rewriteChunk {
 		return w.flush()
 	}
 	return nil
 }
 
 // fillUp appends zeros up to a position.
-func (w *thinWriter) fillUp(to int64) error {
+func (w *segmentWriter) fillUp(to int64) error {
 	for w.at.position < to {
 		if err := w.addBytes(zeros[:min(int64(len(zeros)), to-w.at.position)]); err != nil {
 			return err
@@ -139,7 +140,7 @@ func (w *thinWriter) fillUp(to int64) error {
 }
 
 // flush writes the buffer durably.
-func (w *thinWriter) flush() error {
+func (w *segmentWriter) flush() error {
 	if _, err := w.file.WriteAt(w.buffer, w.at.position-int64(len(w.buffer))); err != nil {
 		return fmt.Errorf("storage: write %s: %w", w.segment.name(), err)
 	}
@@ -152,9 +153,9 @@ func (w *thinWriter) flush() error {
 }
 
 // pause counts bytes that were read or written. From time to time it lets the caller wait.
-func (w *thinWriter) pause(bytes int64) error {
+func (w *segmentWriter) pause(bytes int64) error {
 	w.passed += bytes
-	if w.passed < thinChunk {
+	if w.passed < rewriteChunk {
 		return nil
 	}
 	w.log.mu.RLock()
@@ -172,7 +173,7 @@ func (w *thinWriter) pause(bytes int64) error {
 }
 
 // finish ends a compacted segment at end and makes the file and its name durable.
-func (w *thinWriter) finish(end mark) error {
+func (w *segmentWriter) finish(end mark) error {
 	if err := w.add(Entry{Index: end.index, Term: end.term, Base: end.offset}); err != nil {
 		return err
 	}
@@ -180,10 +181,11 @@ func (w *thinWriter) finish(end mark) error {
 }
 
 // end ends the segment here and makes the file and its name durable.
-func (w *thinWriter) end() error {
+func (w *segmentWriter) end() error {
 	w.segment.meta.end = w.at
 	size := roundUp(w.at.position, indexBlock)
-	w.segment.meta.capacity = max(size, w.log.nextCapacity(0, true)) // the next segment will have about this size
+	// The log's next segment will have about this capacity.
+	w.segment.meta.capacity = max(size, w.log.firstCapacity())
 	w.at.position = size
 	w.buffer = append(w.buffer, make([]byte, w.at.position-w.segment.meta.end.position)...)
 	if err := w.flush(); err != nil {
@@ -198,12 +200,12 @@ func (w *thinWriter) end() error {
 }
 
 // writeIndex writes the index of the finished segment.
-func (w *thinWriter) writeIndex() {
+func (w *segmentWriter) writeIndex() {
 	w.segment.writeIndex(encodeIndex(w.segment.id.id, w.segment.seed, w.index.items))
 }
 
 // discard removes the file. If that fails, the next Open does it.
-func (w *thinWriter) discard() {
+func (w *segmentWriter) discard() {
 	if w.file != nil {
 		_ = w.file.Close()
 	}

@@ -13,11 +13,17 @@ import "fmt"
 //   - ErrPinned: a snapshot includes an entry to be removed
 //   - *CorruptError: the entry before from is damaged and there is no snapshot
 //     at that entry, so the log would not know the term of its last entry
-func (l *Log) TruncateSuffix(from Index) error { return l.truncateSuffix(from, false) }
+func (l *Log) TruncateSuffix(from Index) error {
+	const belowStart = false
+	return l.truncateSuffix(from, belowStart)
+}
 
-// Rewind is TruncateSuffix for committed entries that the caller fetches again. If it removes entries below the log start,
-// the log start moves back to the new end.
-func (l *Log) Rewind(from Index) error { return l.truncateSuffix(from, true) }
+// Rewind removes the entry at index from and all later ones, so that the caller can fetch them again. Unlike
+// TruncateSuffix, it may remove entries below the log start, which then moves back to the new end.
+func (l *Log) Rewind(from Index) error {
+	const belowStart = true
+	return l.truncateSuffix(from, belowStart)
+}
 
 func (l *Log) truncateSuffix(from Index, belowStart bool) error {
 	if err := l.beginWrite(); err != nil {
@@ -96,7 +102,7 @@ func (l *Log) cut(keep int, end mark) error {
 	active := l.activeLocked()
 	wasActive := active != nil && keep == len(l.segments)
 	// Removed entries stay in the file, as old bytes.
-	leaves := keep > 0 && end.position < l.endLocked(l.segments[keep-1]).position
+	leavesOldBytes := keep > 0 && end.position < l.endLocked(l.segments[keep-1]).position
 	index := l.index
 	if wasActive {
 		index = l.index.clone()
@@ -110,7 +116,7 @@ func (l *Log) cut(keep int, end mark) error {
 			last := &m.segments[keep-1]
 			last.sealed = true
 			last.end = end
-			last.reused = last.reused || leaves
+			last.reused = last.reused || leavesOldBytes
 			if wasActive {
 				last.maxTime = index.maxTime
 			}
@@ -127,7 +133,7 @@ func (l *Log) cut(keep int, end mark) error {
 		s.meta.sealed = true
 		s.meta.end = end
 		s.meta.maxTime = l.manifest.segments[keep-1].maxTime
-		if leaves {
+		if leavesOldBytes {
 			s.meta.reused = true
 			s.oldBytes.Store(true)
 		}
@@ -135,7 +141,7 @@ func (l *Log) cut(keep int, end mark) error {
 	l.countSealedLocked()
 	l.seals++
 	l.tail = end
-	l.index = newDense(end.index + 1)
+	l.index = newDenseIndex(end.index + 1)
 	l.commit = min(l.commit, end.index)
 	l.start = min(l.start, end.offset)
 	l.hot.truncate(end.index + 1)
@@ -144,8 +150,8 @@ func (l *Log) cut(keep int, end mark) error {
 	if wasActive {
 		active.writeIndex(encodeIndex(active.id.id, active.seed, index.sparse()))
 	}
-	if active != nil { // the writer's own reference
-		active.release() // the writer's hold
+	if active != nil {
+		active.release() // the writer's own reference
 	}
 	l.drop(dropped)
 	return nil
@@ -203,7 +209,7 @@ func (l *Log) reset(s *Snapshot) error {
 	l.tail = head
 	l.start = s.Offset
 	l.commit = s.Index
-	l.index = newDense(s.Index + 1)
+	l.index = newDenseIndex(s.Index + 1)
 	l.hot.clear()
 	l.generation++
 	l.mu.Unlock()

@@ -14,6 +14,10 @@ import (
 //
 // Such an append is durable in the WAL, and stays in memory until a checkpoint writes it to its segment. Appends never
 // wait for room: while the WAL is full or not started, a log syncs its own segment. The files exist from Start to Close.
+//
+// The WAL has two files that take turns. A "lap" is one pass through a file, from its start: a generation of its
+// records. While appends go to the active file, a checkpoint flushes the records of the older file and frees it.
+//
 // After a crash, ReplayWAL must run before any log is opened. A WAL is safe for concurrent use.
 type WAL struct {
 	cfg    WALConfig
@@ -23,13 +27,13 @@ type WAL struct {
 	syncs, checkpoints, overflows, buffered, bytes atomic.Int64 // see WALStats
 
 	// The order of the locks is checkpointing, writeBuffer.changing, writing, mu.
-	checkpointing sync.Mutex // guards note, and the older file unless that is free
-	note          File
+	checkpointing sync.Mutex // guards note, and also the older file while it is not free
+	note          File       // the file WALNote, which records how far the WAL had got
 	id            uint32
 
 	writing       sync.Mutex // held during a write and its sync; guards the fields up to mu
 	active, older *walFile
-	free          bool // older is ready for the next lap
+	free          bool // the older file has had its checkpoint, and is ready for the next lap
 	scratch       []byte
 	receipts      recentReceipts
 
@@ -49,8 +53,8 @@ type WALConfig struct {
 	// in memory as the files have. Default 32 MiB; from 16 KiB to 128 MiB. Smaller files need more checkpoints.
 	FileBytes int64
 
-	// Mark durably stores the id of the WAL, where it keeps out programs that do not know a WAL. 0 removes the mark.
-	// Required.
+	// Mark durably stores the id of the WAL in a place that makes programs without WAL support refuse the data. An id
+	// of 0 removes the mark. Required.
 	Mark func(id uint32) error
 
 	// Space is asked before the files are created or grow. Default: there is always room.
@@ -62,7 +66,7 @@ type WALConfig struct {
 
 // WALStats describes a WAL.
 type WALStats struct {
-	Syncs       int64 // that appends have waited for
+	Syncs       int64 // syncs that appends have waited for
 	Checkpoints int64
 	Overflows   int64 // appends that found the WAL full
 	Buffered    int64 // bytes that are not in their segments yet
@@ -82,13 +86,26 @@ var errNoRoom = errors.New("storage: no room for the write-ahead log")
 
 // NewWAL returns a WAL that is not started.
 func NewWAL(cfg WALConfig) *WAL {
-	cfg.FileBytes = roundUp(min(max(cmp.Or(cfg.FileBytes, 32<<20), 4*walBlock), maxWALBytes), walBlock)
-	return &WAL{cfg: cfg, id: uint32(newSalt()) | 1, wake: make(chan struct{}, 1), stop: make(chan struct{})}
+	const defaultBytes, minBytes = 32 << 20, 4 * walBlock
+	fileBytes := cmp.Or(cfg.FileBytes, defaultBytes)
+	cfg.FileBytes = roundUp(min(max(fileBytes, minBytes), maxWALBytes), walBlock)
+	return &WAL{
+		cfg:  cfg,
+		id:   uint32(newSalt()) | 1, // never 0, which means that there is no WAL
+		wake: make(chan struct{}, 1),
+		stop: make(chan struct{}),
+	}
 }
 
 // Stats returns the current figures. It does not block.
 func (w *WAL) Stats() WALStats {
-	return WALStats{w.syncs.Load(), w.checkpoints.Load(), w.overflows.Load(), w.buffered.Load(), w.bytes.Load()}
+	return WALStats{
+		Syncs:       w.syncs.Load(),
+		Checkpoints: w.checkpoints.Load(),
+		Overflows:   w.overflows.Load(),
+		Buffered:    w.buffered.Load(),
+		Bytes:       w.bytes.Load(),
+	}
 }
 
 func (w *WAL) running() bool { return w != nil && w.on.Load() }
@@ -123,6 +140,8 @@ func (w *WAL) append(s *segment, r walRecord) error {
 	return b.err
 }
 
+// writeLocked writes and syncs a batch. If the active file is full, it switches to the other one, or returns errNoRoom
+// if that is not free yet. The caller holds w.writing.
 func (w *WAL) writeLocked(b *walBatch) error {
 	if err := w.failed.Load(); err != nil {
 		return err

@@ -13,15 +13,15 @@ import (
 const (
 	// smallWrite is the size from which a write goes directly to its segment. Writing it twice would cost more than a sync.
 	smallWrite = 64 << 10
-	// mostBuffered limits the buffer of one segment, because its appends wait while it is flushed.
-	mostBuffered = 512 << 10
+	// maxBuffered limits the buffer of one segment, because its appends wait while it is flushed.
+	maxBuffered = 512 << 10
 )
 
 // errDiskFull means that a flush found no space. It has lost nothing, and can be repeated.
 var errDiskFull = errors.New("storage: a checkpoint needs free disk space")
 
-// writeBuffer has the last frames of an active segment, which are durable only in the WAL. The segment's file gets them
-// in one write, directly before a sync. So the file never needs to keep its descriptor.
+// writeBuffer holds the last frames of an active segment, which are durable only in the WAL. A flush writes them to the
+// segment's file and syncs it at once. So the file never has unsynced writes, and may give up its descriptor.
 //
 // The writer flushes the buffer before it changes the file or the manifest. While the buffer has frames, changing
 // guards segment.ready.
@@ -35,13 +35,13 @@ type writeBuffer struct {
 	frames overlay
 }
 
-// overlay is bytes that take the place of those at [from, end) in a file. They never change.
+// overlay holds bytes that replace the range [from, end) of a file for readers. The bytes never change.
 type overlay struct {
 	from, end int64
 	pieces    [][]byte
 }
 
-// readAt reads from file as if it had the bytes.
+// readAt reads from file, with the bytes of the overlay in place of the file's own.
 func (o overlay) readAt(file io.ReaderAt, b []byte, pos int64) (n int, err error) {
 	end := pos + int64(len(b))
 	if pos < o.from || end > o.end {
@@ -75,6 +75,7 @@ func (s *segment) ReadAt(b []byte, pos int64) (int, error) {
 	return frames.readAt(s.file, b, pos)
 }
 
+// set replaces the buffered frames, and updates the WAL's count of buffered bytes.
 func (b *writeBuffer) set(frames overlay) {
 	b.log.cfg.WAL.buffered.Add(frames.end - frames.from - (b.frames.end - b.frames.from))
 	b.mu.Lock()
@@ -98,7 +99,7 @@ func (l *Log) writeAhead(s *segment, pos int64, last mark) error {
 		l.nextStep()
 	}
 	defer b.changing.Unlock()
-	if b.failed != nil || b.frames.end-b.frames.from >= mostBuffered {
+	if b.failed != nil || b.frames.end-b.frames.from >= maxBuffered {
 		if err := s.flushLocked(); err != nil {
 			return err
 		}
@@ -116,7 +117,7 @@ func (l *Log) writeAhead(s *segment, pos int64, last mark) error {
 		return err
 	}
 	b.log = l
-	b.set(overlay{r.flushed, r.end(), append(b.frames.pieces, r.frames)})
+	b.set(overlay{from: r.flushed, end: r.end(), pieces: append(b.frames.pieces, r.frames)})
 	return nil
 }
 

@@ -9,17 +9,20 @@ import (
 	"time"
 )
 
+// A checkpoint flushes the records of one WAL file to their segments, so that the file can be reused. A "lap" is one
+// use of a file, from its first write to that checkpoint. The two files take turns, so a file's laps are n, n+2, ...
+
 const (
 	// A lap ends when its file is full, after walIdle without a write, or after longestLap.
 	walIdle    = 250 * time.Millisecond
 	longestLap = 30 * time.Second
-	// eraseEvery bounds how long the files have copies of records that have expired. Short laps never overwrite them.
+	// eraseEvery bounds how long the files keep copies of expired records. Short laps never overwrite these copies.
 	eraseEvery = 10 * time.Minute
 
-	// filesPerFlusher is for how many segments a checkpoint runs one sync at a time, up to mostFlushers. Acks queue behind
-	// these syncs at the disk.
+	// A checkpoint flushes with one goroutine, and one more for every filesPerFlusher segments, up to maxFlushers. It
+	// uses so few because acks queue behind these syncs at the disk.
 	filesPerFlusher = 1024
-	mostFlushers    = 8
+	maxFlushers     = 8
 )
 
 // run makes checkpoints until Close.
@@ -29,65 +32,79 @@ func (w *WAL) run() {
 	defer erase.Stop()
 	var tick <-chan time.Time // nil while the WAL is empty
 	began := time.Now()
-	for syncs := int64(0); w.failed.Load() == nil; syncs = w.syncs.Load() {
-		due := false
+	syncs := int64(0) // w.syncs at the end of the previous round
+	for w.failed.Load() == nil {
+		const eraseOld = false
+		due := false // the active lap must end
 		select {
 		case <-w.stop:
 			return
 		case <-w.wake:
 			began = time.Now()
 		case <-erase.C:
-			_ = w.Erase() // as for the checkpoint below
+			_ = w.Erase() // errors are handled as for the checkpoint below
 		case <-tick:
-			due = w.syncs.Load() == syncs || time.Since(began) >= longestLap
+			idle := w.syncs.Load() == syncs
+			due = idle || time.Since(began) >= longestLap
 		}
 		w.checkpointing.Lock()
-		_ = w.checkpoint(due, false) // fail has reported the error, or the disk is full and the next tick tries again
+		// An error was reported by fail, or means that the disk is full. Then the next tick tries again.
+		_ = w.checkpoint(due, eraseOld)
 		tick = nil
-		if w.any(hasRecords) {
+		if w.anyFile(hasRecords) {
 			tick = time.After(walIdle)
 		}
 		w.checkpointing.Unlock()
+		syncs = w.syncs.Load()
 	}
 }
 
 func hasRecords(f *walFile) bool { return len(f.segments) > 0 }
 
-// any reports whether is holds for one of the files. The caller holds checkpointing.
-func (w *WAL) any(is func(*walFile) bool) bool {
+// anyFile reports whether match returns true for one of the two files. The caller holds w.checkpointing.
+func (w *WAL) anyFile(match func(*walFile) bool) bool {
 	w.writing.Lock()
 	defer w.writing.Unlock()
-	return is(w.active) || is(w.older)
+	return match(w.active) || match(w.older)
 }
 
 // Checkpoint writes all records that the WAL has now to their segments.
-func (w *WAL) Checkpoint() error { return w.empty(hasRecords, false) }
-
-// Erase is Checkpoint, and also destroys the bytes of these and all earlier records in the WAL's files.
-func (w *WAL) Erase() error {
-	return w.empty(func(f *walFile) bool { return f.used > walBlock }, true)
+func (w *WAL) Checkpoint() error {
+	const erase = false
+	return w.checkpointWhile(hasRecords, erase)
 }
 
-// forget makes sure that no record names the partition. So a replay knows that a log which it cannot find is lost.
+// Erase writes all records to their segments, and then destroys these and all earlier records in the WAL's files.
+func (w *WAL) Erase() error {
+	const erase = true
+	wasWritten := func(f *walFile) bool { return f.used > walBlock }
+	return w.checkpointWhile(wasWritten, erase)
+}
+
+// forget makes checkpoints until the WAL has no record of a partition that is being removed. So if a replay finds
+// records without their log, it knows that the log was lost.
 func (w *WAL) forget(partition uint64) error {
-	err := w.empty(func(f *walFile) bool {
+	const erase = false
+	hasPartition := func(f *walFile) bool {
 		return slices.ContainsFunc(f.segments, func(s *segment) bool { return s.id.partition == partition })
-	}, false)
+	}
+	err := w.checkpointWhile(hasPartition, erase)
 	if err != nil || !w.running() {
 		return err
 	}
 	return w.syncNote()
 }
 
-// empty makes checkpoints until both files have had one, or neither needs one.
-func (w *WAL) empty(needs func(*walFile) bool, erase bool) error {
+// checkpointWhile makes checkpoints as long as needs returns true for a file, but at most one for each file.
+func (w *WAL) checkpointWhile(needs func(*walFile) bool, erase bool) error {
 	if !w.running() {
 		return nil
 	}
 	w.checkpointing.Lock()
 	defer w.checkpointing.Unlock()
-	for n := 0; n < 2 && w.running() && w.any(needs); n++ {
-		if err := w.checkpoint(true, erase); err != nil {
+	const endLap = true
+	for n := 0; n < 2 && w.running() && w.anyFile(needs); n++ {
+		if err := w.checkpoint(endLap, erase); err != nil {
 			return err
 		}
 	}
@@ -97,8 +114,8 @@ func (w *WAL) empty(needs func(*walFile) bool, erase bool) error {
 	return nil
 }
 
-// checkpoint frees the older file. If that is free and endLap is set, it frees the active one. The caller holds
-// checkpointing.
+// checkpoint flushes and frees the older file. If that is free already and endLap is set, the files first change roles,
+// so that the active lap is flushed. erase also overwrites the flushed records. The caller holds w.checkpointing.
 func (w *WAL) checkpoint(endLap, erase bool) error {
 	w.writing.Lock()
 	if endLap {
@@ -108,7 +125,7 @@ func (w *WAL) checkpoint(endLap, erase bool) error {
 	free := w.free
 	w.writing.Unlock()
 	if free {
-		_ = w.noteEnd() // the next checkpoint reports a lasting error
+		_ = w.writeNote() // the next checkpoint reports a lasting error
 		return nil
 	}
 	if err := w.flush(f.segments); err != nil {
@@ -130,7 +147,7 @@ func (w *WAL) flush(segments []*segment) error {
 	if err := w.failed.Load(); err != nil {
 		return err
 	}
-	return inParallel(segments, min(1+len(segments)/filesPerFlusher, mostFlushers), func(s *segment) error {
+	return inParallel(segments, min(1+len(segments)/filesPerFlusher, maxFlushers), func(s *segment) error {
 		err := s.flush()
 		if err != nil && !errors.Is(err, errDiskFull) {
 			return w.fail("checkpoint of "+s.name(), err)
@@ -142,10 +159,11 @@ func (w *WAL) flush(segments []*segment) error {
 // prepare makes a file whose records are in the segments ready for its next lap.
 func (w *WAL) prepare(f *walFile, erase bool) error {
 	size := f.nextSize()
-	if err := f.begin(f.lap + 2); err != nil {
+	nextLap := f.lap + 2 // the other file has the lap between
+	if err := f.begin(nextLap); err != nil {
 		return err
 	}
-	if err := w.noteEnd(); err != nil {
+	if err := w.writeNote(); err != nil {
 		return err
 	}
 	if erase {

@@ -11,7 +11,7 @@ const (
 	// walStep is the first size of a file. It is also how much is written between two syncs while a file grows or is
 	// erased, so that other syncs never wait long.
 	walStep = 1 << 20
-	// walGrowth is the largest factor by which a file grows after a lap has filled it.
+	// walGrowth is the largest factor by which a file grows after a lap (one pass through the file) has filled it.
 	walGrowth = 8
 	// lapPerLog is how long a lap should last for each log that writes. Checkpoints then need 100 syncs a second.
 	lapPerLog = 10 * time.Millisecond
@@ -19,8 +19,8 @@ const (
 
 // Space manages the free space of a file system.
 type Space interface {
-	// Reserve reports whether that many bytes may be used for a file that only saves time. Release follows with the same
-	// number when the bytes are used, or will not be.
+	// Reserve reports whether that many bytes may be used for a file that is only an optimization. After a successful
+	// Reserve, the caller calls Release with the same number, once it has written the bytes or has given up.
 	Reserve(bytes int64) bool
 	Release(bytes int64)
 }
@@ -32,11 +32,11 @@ type walFile struct {
 	seed     uint32
 	size     int64
 	lap      uint64
-	end      int64         // of this lap
+	end      int64         // the position of the next write in this lap
 	used     int64         // the end of the longest lap since the file was erased
 	refused  int64         // the largest write that did not fit
 	began    time.Time     // the first write of this lap
-	filledIn time.Duration // from then until a write did not fit; 0 if all did
+	filledIn time.Duration // the time from began until a write did not fit; 0 if all writes did
 	segments []*segment    // with records in this lap
 }
 
@@ -49,7 +49,9 @@ func (f *walFile) nextSize() int64 {
 	}
 	logs := int64(len(f.segments))
 	factor := min(float64(logs)*float64(lapPerLog)/float64(f.filledIn), walGrowth)
-	return max(f.size, roundUp(max(min(int64(factor*float64(f.size)), logs*mostBuffered), 2*f.refused), walStep))
+	wanted := min(int64(factor*float64(f.size)), logs*maxBuffered)
+	wanted = max(wanted, 2*f.refused)
+	return max(f.size, roundUp(wanted, walStep))
 }
 
 // write durably adds sectors to the lap.
@@ -78,7 +80,8 @@ func (f *walFile) begin(lap uint64) error {
 // blank durably fills [pos, end) with unused sectors. It returns errNoRoom if the disk is full.
 func (f *walFile) blank(pos, end int64) error {
 	// The page cache keeps pieces as large as the writes that made them, and a later write pays for its whole piece.
-	for block := make([]byte, walBlock); pos < end; {
+	block := make([]byte, walBlock)
+	for pos < end {
 		sealSectors(block, f.seed, 0, pos)
 		if _, err := f.file.WriteAt(block, pos); errors.Is(err, syscall.ENOSPC) {
 			return errNoRoom
@@ -124,7 +127,7 @@ func (w *WAL) start() (err error) {
 	w.checkpointing.Lock()
 	defer w.checkpointing.Unlock()
 	fsys := w.cfg.FS
-	if err := removeWAL(fsys, w.cfg.Mark); err != nil { // of an earlier attempt
+	if err := removeWAL(fsys, w.cfg.Mark); err != nil { // the files of an earlier attempt
 		return err
 	}
 	w.active = &walFile{lap: firstLap}
@@ -159,7 +162,7 @@ func (w *WAL) start() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(w.noteEnd(), w.note.Sync(), fsys.SyncDir(".")); err != nil {
+	if err := errors.Join(w.writeNote(), w.note.Sync(), fsys.SyncDir(".")); err != nil {
 		return err
 	}
 	if err := w.cfg.Mark(w.id); err != nil {
@@ -170,21 +173,22 @@ func (w *WAL) start() (err error) {
 	return nil
 }
 
-// noteEnd notes how far the earlier of the two laps is durable. It does not sync the note: with an older one, a replay
-// notices less, and may repeat a lap that is in the segments. The caller holds checkpointing.
-func (w *WAL) noteEnd() error {
+// writeNote records in the file WALNote how far the earlier of the two laps is durable. It does not sync the file. An
+// outdated note only makes a replay detect fewer losses, or repeat a lap that is already in the segments. The caller
+// holds w.checkpointing.
+func (w *WAL) writeNote() error {
 	w.writing.Lock()
 	f := w.active
 	if w.older.lap < f.lap {
 		f = w.older
 	}
-	note := walNote{w.id, f.lap, uint32(f.end / walBlock)}
+	note := walNote{ID: w.id, Lap: f.lap, Blocks: uint32(f.end / walBlock)}
 	w.writing.Unlock()
 	_, err := w.note.WriteAt(note.encode(), 0)
 	return err
 }
 
-// syncNote makes sure that no replay repeats a lap that is over, even if the first block of its file is lost.
+// syncNote syncs the file WALNote. Then no replay repeats a finished lap, even if the first block of its file is lost.
 func (w *WAL) syncNote() error {
 	w.checkpointing.Lock()
 	defer w.checkpointing.Unlock()

@@ -38,7 +38,8 @@ import (
 // receipts for earlier writes (wal_receipt.go).
 const (
 	walDir = "wal"
-	// WALNote is the file without which ReplayWAL accepts that records are lost.
+	// WALNote is the file that records how far the WAL had got. An operator deletes it to make ReplayWAL accept that
+	// records are lost.
 	WALNote  = "checkpoint.seen"
 	magicWAL = "TWWALNTE"
 
@@ -83,7 +84,7 @@ func (r *walRecord) appendItem(b []byte) []byte {
 	return b
 }
 
-// decodeItem returns a record without its frames, and their length, which may be up to room.
+// decodeItem returns a record without its frames, and the length of the frames. It fails if that exceeds room.
 func decodeItem(item []byte, room int) (r walRecord, length int, ok bool) {
 	le := binary.LittleEndian
 	r = walRecord{
@@ -185,9 +186,15 @@ func decodeSectors(b []byte, seed uint32) *walImage {
 	im := &walImage{tags: make([]sectorTag, len(b)/sectorBytes), content: b[:0]}
 	for i := range im.tags {
 		s := b[i*sectorBytes:][:sectorBytes]
-		t := sectorTag{le.Uint64(s[4:]), int(le.Uint16(s[12:])), int(le.Uint16(s[14:])), true}
-		if block := i / blockSectors; t.first <= block && block < t.first+t.blocks &&
-			le.Uint32(s) == crc32.Update(seed+uint32(i*sectorBytes), castagnoli, s[4:]) {
+		t := sectorTag{
+			lap:    le.Uint64(s[4:]),
+			first:  int(le.Uint16(s[12:])),
+			blocks: int(le.Uint16(s[14:])),
+			valid:  true,
+		}
+		block := i / blockSectors
+		withinWrite := t.first <= block && block < t.first+t.blocks
+		if withinWrite && le.Uint32(s) == crc32.Update(seed+uint32(i*sectorBytes), castagnoli, s[4:]) {
 			im.tags[i] = t
 			im.lap = max(im.lap, t.lap)
 		}
@@ -199,20 +206,23 @@ func decodeSectors(b []byte, seed uint32) *walImage {
 func (im *walImage) current(t sectorTag) bool { return t.valid && t.lap == im.lap }
 func (im *walImage) earlier(t sectorTag) bool { return t.valid && t.lap < im.lap }
 
-// has reports whether the block has a sector for which is holds.
-func (im *walImage) has(block int, is func(sectorTag) bool) bool {
-	return slices.ContainsFunc(im.tags[min(block*blockSectors, len(im.tags)):min((block+1)*blockSectors, len(im.tags))], is)
+// blockHas reports whether match returns true for a sector of the block.
+func (im *walImage) blockHas(block int, match func(sectorTag) bool) bool {
+	from := min(block*blockSectors, len(im.tags))
+	to := min((block+1)*blockSectors, len(im.tags))
+	return slices.ContainsFunc(im.tags[from:to], match)
 }
 
 func (t sectorTag) isValid() bool { return t.valid }
 
-// under returns the tags of the sectors that have the content [from, to).
-func (im *walImage) under(from, to int) []sectorTag {
+// tagsOf returns the tags of the sectors that have the content [from, to).
+func (im *walImage) tagsOf(from, to int) []sectorTag {
 	return im.tags[from/sectorContent : (to+sectorContent-1)/sectorContent]
 }
 
+// intact reports whether all sectors with the content [from, to) are valid and of the current lap.
 func (im *walImage) intact(from, to int) bool {
-	return !slices.ContainsFunc(im.under(from, to), func(t sectorTag) bool { return !im.current(t) })
+	return !slices.ContainsFunc(im.tagsOf(from, to), func(t sectorTag) bool { return !im.current(t) })
 }
 
 // writes returns the writes of the lap that have a good sector, in order.
@@ -237,7 +247,7 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 	writes := im.writes()
 	complete = true
 	for block := 1; ; {
-		receipt, confirmed := im.receipts[writeID{im.lap, block}]
+		receipt, confirmed := im.receipts[writeID{lap: im.lap, first: block}]
 		confirmed = confirmed && (block+receipt.blocks)*blockSectors <= len(im.tags)
 		var records []walRecord
 		known := false
@@ -245,14 +255,14 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 		case len(writes) > 0 && writes[0].first <= block:
 			w := writes[0]
 			from, to := w.content()
-			torn := len(writes) == 1 && to <= len(im.content) && slices.ContainsFunc(im.under(from, to), im.earlier)
+			torn := len(writes) == 1 && to <= len(im.content) && slices.ContainsFunc(im.tagsOf(from, to), im.earlier)
 			records, known = im.decodeWrite(w, torn)
 			known = known || torn
 			writes = writes[1:]
 			block = w.first + w.blocks
 		case confirmed:
 			block += receipt.blocks
-		case len(writes) == 0 && im.has(block, sectorTag.isValid):
+		case len(writes) == 0 && im.blockHas(block, sectorTag.isValid):
 			return all, complete
 		case block*blockSectors >= len(im.tags):
 			return all, false

@@ -37,10 +37,15 @@ func (h *recentReceipts) add(write sectorTag, records []walRecord) {
 	}
 	for i := range records {
 		last := &records[i].last
-		b = le.AppendUint64(le.AppendUint64(records[i].appendItem(b), uint64(last.index)), uint64(last.term))
-		b = le.AppendUint32(le.AppendUint64(b, uint64(last.offset)), last.crc)
+		b = records[i].appendItem(b)
+		b = le.AppendUint64(b, uint64(last.index))
+		b = le.AppendUint64(b, uint64(last.term))
+		b = le.AppendUint64(b, uint64(last.offset))
+		b = le.AppendUint32(b, last.crc)
 	}
-	b = le.AppendUint16(le.AppendUint16(le.AppendUint64(b, write.lap), uint16(write.first)), uint16(write.blocks))
+	b = le.AppendUint64(b, write.lap)
+	b = le.AppendUint16(b, uint16(write.first))
+	b = le.AppendUint16(b, uint16(write.blocks))
 	h.bytes = le.AppendUint32(b, uint32(len(records)))
 	h.newest = len(records)*receiptLineBytes + receiptFootBytes
 }
@@ -63,14 +68,16 @@ type receipt struct {
 	lines  []byte
 }
 
-// shareReceipts gives each image the intact receipts of all. That of a lap's last write is in the other file.
+// shareReceipts collects the intact receipts of all images, and gives them to each image. It does so because the
+// receipt for the last write of a lap is in the other file.
 func shareReceipts(images ...*walImage) {
 	le := binary.LittleEndian
 	all := make(map[writeID]receipt)
 	for _, im := range images {
 		im.receipts = all
 		for _, w := range im.writes() {
-			records, ok := im.decodeWrite(w, false)
+			const torn = false
+			records, ok := im.decodeWrite(w, torn)
 			if !ok {
 				continue
 			}
@@ -87,14 +94,15 @@ func shareReceipts(images ...*walImage) {
 					break
 				}
 				to -= int(size)
-				all[writeID{le.Uint64(foot), int(le.Uint16(foot[8:]))}] = receipt{blocks, im.content[to:][:size-receiptFootBytes]}
+				id := writeID{lap: le.Uint64(foot), first: int(le.Uint16(foot[8:]))}
+				all[id] = receipt{blocks: blocks, lines: im.content[to:][:size-receiptFootBytes]}
 			}
 		}
 	}
 }
 
-// confirm returns the records of the receipt's write. found is what decodeWrite has read of it. If that is nothing, the
-// frames are zeros.
+// confirm returns the records of the write that the receipt describes. Their frames come from found, the records that
+// decodeWrite could read. A record that is not in found gets frames of zeros, and is marked as corrupt.
 func (c receipt) confirm(found []walRecord) (records []walRecord, ok bool) {
 	le := binary.LittleEndian
 	room := c.blocks * blockSectors * sectorContent

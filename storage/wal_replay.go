@@ -31,7 +31,8 @@ type Replayed struct {
 type WALError struct {
 	Path string
 	Err  error
-	// Remove is the file without which a replay continues, and loses records; "" if there is none.
+	// Remove names the file that an operator can delete to let the replay continue and lose records; "" if there is
+	// none.
 	Remove string
 }
 
@@ -81,8 +82,8 @@ type replay struct {
 // patch restores the end of an active segment.
 type patch struct {
 	overlay
-	// size is the new length of the file. If records may be lost, it is no multiple of a block. Open takes that for a torn
-	// tail, so the doubt is as durable as the patch, whoever opens the log and whenever.
+	// size is the new length of the file. If records may be lost, size is deliberately not a multiple of a block. Open
+	// takes such a length for a torn tail, so every later Open learns of the possible loss.
 	size int64
 	// manifest, unless it is nil, records a synced end after corrupt records that have a receipt. So Open reports them as
 	// damage, and they keep their indexes and offsets.
@@ -96,7 +97,7 @@ func (p patch) apply(fsys FS, name string) error {
 	}
 	err = f.Truncate(p.size)
 	if err == nil {
-		// Even bytes that the file seems to have: after a failed sync, they may be only in the page cache.
+		// Write even the bytes that the file seems to have: after a failed sync, they may be only in the page cache.
 		_, err = f.WriteVAt(p.pieces, p.from)
 		if err == nil {
 			err = f.Sync()
@@ -113,14 +114,15 @@ func (p patch) apply(fsys FS, name string) error {
 	return writeManifest(fsys, dir, p.manifest)
 }
 
-// planReplay changes nothing.
+// planReplay reads the WAL with this id, and computes a patch for each segment that needs one. It changes no file.
 func planReplay(fsys FS, id uint32) (*replay, error) {
 	b, err := readFile(fsys, WALNote, walBlock)
-	r := &replay{fs: fsys, strict: !isMissing(err), complete: !isMissing(err), patches: make(map[string]patch)}
+	hasNote := !isMissing(err)
+	r := &replay{fs: fsys, strict: hasNote, complete: hasNote, patches: make(map[string]patch)}
 	note, ok := decodeWALNote(b)
 	switch {
 	case !ok:
-		note = walNote{id, firstLap, 1}
+		note = walNote{ID: id, Lap: firstLap, Blocks: 1}
 	case id != 0 && note.ID != 0 && note.ID != id:
 		return nil, lostFile(WALNote, errors.New("it and the node's identity file are from different runs"), WALNote)
 	}
@@ -155,14 +157,15 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 // readRecords returns the records of each partition, in order.
 func (r *replay) readRecords(note walNote) (map[uint64][]walRecord, error) {
 	var images []*walImage
-	for _, least := range []walNote{note, {note.ID, note.Lap + 1, 1}} {
+	nextLap := walNote{ID: note.ID, Lap: note.Lap + 1, Blocks: 1}
+	for _, least := range []walNote{note, nextLap} {
 		name := walName(least.Lap)
 		b, err := r.readFile(name)
 		if err != nil && !isMissing(err) && !errors.Is(err, syscall.EIO) {
 			return nil, err
 		}
 		im := decodeSectors(b, walSeed(least.ID, least.Lap))
-		err = cmp.Or(err, im.reaches(least))
+		err = cmp.Or(err, im.checkReaches(least))
 		if err != nil && r.strict {
 			return nil, lostFile(name, err, WALNote)
 		}
@@ -198,9 +201,9 @@ func (r *replay) readFile(name string) ([]byte, error) {
 	return scan.bytes(0, size)
 }
 
-// reaches returns an error unless the file is all there, and has what a note says or something newer. Corruption may hide
-// the lap, so it raises that to the one of the note.
-func (im *walImage) reaches(note walNote) error {
+// checkReaches returns an error if the file is incomplete, or older than the note says. It raises im.lap to the note's
+// lap, because corruption may hide the newest lap.
+func (im *walImage) checkReaches(note walNote) error {
 	im.lap = max(im.lap, note.Lap)
 	last := int(note.Blocks) - 1
 	switch {
@@ -208,14 +211,15 @@ func (im *walImage) reaches(note walNote) error {
 		return errors.New("it is empty, or from another run of the node")
 	case im.current(im.tags[len(im.tags)-1]):
 		return errors.New("it is truncated")
-	case !im.has(0, sectorTag.isValid): // it may have begun a later lap
+	case !im.blockHas(0, sectorTag.isValid): // it may have begun a later lap
 	case im.lap != note.Lap || last < 0:
-	case im.has(last, im.earlier) && !im.has(last, im.current):
+	case im.blockHas(last, im.earlier) && !im.blockHas(last, im.current):
 		return errOldCopy
 	}
 	return nil
 }
 
+// lostFile returns the *WALError for a file that the replay cannot use. A lack of permission is returned as it is.
 func lostFile(name string, err error, remove string) error {
 	if isMissing(err) {
 		err = errMissing
@@ -298,7 +302,8 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 	if _, err := s.file.ReadAt(b, from); err != nil && !errors.Is(err, io.EOF) {
 		return patch{}, err
 	}
-	if _, bad := decodeFrame(b[end-from:], s.seed); s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != "" {
+	_, bad := decodeFrame(b[end-from:], s.seed)
+	if s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != "" {
 		clear(b) // the flush has not begun, so these are bytes of the file's last owner
 	}
 	lost := false // Open might not see that frames are missing at the end
@@ -313,7 +318,10 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 		unreadable := lost || !headers
 		lost = !good && !w.confirmed() && unreadable
 	}
-	p := patch{overlay: overlay{from, s.zeroedTo(end), [][]byte{b}}, size: max(size, s.zeroedTo(end))}
+	p := patch{
+		overlay: overlay{from: from, end: s.zeroedTo(end), pieces: [][]byte{b}},
+		size:    max(size, s.zeroedTo(end)),
+	}
 	torn := doubt || lost || size%indexBlock != 0
 	if torn && p.size%indexBlock == 0 {
 		p.size++

@@ -5,8 +5,9 @@ import (
 	"path"
 )
 
-// ViewWAL returns logs as ReplayWAL would leave it, for Inspect. It changes nothing on disk. data is the file system of
-// the WAL, and logs has its root in the directory dir of that. id and the errors are those of ReplayWAL.
+// ViewWAL returns a read-only view of the file system logs, with the contents that it would have after ReplayWAL. It is
+// for Inspect, and changes nothing on disk. data is the file system of the WAL, and the root of logs is the directory
+// dir in data. id and the errors are as for ReplayWAL.
 func ViewWAL(data FS, id uint32, logs FS, dir string) (FS, Replayed, error) {
 	r, err := planReplay(data, id)
 	if err != nil {
@@ -16,12 +17,15 @@ func ViewWAL(data FS, id uint32, logs FS, dir string) (FS, Replayed, error) {
 	for name, p := range r.patches {
 		if p.manifest != nil {
 			b := encodeManifest(p.manifest)
-			files[join(path.Dir(name), manifestName)] = patch{overlay: overlay{0, int64(len(b)), [][]byte{b}}, size: int64(len(b))}
+			size := int64(len(b))
+			content := overlay{from: 0, end: size, pieces: [][]byte{b}}
+			files[join(path.Dir(name), manifestName)] = patch{overlay: content, size: size}
 		}
 	}
-	return inspectFS{patchedFS{logs, dir, files}}, r.found, nil
+	return inspectFS{patchedFS{FS: logs, dir: dir, patches: files}}, r.found, nil
 }
 
+// patchedFS shows files as if their patches had been applied.
 type patchedFS struct {
 	FS
 	dir     string
@@ -31,7 +35,7 @@ type patchedFS struct {
 func (v patchedFS) Open(name string) (File, error) {
 	f, err := v.FS.Open(name)
 	if p, ok := v.patches[path.Join(v.dir, name)]; ok && err == nil {
-		return patchedFile{f, p}, nil
+		return patchedFile{File: f, patch: p}, nil
 	}
 	return f, err
 }
